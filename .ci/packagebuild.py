@@ -23,9 +23,16 @@ from setuptools.build_meta import (  # type: ignore
     prepare_metadata_for_build_editable,
 )
 
-__all__ = ["build_editable", "build_sdist", "build_wheel", "get_requires_for_build_editable",
-           "get_requires_for_build_sdist", "get_requires_for_build_wheel",
-           "prepare_metadata_for_build_editable", "prepare_metadata_for_build_wheel"]
+__all__ = [
+    "build_editable",
+    "build_sdist",
+    "build_wheel",
+    "get_requires_for_build_editable",
+    "get_requires_for_build_sdist",
+    "get_requires_for_build_wheel",
+    "prepare_metadata_for_build_editable",
+    "prepare_metadata_for_build_wheel",
+]
 
 _Settings = dict[str, str | list[str]] | None
 _MANIFEST = """\
@@ -38,7 +45,7 @@ graft tools
 global-exclude *.pyc *.secret *.env *.backup
 prune **/raftnet-data
 """
-_MOVED = {name: f"raftnet/docs/{name}" for name in ("README.md", "protocol.md")}    # in a wheel
+_MOVED = {name: f"raftnet/docs/{name}" for name in ("README.md", "protocol.md")}  # in a wheel
 _LINK = re.compile(r"\[([^][]+)\]\(([\w./-]+)(#[\w-]+)?\)")
 
 
@@ -63,25 +70,30 @@ def _installed_link(page: str, link: re.Match[str]) -> str:
     return f"[{text}]({posixpath.relpath(f'/{target}', f'/{folder}')}{anchor})"
 
 
-def build_wheel(wheel_directory: str, config_settings: _Settings = None,
-                metadata_directory: str | None = None) -> str:
+def build_wheel(
+    wheel_directory: str, config_settings: _Settings = None, metadata_directory: str | None = None
+) -> str:
     """As PEP 517 says, like all here."""
     wheel_directory = os.path.abspath(wheel_directory)
     metadata_directory = metadata_directory and os.path.abspath(metadata_directory)
     with _clean(), tempfile.TemporaryDirectory() as copy:
-        shutil.copytree("raftnet", Path(copy, "raftnet"),
-                        ignore=shutil.ignore_patterns("__pycache__"))
+        shutil.copytree(
+            "raftnet", Path(copy, "raftnet"), ignore=shutil.ignore_patterns("__pycache__")
+        )
         for name in ("pyproject.toml", "README.md"):
             shutil.copy(name, copy)
         for page in (*_MOVED, *(path.as_posix() for path in Path("raftnet").rglob("*.md"))):
-            Path(copy, _MOVED.get(page, page)).write_text(_LINK.sub(
-                functools.partial(_installed_link, page), Path(page).read_text("utf-8")), "utf-8")
+            Path(copy, _MOVED.get(page, page)).write_text(
+                _LINK.sub(functools.partial(_installed_link, page), Path(page).read_text("utf-8")),
+                "utf-8",
+            )
         with contextlib.chdir(copy):
             return build_meta.build_wheel(wheel_directory, config_settings, metadata_directory)
 
 
-def prepare_metadata_for_build_wheel(metadata_directory: str,
-                                     config_settings: _Settings = None) -> str:
+def prepare_metadata_for_build_wheel(
+    metadata_directory: str, config_settings: _Settings = None
+) -> str:
     """The wheel's metadata alone."""
     with _clean():
         return build_meta.prepare_metadata_for_build_wheel(metadata_directory, config_settings)

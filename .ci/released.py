@@ -18,13 +18,16 @@ sys.path.insert(0, os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 from tests.upgrade.programs import RELEASES, unpack
 from tools.processes import ROOT
 
-Parameters = list[tuple[str, str, bool]]        # name, kind, and whether it is required
+Parameters = list[tuple[str, str, bool]]  # name, kind, and whether it is required
 
 
 def interface_of(root: str) -> dict[str, Any]:
     """Return the output of interface.py for the checkout in that folder."""
-    return json.loads(subprocess.check_output(
-        [sys.executable, os.path.join(ROOT, ".ci", "interface.py")], cwd=root))
+    return json.loads(
+        subprocess.check_output(
+            [sys.executable, os.path.join(ROOT, ".ci", "interface.py")], cwd=root
+        )
+    )
 
 
 def still_fits(old: Parameters, new: Parameters) -> bool:
@@ -32,22 +35,32 @@ def still_fits(old: Parameters, new: Parameters) -> bool:
     kinds = {name: kind for name, kind, _ in new}
     positional = [name for name in kinds if kinds[name].startswith("POSITIONAL")]
     for place, (name, kind, _) in enumerate(old):
-        by_place = positional[place:place + 1] == [name] or (
-            place >= len(positional) and "VAR_POSITIONAL" in kinds.values())
+        by_place = positional[place : place + 1] == [name] or (
+            place >= len(positional) and "VAR_POSITIONAL" in kinds.values()
+        )
         by_name = "KEYWORD" in kinds.get(name, "") or "VAR_KEYWORD" in kinds.values()
-        if not {"POSITIONAL_ONLY": by_place, "POSITIONAL_OR_KEYWORD": by_place and by_name,
-                "KEYWORD_ONLY": by_name}.get(kind, kind in kinds.values()):
+        if not {
+            "POSITIONAL_ONLY": by_place,
+            "POSITIONAL_OR_KEYWORD": by_place and by_name,
+            "KEYWORD_ONLY": by_name,
+        }.get(kind, kind in kinds.values()):
             return False
     needed = {name for name, _, is_required in old if is_required}
-    return all(name in needed for name, kind, is_required in new
-               if is_required and not kind.startswith("VAR_"))
+    return all(
+        name in needed
+        for name, kind, is_required in new
+        if is_required and not kind.startswith("VAR_")
+    )
 
 
 def breaks(old: dict[str, Any], new: dict[str, Any]) -> list[str]:
     """Return a line for each part of the old interface that the new one lacks."""
     gone = [f"{each} is gone" for part in old for each in sorted(set(old[part]) - set(new[part]))]
-    return gone + [f"{name} has other parameters" for name, before in old["names"].items()
-                   if not still_fits(before, new["names"].get(name, before))]
+    return gone + [
+        f"{name} has other parameters"
+        for name, before in old["names"].items()
+        if not still_fits(before, new["names"].get(name, before))
+    ]
 
 
 def main() -> int:

@@ -14,7 +14,7 @@ import unittest
 
 def new_eager_loop() -> asyncio.AbstractEventLoop:
     loop = asyncio.SelectorEventLoop()
-    loop.set_task_factory(asyncio.eager_task_factory)       # type: ignore[attr-defined]
+    loop.set_task_factory(asyncio.eager_task_factory)  # type: ignore[attr-defined]
     return loop
 
 

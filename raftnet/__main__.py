@@ -23,8 +23,10 @@ def _run_node(words: list[str]) -> NoReturn:
     except ModuleNotFoundError as error:
         if error.name not in ("fcntl", "resource", "termios"):
             raise
-        sys.exit("raftnet: a node needs Linux, macOS or WSL; only the client commands and `raftnet "
-                 "web` run on this system")
+        sys.exit(
+            "raftnet: a node needs Linux, macOS or WSL; only the client commands and `raftnet "
+            "web` run on this system"
+        )
     main(words, installed=True)
 
 

@@ -7,8 +7,9 @@ from collections.abc import Iterator
 from types import FrameType
 
 # Windows has no SIGHUP.
-_SIGNALS = [getattr(signal, name) for name in ("SIGINT", "SIGTERM", "SIGHUP")
-            if hasattr(signal, name)]
+_SIGNALS = [
+    getattr(signal, name) for name in ("SIGINT", "SIGTERM", "SIGHUP") if hasattr(signal, name)
+]
 
 
 @contextlib.contextmanager
@@ -21,7 +22,7 @@ def cleanup_before_termination() -> Iterator[None]:
     received: list[int] = []
 
     def interrupt(number: int, frame: FrameType | None) -> None:
-        if not received:        # `timeout` sends its signal twice, which must not stop the cleanup
+        if not received:  # `timeout` sends its signal twice, which must not stop the cleanup
             received.append(number)
             # The process exits with this status if it is process 1 of a container, because the
             # default action of a signal does not apply there.
@@ -29,8 +30,11 @@ def cleanup_before_termination() -> Iterator[None]:
 
     previous = {}
     if threading.current_thread() is threading.main_thread():
-        previous = {number: handler for number in _SIGNALS
-                    if (handler := signal.getsignal(number)) not in (signal.SIG_IGN, None)}
+        previous = {
+            number: handler
+            for number in _SIGNALS
+            if (handler := signal.getsignal(number)) not in (signal.SIG_IGN, None)
+        }
     try:
         for number in previous:
             signal.signal(number, interrupt)

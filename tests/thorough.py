@@ -43,23 +43,35 @@ class _Loader(unittest.TestLoader):
 
     def getTestCaseNames(self, case):
         names = super().getTestCaseNames(case)
-        modules = [sys.modules[each.__module__] for each in case.__mro__
-                   if each not in unittest.IsolatedAsyncioTestCase.__mro__]
-        longer = (_depending_on_runs(frozenset(map(inspect.getsource, modules)))
-                  if any(hasattr(module, "runs") for module in modules) else set())
+        modules = [
+            sys.modules[each.__module__]
+            for each in case.__mro__
+            if each not in unittest.IsolatedAsyncioTestCase.__mro__
+        ]
+        longer = (
+            _depending_on_runs(frozenset(map(inspect.getsource, modules)))
+            if any(hasattr(module, "runs") for module in modules)
+            else set()
+        )
         if hasattr(case, "is_thorough") or longer is None:
             return names
-        return [name for name in names
-                if name in longer or hasattr(getattr(case, name), "is_thorough")]
+        return [
+            name for name in names if name in longer or hasattr(getattr(case, name), "is_thorough")
+        ]
 
 
 @functools.cache
 def _depending_on_runs(sources: frozenset[str]) -> set[str] | None:
     """Return the names of the functions in these modules that call `runs`, directly or through
     others. Return None if any test may depend on it, as when it is called at import or in setUp."""
-    mentions = [(owner, {getattr(node, "id", None) or getattr(node, "attr", None)
-                         for node in ast.walk(part)})
-                for source in sources for owner, part in _parts(ast.parse(source))]
+    mentions = [
+        (
+            owner,
+            {getattr(node, "id", None) or getattr(node, "attr", None) for node in ast.walk(part)},
+        )
+        for source in sources
+        for owner, part in _parts(ast.parse(source))
+    ]
     found = {"runs"}
     while more := {owner for owner, names in mentions if names & found} - found:
         found |= more
@@ -70,10 +82,12 @@ def _parts(scope: ast.Module | ast.ClassDef) -> Iterator[tuple[str, ast.AST]]:
     """Yield the parts of a module or class, each with the name that is needed to run it."""
     for part in ast.iter_child_nodes(scope):
         if isinstance(part, ast.ClassDef) and any(
-                getattr(member, "name", "").startswith("test") for member in part.body):
+            getattr(member, "name", "").startswith("test") for member in part.body
+        ):
             yield from _parts(part)
-        elif (isinstance(part, ast.FunctionDef | ast.AsyncFunctionDef)
-              and not _CALLED_BY_UNITTEST.match(part.name)):
+        elif isinstance(
+            part, ast.FunctionDef | ast.AsyncFunctionDef
+        ) and not _CALLED_BY_UNITTEST.match(part.name):
             yield part.name, part
         else:
             yield _EVERY_TEST, part
@@ -82,20 +96,37 @@ def _parts(scope: ast.Module | ast.ClassDef) -> Iterator[tuple[str, ast.AST]]:
 def _modules(pattern: str = r"^from tests\.thorough import") -> list[str]:
     """Return the test modules whose source matches the pattern."""
     tests = Path(__file__).parent
-    return [".".join(path.relative_to(tests.parent).with_suffix("").parts)
-            for path in sorted(tests.rglob("test_*.py"))
-            if re.search(pattern, path.read_text("utf-8"), re.MULTILINE)]
+    return [
+        ".".join(path.relative_to(tests.parent).with_suffix("").parts)
+        for path in sorted(tests.rglob("test_*.py"))
+        if re.search(pattern, path.read_text("utf-8"), re.MULTILINE)
+    ]
 
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(add_help=False, allow_abbrev=False)
     for option in ("--only", "--without"):
-        parser.add_argument(option, nargs="+", default=[],
-                            choices=sorted({name.split(".")[1] for name in _modules()}))
+        parser.add_argument(
+            option,
+            nargs="+",
+            default=[],
+            choices=sorted({name.split(".")[1] for name in _modules()}),
+        )
     parser.add_argument("--longest", action="store_true")
     chosen, others = parser.parse_known_args()
     os.environ[_VARIABLE] = _LONGEST if chosen.longest else "1"
     modules = _modules(r"\bruns\(.*\blongest=") if chosen.longest else _modules()
-    unittest.main(module=None, testLoader=_Loader(), argv=[sys.argv[0], *others, *(
-        name for name in modules if (folder := name.split(".")[1]) not in chosen.without
-        and (folder in chosen.only or not chosen.only))])
+    unittest.main(
+        module=None,
+        testLoader=_Loader(),
+        argv=[
+            sys.argv[0],
+            *others,
+            *(
+                name
+                for name in modules
+                if (folder := name.split(".")[1]) not in chosen.without
+                and (folder in chosen.only or not chosen.only)
+            ),
+        ],
+    )

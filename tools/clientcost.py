@@ -43,11 +43,14 @@ from tools.processes import (
 
 ROUNDS = 9
 COUNT = 320
-_SERVER_S = 10.0            # until one listens
+_SERVER_S = 10.0  # until one listens
 _TITLE_WIDTH, _COLUMN_WIDTH = 50, 16
 # How the operations follow each other: (face, tasks at once) -> title.
-WAYS = {("blocking", 1): "blocking", ("asyncio", 1): "asyncio",
-        ("asyncio", TASKS_MAX): f"asyncio, {TASKS_MAX} concurrent tasks"}
+WAYS = {
+    ("blocking", 1): "blocking",
+    ("asyncio", 1): "asyncio",
+    ("asyncio", TASKS_MAX): f"asyncio, {TASKS_MAX} concurrent tasks",
+}
 _SERVER_PATH = os.pathsep.join((os.environ.get("PATH", os.defpath), "/usr/sbin"))
 _DESCRIPTION = f"""\
 Measure the CPU time that the client process uses per operation. The blocking
@@ -63,7 +66,7 @@ example:
   python3 tools/clientcost.py --beside redis,nats
 """
 
-Figures = dict[tuple[str, int, str], dict[str, float]]      # face, tasks, operation -> client -> us
+Figures = dict[tuple[str, int, str], dict[str, float]]  # face, tasks, operation -> client -> us
 
 
 class Probe:
@@ -74,12 +77,16 @@ class Probe:
         self.face = face
         self._process = subprocess.Popen(
             [sys.executable, os.path.abspath(clientcostprobe.__file__), name, face],
-            stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, start_new_session=True)
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            text=True,
+            start_new_session=True,
+        )
         self.version = self._ask(pickle.dumps(server).hex())
 
     def _ask(self, question: str) -> str:
         assert self._process.stdin is not None and self._process.stdout is not None
-        with contextlib.suppress(BrokenPipeError):      # then there is no answer either
+        with contextlib.suppress(BrokenPipeError):  # then there is no answer either
             print(question, file=self._process.stdin, flush=True)
         line = self._process.stdout.readline()
         if not line:
@@ -98,10 +105,22 @@ class Probe:
 
 # --- servers
 
+
 def _server_command(name: str, port: int, directory: str) -> list[str]:
     if name == "redis":
-        return ["redis-server", "--bind", HOST, "--port", str(port), "--dir", directory,
-                "--save", "", "--appendonly", "no"]
+        return [
+            "redis-server",
+            "--bind",
+            HOST,
+            "--port",
+            str(port),
+            "--dir",
+            directory,
+            "--save",
+            "",
+            "--appendonly",
+            "no",
+        ]
     return ["nats-server", "-a", HOST, "-p", str(port), "-js", "-sd", directory]
 
 
@@ -122,13 +141,20 @@ def _server(name: str) -> Iterator[str]:
         path = shutil.which(program, path=_SERVER_PATH)
         assert path is not None
         process = subprocess.Popen(
-            [path, *arguments], stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL,
-            stderr=subprocess.DEVNULL, start_new_session=True,
-            preexec_fn=die_with_parent if sys.platform == "linux" else None)    # noqa: PLW1509
+            [path, *arguments],
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.DEVNULL,
+            start_new_session=True,
+            preexec_fn=die_with_parent if sys.platform == "linux" else None,  # noqa: PLW1509
+        )
         try:
             address = f"{HOST}:{port}"
-            wait_until(lambda: process.poll() is not None or port_is_taken(address), _SERVER_S,
-                       f"{program} accepts connections")
+            wait_until(
+                lambda: process.poll() is not None or port_is_taken(address),
+                _SERVER_S,
+                f"{program} accepts connections",
+            )
             if process.poll() is not None:
                 raise RaftnetError(f"{program} exited right after starting")
             yield address
@@ -146,14 +172,19 @@ def _cluster(nodes: int) -> Iterator[Endpoint]:
 
 # --- the measurement
 
-def measure(names: list[str], nodes: int, rounds: int,
-            count: int) -> tuple[Figures, dict[str, str]]:
+
+def measure(
+    names: list[str], nodes: int, rounds: int, count: int
+) -> tuple[Figures, dict[str, str]]:
     """The medians, and the versions of the clients."""
     with contextlib.ExitStack() as stack:
         probes: list[Probe] = []
         for name in names:
-            server = (stack.enter_context(_cluster(nodes)) if name == "raftnet"
-                      else stack.enter_context(_server(name)))
+            server = (
+                stack.enter_context(_cluster(nodes))
+                if name == "raftnet"
+                else stack.enter_context(_server(name))
+            )
             for face, begin in zip(FACES, CLIENTS[name], strict=True):
                 if begin is not None:
                     probes.append(Probe(name, face, server))
@@ -165,34 +196,56 @@ def measure(names: list[str], nodes: int, rounds: int,
                     for probe in probes if number % 2 else reversed(probes):
                         if probe.face == face:
                             cost = probe.measure(operation, tasks, count)
-                            if number:          # the first time, much is new to it
+                            if number:  # the first time, much is new to it
                                 cell = found.setdefault((face, tasks, operation), {})
                                 cell.setdefault(probe.name, []).append(cost)
-        return ({key: {name: statistics.median(costs) for name, costs in cell.items()}
-                 for key, cell in found.items()}, {probe.name: probe.version for probe in probes})
+        return (
+            {
+                key: {name: statistics.median(costs) for name, costs in cell.items()}
+                for key, cell in found.items()
+            },
+            {probe.name: probe.version for probe in probes},
+        )
 
 
 def table(figures: Figures, versions: dict[str, str]) -> str:
     """The figures as text, a line for each kind of operation."""
     heads = [f"{name} {version}" for name, version in versions.items()]
-    lines = ["".join(["client CPU time per operation (us)".ljust(_TITLE_WIDTH),
-                      *(head.rjust(_COLUMN_WIDTH) for head in heads)])]
+    lines = [
+        "".join(
+            [
+                "client CPU time per operation (us)".ljust(_TITLE_WIDTH),
+                *(head.rjust(_COLUMN_WIDTH) for head in heads),
+            ]
+        )
+    ]
     for (face, tasks, operation), cell in figures.items():
         title = f"{WAYS[face, tasks]}: {OPERATIONS[operation]}"
-        lines.append("".join([title.ljust(_TITLE_WIDTH), *(
-            (f"{cell[name]:.0f}" if name in cell else "-").rjust(_COLUMN_WIDTH)
-            for name in versions)]))
+        lines.append(
+            "".join(
+                [
+                    title.ljust(_TITLE_WIDTH),
+                    *(
+                        (f"{cell[name]:.0f}" if name in cell else "-").rjust(_COLUMN_WIDTH)
+                        for name in versions
+                    ),
+                ]
+            )
+        )
     return "\n".join(lines)
 
 
 def as_json(figures: Figures, versions: dict[str, str]) -> str:
     """The same for programs."""
-    costs = [{"face": face, "tasks": tasks, "operation": operation, "cpu_us": cell}
-             for (face, tasks, operation), cell in figures.items()]
+    costs = [
+        {"face": face, "tasks": tasks, "operation": operation, "cpu_us": cell}
+        for (face, tasks, operation), cell in figures.items()
+    ]
     return json.dumps({"versions": versions, "costs": costs})
 
 
 # --- the command line
+
 
 def _others(text: str) -> list[str]:
     names = text.split(",")
@@ -204,19 +257,43 @@ def _others(text: str) -> list[str]:
 
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
-        prog="clientcost.py", description=_DESCRIPTION, epilog=_EPILOG,
-        formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--beside", type=_others, default=[], metavar="NAME,...",
-                        help="other systems whose clients to measure for comparison: "
-                        f"{','.join(PACKAGES)}")
-    parser.add_argument("--nodes", type=int, default=1, metavar="N", help="number of raftnet nodes "
-                        "(default: %(default)s, because the other systems run one server)")
-    parser.add_argument("--rounds", type=int, default=ROUNDS, metavar="N",
-                        help="report the median of this many rounds (default: %(default)s)")
-    parser.add_argument("--count", type=int, default=COUNT, metavar="N", help="operations per "
-                        f"round, a multiple of {TASKS_MAX} (default: %(default)s)")
-    parser.add_argument("--json", action="store_true", help="print one JSON object instead of the "
-                        "table")
+        prog="clientcost.py",
+        description=_DESCRIPTION,
+        epilog=_EPILOG,
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+    )
+    parser.add_argument(
+        "--beside",
+        type=_others,
+        default=[],
+        metavar="NAME,...",
+        help=f"other systems whose clients to measure for comparison: {','.join(PACKAGES)}",
+    )
+    parser.add_argument(
+        "--nodes",
+        type=int,
+        default=1,
+        metavar="N",
+        help="number of raftnet nodes "
+        "(default: %(default)s, because the other systems run one server)",
+    )
+    parser.add_argument(
+        "--rounds",
+        type=int,
+        default=ROUNDS,
+        metavar="N",
+        help="report the median of this many rounds (default: %(default)s)",
+    )
+    parser.add_argument(
+        "--count",
+        type=int,
+        default=COUNT,
+        metavar="N",
+        help=f"operations per round, a multiple of {TASKS_MAX} (default: %(default)s)",
+    )
+    parser.add_argument(
+        "--json", action="store_true", help="print one JSON object instead of the table"
+    )
     return parser
 
 
@@ -228,7 +305,7 @@ def main() -> int:
         parser.error("--rounds and --nodes must be 1 or more")
     if arguments.count < 1 or arguments.count % TASKS_MAX:
         parser.error(f"--count must be a positive multiple of {TASKS_MAX}, not {arguments.count}")
-    signal.signal(signal.SIGTERM, signal.default_int_handler)   # it cleans up as Ctrl-C does
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # it cleans up as Ctrl-C does
     names = ["raftnet"]
     for name in arguments.beside:
         why = missing(name)

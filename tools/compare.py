@@ -48,8 +48,11 @@ def compare(options: argparse.Namespace, generator: Path) -> list[Results]:
                     figures = run_load(LOADS[name], each.peer, cluster, generator, options.seconds)
                 each.version = cluster.version
                 each.runs.setdefault(name, []).append(figures)
-                print(f"round {number}, {name}, {each.peer.name}: {figures['per_s']:,.0f}/s",
-                      file=sys.stderr, flush=True)
+                print(
+                    f"round {number}, {name}, {each.peer.name}: {figures['per_s']:,.0f}/s",
+                    file=sys.stderr,
+                    flush=True,
+                )
     return results
 
 
@@ -59,6 +62,7 @@ def _names(choices: Collection[str]) -> Callable[[str], list[str]]:
             if name not in choices:
                 raise argparse.ArgumentTypeError(f"expected {', '.join(choices)}, got {name!r}")
         return list(dict.fromkeys(text.split(",")))
+
     return parse
 
 
@@ -70,16 +74,39 @@ def _positive(text: str) -> int:
 
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
-        prog="compare.py", description=_DESCRIPTION, epilog=_EPILOG,
-        formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--systems", type=_names(PEERS), default=list(PEERS), metavar="NAME,...",
-                        help=f"default: {','.join(PEERS)}")
-    parser.add_argument("--loads", type=_names(LOADS), default=list(LOADS), metavar="NAME,...",
-                        help=f"default: {','.join(LOADS)}")
-    parser.add_argument("--rounds", type=_positive, default=5, metavar="N",
-                        help="runs of each load on each system (default: %(default)s)")
-    parser.add_argument("--seconds", type=_positive, default=3, metavar="N",
-                        help="length of a run, after its warm-up (default: %(default)s)")
+        prog="compare.py",
+        description=_DESCRIPTION,
+        epilog=_EPILOG,
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+    )
+    parser.add_argument(
+        "--systems",
+        type=_names(PEERS),
+        default=list(PEERS),
+        metavar="NAME,...",
+        help=f"default: {','.join(PEERS)}",
+    )
+    parser.add_argument(
+        "--loads",
+        type=_names(LOADS),
+        default=list(LOADS),
+        metavar="NAME,...",
+        help=f"default: {','.join(LOADS)}",
+    )
+    parser.add_argument(
+        "--rounds",
+        type=_positive,
+        default=5,
+        metavar="N",
+        help="runs of each load on each system (default: %(default)s)",
+    )
+    parser.add_argument(
+        "--seconds",
+        type=_positive,
+        default=3,
+        metavar="N",
+        help="length of a run, after its warm-up (default: %(default)s)",
+    )
     return parser
 
 
@@ -98,7 +125,7 @@ def _check(options: argparse.Namespace) -> None:
 def main() -> int:
     """Run the comparison, and return the exit status."""
     options = _parser().parse_args()
-    signal.signal(signal.SIGTERM, signal.default_int_handler)       # removes the clusters' files
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # removes the clusters' files
     try:
         _check(options)
         with tempfile.TemporaryDirectory(prefix="raftnet-") as folder:

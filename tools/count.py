@@ -36,12 +36,18 @@ from tools.measure.counttrace import NoTraceError
 from tools.processes import ROOT
 
 PAIRS = 3
-_MARGIN = 1.04              # of a bound above today's figure
-_DIGITS = 4                 # of a bound
-_LOOSE = 0.9                # a figure below this part of its bound: the bound should follow
-_COLUMNS = {"turns": "turns", "calls": "calls", "bytecodes": "bytecodes",
-            "syscalls": "system calls", "socket_bytes": "socket bytes", "file_bytes": "file bytes",
-            "cpu_us": "CPU us"}
+_MARGIN = 1.04  # of a bound above today's figure
+_DIGITS = 4  # of a bound
+_LOOSE = 0.9  # a figure below this part of its bound: the bound should follow
+_COLUMNS = {
+    "turns": "turns",
+    "calls": "calls",
+    "bytecodes": "bytecodes",
+    "syscalls": "system calls",
+    "socket_bytes": "socket bytes",
+    "file_bytes": "file bytes",
+    "cpu_us": "CPU us",
+}
 _TITLE_WIDTH, _COLUMN_WIDTH = 30, 13
 _REWRITE = "remove it, and create it again with --write-bounds"
 _USAGE = """\
@@ -89,23 +95,45 @@ def _ratio(new: float, old: float) -> float:
 
 def table(figures: Figures, heading: str = "per operation") -> str:
     """The figures as text, a line an operation."""
-    lines = ["".join([heading.ljust(_TITLE_WIDTH),
-                      *(title.rjust(_COLUMN_WIDTH) for title in _COLUMNS.values())])]
+    lines = [
+        "".join(
+            [
+                heading.ljust(_TITLE_WIDTH),
+                *(title.rjust(_COLUMN_WIDTH) for title in _COLUMNS.values()),
+            ]
+        )
+    ]
     rows = [(f"nodes.{series.name}", series.title) for series in SERIES]
     rows += [(f"client.{name}", title) for name, title in CLIENT_OPERATIONS.items()]
     for name, title in rows:
         cells = [figures.get(f"{name}.{column}") for column in _COLUMNS]
-        lines.append("".join([title.ljust(_TITLE_WIDTH), *(
-            ("-" if cell is None else _number(cell)).rjust(_COLUMN_WIDTH) for cell in cells)]))
-    lines += [f"source files run by {title} but not by an idle node: "
-              f"{_number(figures[f'files.{name}'])}" for name, title in CHANGES.items()]
+        lines.append(
+            "".join(
+                [
+                    title.ljust(_TITLE_WIDTH),
+                    *(
+                        ("-" if cell is None else _number(cell)).rjust(_COLUMN_WIDTH)
+                        for cell in cells
+                    ),
+                ]
+            )
+        )
+    lines += [
+        f"source files run by {title} but not by an idle node: {_number(figures[f'files.{name}'])}"
+        for name, title in CHANGES.items()
+    ]
     return "\n".join(lines)
 
 
 def _number(value: float) -> str:
     """Three digits behind the point where the number is small, none where it is large."""
-    digits = 0 if value >= 1000 or value == int(value) else 1 if value >= 100 else (
-        2 if value >= 10 else 3)
+    digits = (
+        0
+        if value >= 1000 or value == int(value)
+        else 1
+        if value >= 100
+        else (2 if value >= 10 else 3)
+    )
     return f"{value:.{digits}f}"
 
 
@@ -115,12 +143,15 @@ def functions(checkout: str, most: int) -> str:
     lines = []
     for series in SERIES:
         lines.append(f"{series.title}: {_number(figures[f'nodes.{series.name}.bytecodes'])}")
-        lines += [f"{_number(count).rjust(_COLUMN_WIDTH)}  {name}"
-                  for name, count in found[series.name].most_common(most)]
+        lines += [
+            f"{_number(count).rjust(_COLUMN_WIDTH)}  {name}"
+            for name, count in found[series.name].most_common(most)
+        ]
     return "\n".join(lines)
 
 
 # --- bounds
+
 
 def bounds_of(figures: Figures) -> Figures:
     """A little above each figure."""
@@ -140,8 +171,11 @@ def read_bounds(path: str) -> Figures:
         raise RaftnetError(f"{path}: {error.strerror}") from error
     except ValueError as error:
         raise RaftnetError(f"{path} is not JSON: {error}; {_REWRITE}") from error
-    if not isinstance(found, dict) or not found or not all(
-            type(value) in (int, float) for value in found.values()):
+    if (
+        not isinstance(found, dict)
+        or not found
+        or not all(type(value) in (int, float) for value in found.values())
+    ):
         raise RaftnetError(f"{path} contains no bounds; {_REWRITE}")
     return found
 
@@ -155,8 +189,10 @@ def exceeded(figures: Figures, bounds: Figures, missing: str) -> list[str]:
             lines.append(f"{name} has no bound; update the file with --write-bounds")
         elif name in figures:
             if figures[name] > bounds[name]:
-                lines.append(f"{name} is {_number(figures[name])}, above its bound of "
-                             f"{_number(bounds[name])}")
+                lines.append(
+                    f"{name} is {_number(figures[name])}, above its bound of "
+                    f"{_number(bounds[name])}"
+                )
         elif not missing or not name.endswith(TRACED):
             lines.append(f"{name} is no longer measured; update the file with --write-bounds")
     return lines
@@ -173,8 +209,10 @@ def check(path: str) -> int:
         print(line)
     loose = [name for name in figures if figures[name] < _LOOSE * bounds.get(name, 0.0)]
     if loose:
-        print("these counts are far below their bounds (lower the bounds with --write-bounds "
-              f"{path}): {', '.join(loose)}")
+        print(
+            "these counts are far below their bounds (lower the bounds with --write-bounds "
+            f"{path}): {', '.join(loose)}"
+        )
     if not lines:
         print(f"{len(figures)} counts are within their bounds")
     return 1 if lines else 0
@@ -192,8 +230,9 @@ def _holds_other_data(path: str) -> bool:
 def write_bounds(path: str) -> int:
     """Write the bounds that follow from today's counts; the exit status."""
     if _holds_other_data(path):
-        raise RaftnetError(f"{path} exists and is not a bounds file: remove it, or name another "
-                           "file")
+        raise RaftnetError(
+            f"{path} exists and is not a bounds file: remove it, or name another file"
+        )
     figures, missing = count(ROOT)
     if missing:
         raise RaftnetError(f"no bounds were written: {missing}")
@@ -205,27 +244,58 @@ def write_bounds(path: str) -> int:
 
 # --- the command line
 
+
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
-        prog="count.py", usage=_USAGE, description=_DESCRIPTION, epilog=_EPILOG,
-        formatter_class=argparse.RawDescriptionHelpFormatter)
+        prog="count.py",
+        usage=_USAGE,
+        description=_DESCRIPTION,
+        epilog=_EPILOG,
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+    )
     what = parser.add_mutually_exclusive_group()
-    what.add_argument("--compare", metavar="CHECKOUT", help="compare with the checkout in this "
-                      "directory: print each figure of this version divided by the other version's")
-    what.add_argument("--check", metavar="FILE", help="list the counts that exceed their bounds in "
-                      "FILE, and exit with status 1 if there are any; CPU time is not checked")
-    what.add_argument("--write-bounds", metavar="FILE", help="write a bounds file for --check, "
-                      "with each bound 4 %% above the current count")
-    what.add_argument("--functions", type=int, metavar="N", help="for each operation, print the N "
-                      "functions in which the nodes execute the most bytecodes")
-    what.add_argument("--groups", action="store_true", help="count the state machine's calls and "
-                      "bytecodes for grouped messages with small and large backlogs, and exit with "
-                      "status 1 if they differ by more than 10 %%")
-    parser.add_argument("--pairs", type=int, metavar="N", help="with --compare: number of times to "
-                        "measure the CPU time of each version, alternating between them (default: "
-                        f"{PAIRS})")
-    parser.add_argument("--json", action="store_true", help="print one JSON object instead of the "
-                        "table")
+    what.add_argument(
+        "--compare",
+        metavar="CHECKOUT",
+        help="compare with the checkout in this "
+        "directory: print each figure of this version divided by the other version's",
+    )
+    what.add_argument(
+        "--check",
+        metavar="FILE",
+        help="list the counts that exceed their bounds in "
+        "FILE, and exit with status 1 if there are any; CPU time is not checked",
+    )
+    what.add_argument(
+        "--write-bounds",
+        metavar="FILE",
+        help="write a bounds file for --check, with each bound 4 %% above the current count",
+    )
+    what.add_argument(
+        "--functions",
+        type=int,
+        metavar="N",
+        help="for each operation, print the N "
+        "functions in which the nodes execute the most bytecodes",
+    )
+    what.add_argument(
+        "--groups",
+        action="store_true",
+        help="count the state machine's calls and "
+        "bytecodes for grouped messages with small and large backlogs, and exit with "
+        "status 1 if they differ by more than 10 %%",
+    )
+    parser.add_argument(
+        "--pairs",
+        type=int,
+        metavar="N",
+        help="with --compare: number of times to "
+        "measure the CPU time of each version, alternating between them (default: "
+        f"{PAIRS})",
+    )
+    parser.add_argument(
+        "--json", action="store_true", help="print one JSON object instead of the table"
+    )
     return parser
 
 
@@ -237,8 +307,9 @@ def _check_arguments(parser: argparse.ArgumentParser, arguments: argparse.Namesp
         parser.error("--pairs must be 1 or more, and requires --compare")
     if arguments.functions is not None and arguments.functions < 1:
         parser.error("--functions must be 1 or more")
-    if arguments.json and (arguments.check or arguments.write_bounds or arguments.functions
-                           or arguments.groups):
+    if arguments.json and (
+        arguments.check or arguments.write_bounds or arguments.functions or arguments.groups
+    ):
         parser.error("--json cannot be used with --check, --write-bounds, --functions or --groups")
     if arguments.compare is not None:
         for name in ("node.py", os.path.join("raftnet", "client")):
@@ -279,7 +350,7 @@ def main() -> int:
     parser = _parser()
     arguments = parser.parse_args()
     _check_arguments(parser, arguments)
-    signal.signal(signal.SIGTERM, signal.default_int_handler)   # it cleans up as Ctrl-C does
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # it cleans up as Ctrl-C does
     try:
         return _run(arguments)
     except (RaftnetError, OSError) as error:

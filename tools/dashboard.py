@@ -12,6 +12,7 @@ if __name__ == "__main__":
     for number in (signal.SIGINT, signal.SIGTERM):
         signal.signal(number, lambda number, frame: os._exit(0))
     from raftnet.loading import permanent_objects
+
     with permanent_objects():
         from raftnet.web.command import main
     sys.exit(main(sys.argv[1:]))

@@ -75,7 +75,7 @@ class Progress:
         if self._is_terminal:
             columns = os.get_terminal_size(sys.stderr.fileno()).columns
             line = f"{self._seconds} s  {self._title}: {text}"
-            print(f"\r\033[K{line[:columns - 1]}", end="", file=sys.stderr, flush=True)
+            print(f"\r\033[K{line[: columns - 1]}", end="", file=sys.stderr, flush=True)
 
     def end(self) -> None:
         """Leave an empty line to others."""
@@ -87,16 +87,18 @@ class Progress:
         return f"{time.monotonic() - self._began_s:4.0f}"
 
 
-def _measure(experiment: Experiment, wanted: list[str], progress: Progress,
-             results: Row) -> None:
+def _measure(experiment: Experiment, wanted: list[str], progress: Progress, results: Row) -> None:
     """One after the other. What fails is told in the report, and the next one goes on."""
     for name in wanted:
         progress.begin(report.TITLES[name])
         busy, began_s = machine.Busy(), time.monotonic()
         notes = [system.remarks[name] for system in experiment.systems if name in system.remarks]
         measured = results["measurements"][name] = {
-            "began": datetime.now().strftime("%H:%M:%S"), "load_before": os.getloadavg()[0],
-            "failed": "", "notes": notes}
+            "began": datetime.now().strftime("%H:%M:%S"),
+            "load_before": os.getloadavg()[0],
+            "failed": "",
+            "notes": notes,
+        }
         try:
             for part in MEASUREMENTS[name]:
                 part(experiment)
@@ -108,8 +110,11 @@ def _measure(experiment: Experiment, wanted: list[str], progress: Progress,
             measured["failed"] = "it was interrupted"
             raise
         finally:
-            measured |= {"took_s": time.monotonic() - began_s, "load_after": os.getloadavg()[0],
-                         "others_percent": busy.others_percent()}
+            measured |= {
+                "took_s": time.monotonic() - began_s,
+                "load_after": os.getloadavg()[0],
+                "others_percent": busy.others_percent(),
+            }
 
 
 @contextlib.contextmanager
@@ -128,8 +133,9 @@ def _only(text: str) -> list[str]:
     found = text.split(",")
     for name in found:
         if name not in MEASUREMENTS:
-            raise argparse.ArgumentTypeError(f"expected one of {', '.join(MEASUREMENTS)}, got "
-                                             f"{name!r}")
+            raise argparse.ArgumentTypeError(
+                f"expected one of {', '.join(MEASUREMENTS)}, got {name!r}"
+            )
     return [name for name in MEASUREMENTS if name in found]
 
 
@@ -145,21 +151,46 @@ def _share(text: str) -> float:
 
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
-        prog="experiment.py", description=_DESCRIPTION, epilog=_EPILOG,
-        formatter_class=argparse.RawDescriptionHelpFormatter)
+        prog="experiment.py",
+        description=_DESCRIPTION,
+        epilog=_EPILOG,
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+    )
     parser.add_argument("--quick", action="store_true", help="use fewer runs and less data")
-    parser.add_argument("--peer", choices=PEERS, help="also measure this system, for comparison; "
-                        "it must be installed")
-    parser.add_argument("--only", type=_only, default=list(MEASUREMENTS), metavar="NAME,...",
-                        help=f"run only these measurements: {', '.join(MEASUREMENTS)} (default: "
-                        "all)")
-    parser.add_argument("--seed", type=int, metavar="N", help="seed that decides which node is "
-                        "killed and when (default: random, shown in the report)")
-    parser.add_argument("--share", type=_share, default=1.0, metavar="PART", help="scale the "
-                        "number and duration of the runs by this fraction, such as 0.2 for a first "
-                        "look (default: 1)")
-    parser.add_argument("--out", metavar="DIR", help="directory for the report; it must not "
-                        "contain a report yet (default: ./experiment-DATE-TIME)")
+    parser.add_argument(
+        "--peer",
+        choices=PEERS,
+        help="also measure this system, for comparison; it must be installed",
+    )
+    parser.add_argument(
+        "--only",
+        type=_only,
+        default=list(MEASUREMENTS),
+        metavar="NAME,...",
+        help=f"run only these measurements: {', '.join(MEASUREMENTS)} (default: all)",
+    )
+    parser.add_argument(
+        "--seed",
+        type=int,
+        metavar="N",
+        help="seed that decides which node is "
+        "killed and when (default: random, shown in the report)",
+    )
+    parser.add_argument(
+        "--share",
+        type=_share,
+        default=1.0,
+        metavar="PART",
+        help="scale the "
+        "number and duration of the runs by this fraction, such as 0.2 for a first "
+        "look (default: 1)",
+    )
+    parser.add_argument(
+        "--out",
+        metavar="DIR",
+        help="directory for the report; it must not "
+        "contain a report yet (default: ./experiment-DATE-TIME)",
+    )
     return parser
 
 
@@ -190,7 +221,7 @@ def main() -> int:
     was cut short."""
     parser = _parser()
     arguments = parser.parse_args()
-    signal.signal(signal.SIGTERM, signal.default_int_handler)   # it cleans up as Ctrl-C does
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # it cleans up as Ctrl-C does
     progress = Progress()
     try:
         systems = [Raftnet(), *([PEERS[arguments.peer]()] if arguments.peer else [])]
@@ -204,11 +235,17 @@ def main() -> int:
     experiment = Experiment(plan, systems, random.Random(seed), progress.tell)
     began_s = time.monotonic()
     results: Row = {
-        "date": datetime.now().strftime("%Y-%m-%d %H:%M"), "seed": seed, "plan": plan.name,
-        "command": _command(arguments, seed), "cut_short": "",
+        "date": datetime.now().strftime("%Y-%m-%d %H:%M"),
+        "seed": seed,
+        "plan": plan.name,
+        "command": _command(arguments, seed),
+        "cut_short": "",
         "systems": {system.name: system.version for system in systems},
-        "notes": [system.note for system in systems if system.note], "measurements": {},
-        "rows": experiment.rows, "left_out": experiment.left_out}
+        "notes": [system.note for system in systems if system.note],
+        "measurements": {},
+        "rows": experiment.rows,
+        "left_out": experiment.left_out,
+    }
     try:
         with _place():
             results["machine"] = machine.describe()

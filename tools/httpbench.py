@@ -59,8 +59,9 @@ class Server(NamedTuple):
 
 
 def _asking(path: str, body: bytes, proof: bytes, headers: str = "") -> Asking:
-    head = (f"POST {path} HTTP/1.1\r\nHost: localhost\r\n{headers}"
-            f"Content-Length: {len(body)}\r\n\r\n")
+    head = (
+        f"POST {path} HTTP/1.1\r\nHost: localhost\r\n{headers}Content-Length: {len(body)}\r\n\r\n"
+    )
     return Asking(head.encode("ascii") + body, proof)
 
 
@@ -70,63 +71,90 @@ def _raftnet() -> Iterator[Server]:
         (port,) = free_ports(1)
         web = WebProcess(cluster, port)
         with web.start():
+
             def answers() -> bool:
                 if not web.running:
                     raise RaftnetError(f"the web process exited: {web.last_line()}")
                 return port_is_taken(web.address)
+
             wait_until(answers, READY_S, "the web process accepts connections")
             pids = [each.pid for each in (*cluster.nodes, web) if each.pid is not None]
-            yield Server(f"raftnet {VERSION}", web.address, pids,
-                         _asking(f"/queues/{_QUEUE}", _MESSAGE, b" 201 "),
-                         _asking(f"/queues/{_QUEUE}/take", b"", _MESSAGE))
+            yield Server(
+                f"raftnet {VERSION}",
+                web.address,
+                pids,
+                _asking(f"/queues/{_QUEUE}", _MESSAGE, b" 201 "),
+                _asking(f"/queues/{_QUEUE}/take", b"", _MESSAGE),
+            )
 
 
 @contextlib.contextmanager
 def _rabbitmq() -> Iterator[Server]:
-    headers = (f"Authorization: {httpbenchrabbitmq.AUTHORIZATION}\r\n"
-               "Content-Type: application/json\r\n")
-    put = {"properties": {"delivery_mode": 2}, "routing_key": _QUEUE,
-           "payload": _MESSAGE.decode(), "payload_encoding": "string"}
+    headers = (
+        f"Authorization: {httpbenchrabbitmq.AUTHORIZATION}\r\nContent-Type: application/json\r\n"
+    )
+    put = {
+        "properties": {"delivery_mode": 2},
+        "routing_key": _QUEUE,
+        "payload": _MESSAGE.decode(),
+        "payload_encoding": "string",
+    }
     take = {"count": 1, "ackmode": "ack_requeue_false", "encoding": "auto"}
     with httpbenchrabbitmq.rabbitmq(_QUEUE) as found:
-        yield Server(f"RabbitMQ {found.version}", found.address, [found.pid],
-                     _asking("/api/exchanges/%2F/amq.default/publish", json.dumps(put).encode(),
-                             b'"routed":true', headers),
-                     _asking(f"/api/queues/%2F/{_QUEUE}/get", json.dumps(take).encode(), _MESSAGE,
-                             headers))
+        yield Server(
+            f"RabbitMQ {found.version}",
+            found.address,
+            [found.pid],
+            _asking(
+                "/api/exchanges/%2F/amq.default/publish",
+                json.dumps(put).encode(),
+                b'"routed":true',
+                headers,
+            ),
+            _asking(f"/api/queues/%2F/{_QUEUE}/get", json.dumps(take).encode(), _MESSAGE, headers),
+        )
 
 
 def measure(servers: list[Server], clients: int, rounds: int, seconds: float) -> list[dict]:
     """The medians, a row for each operation and server."""
     found: dict[tuple[str, str], list[Measured]] = {
-        (operation, server.name): [] for operation in _OPERATIONS for server in servers}
+        (operation, server.name): [] for operation in _OPERATIONS for server in servers
+    }
     for number in range(rounds + 1):
         for server in servers if number % 2 else reversed(servers):
             # New connections for each turn, because RabbitMQ closes idle ones.
             with Load(server.address, server.pids, clients) as load:
                 put = load.run(server.put, seconds)
                 take = load.run(server.take, count=put.answers)
-            if number:                  # the first time, much is new to it
+            if number:  # the first time, much is new to it
                 found["put", server.name].append(put)
                 found["take", server.name].append(take)
-    return [{"clients": clients, "operation": operation, "server": name,
-             "requests_per_s": round(statistics.median(
-                 [each.answers / each.took for each in all_])),
-             "p50_ms": round(statistics.median([each.p50 for each in all_]) * 1e3, 2),
-             "p99_ms": round(statistics.median([each.p99 for each in all_]) * 1e3, 2),
-             "cpu_us": round(statistics.median([each.cpu / each.answers for each in all_]) * 1e6)}
-            for (operation, name), all_ in found.items()]
+    return [
+        {
+            "clients": clients,
+            "operation": operation,
+            "server": name,
+            "requests_per_s": round(statistics.median([each.answers / each.took for each in all_])),
+            "p50_ms": round(statistics.median([each.p50 for each in all_]) * 1e3, 2),
+            "p99_ms": round(statistics.median([each.p99 for each in all_]) * 1e3, 2),
+            "cpu_us": round(statistics.median([each.cpu / each.answers for each in all_]) * 1e6),
+        }
+        for (operation, name), all_ in found.items()
+    ]
 
 
 def _line(row: dict) -> str:
     """For people."""
     clients = f"{row['clients']} client" + "s" * (row["clients"] > 1)
-    return (f"{clients:11} {_OPERATIONS[row['operation']]:13} {row['server']:16}"
-            f"{row['requests_per_s']:9,}/s {row['p50_ms']:8.2f} {row['p99_ms']:8.2f} ms"
-            f"{row['cpu_us']:8,} us")
+    return (
+        f"{clients:11} {_OPERATIONS[row['operation']]:13} {row['server']:16}"
+        f"{row['requests_per_s']:9,}/s {row['p50_ms']:8.2f} {row['p99_ms']:8.2f} ms"
+        f"{row['cpu_us']:8,} us"
+    )
 
 
 # --- the command line
+
 
 def _counts(text: str) -> list[int]:
     counts = text.split(",")
@@ -145,19 +173,43 @@ def _others(text: str) -> list[str]:
 
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
-        prog="httpbench.py", description=_DESCRIPTION, epilog=_EPILOG,
-        formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--beside", type=_others, default=[], metavar="NAME,...",
-                        help=f"other servers to measure for comparison: {','.join(_OTHERS)}")
-    parser.add_argument("--clients", type=_counts, default=CLIENTS, metavar="N,...",
-                        help="numbers of concurrent clients; each number is measured separately "
-                        f"(default: {','.join(map(str, CLIENTS))})")
-    parser.add_argument("--rounds", type=int, default=ROUNDS, metavar="N",
-                        help="report the median of this many rounds (default: %(default)s)")
-    parser.add_argument("--seconds", type=kinds.wait, default=SECONDS, metavar="TIME",
-                        help="how long to enqueue in each round, in seconds (default: %(default)s)")
-    parser.add_argument("--json", action="store_true", help="print one JSON object per line "
-                        "instead of the table")
+        prog="httpbench.py",
+        description=_DESCRIPTION,
+        epilog=_EPILOG,
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+    )
+    parser.add_argument(
+        "--beside",
+        type=_others,
+        default=[],
+        metavar="NAME,...",
+        help=f"other servers to measure for comparison: {','.join(_OTHERS)}",
+    )
+    parser.add_argument(
+        "--clients",
+        type=_counts,
+        default=CLIENTS,
+        metavar="N,...",
+        help="numbers of concurrent clients; each number is measured separately "
+        f"(default: {','.join(map(str, CLIENTS))})",
+    )
+    parser.add_argument(
+        "--rounds",
+        type=int,
+        default=ROUNDS,
+        metavar="N",
+        help="report the median of this many rounds (default: %(default)s)",
+    )
+    parser.add_argument(
+        "--seconds",
+        type=kinds.wait,
+        default=SECONDS,
+        metavar="TIME",
+        help="how long to enqueue in each round, in seconds (default: %(default)s)",
+    )
+    parser.add_argument(
+        "--json", action="store_true", help="print one JSON object per line instead of the table"
+    )
     return parser
 
 
@@ -167,7 +219,7 @@ def main() -> int:
     arguments = parser.parse_args()
     if arguments.rounds < 1 or arguments.seconds <= 0:
         parser.error("--rounds must be 1 or more, and --seconds must be above 0")
-    signal.signal(signal.SIGTERM, signal.default_int_handler)   # it cleans up as Ctrl-C does
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # it cleans up as Ctrl-C does
     begins = [_raftnet()]
     if arguments.beside:
         why = httpbenchrabbitmq.missing()
@@ -179,8 +231,11 @@ def main() -> int:
         with contextlib.ExitStack() as stack:
             servers = [stack.enter_context(each) for each in begins]
             if not arguments.json:
-                print(f"load average at the start: {os.getloadavg()[0]:.1f}\n{'':43}requests      "
-                      "p50      p99   CPU/req.", flush=True)
+                print(
+                    f"load average at the start: {os.getloadavg()[0]:.1f}\n{'':43}requests      "
+                    "p50      p99   CPU/req.",
+                    flush=True,
+                )
             for clients in arguments.clients:
                 for row in measure(servers, clients, arguments.rounds, arguments.seconds):
                     print(json.dumps(row) if arguments.json else _line(row), flush=True)

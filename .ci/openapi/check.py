@@ -27,8 +27,8 @@ from raftnet.localcluster.processes import (  # from this checkout
 )
 from raftnet.localcluster.webprocess import WebProcess
 
-SEED, EXAMPLES = 1, 60          # of each operation
-REQUEST_S = 120                 # only a guard against hanging
+SEED, EXAMPLES = 1, 60  # of each operation
+REQUEST_S = 120  # only a guard against hanging
 # A watch has no end. What changes the members would have nodes connect to addresses that are made
 # up, and end the cluster that is asked.
 LEFT_OUT = "^/(watch|cluster/.*)$"
@@ -42,15 +42,37 @@ def main(program: str, more: list[str]) -> int:
             web.start()
             wait_until(lambda: port_is_taken(web.address), READY_S, "the web process")
             return subprocess.run(
-                [program, "--config-file", f"{HERE}/schemathesis.toml", "run",
-                 f"http://{web.address}/openapi.json", "--seed", str(SEED), "--max-examples",
-                 str(EXAMPLES), "--phases", "coverage", "--exclude-path-regex",
-                 LEFT_OUT, "--continue-on-failure", "--no-shrink", "--warnings", "off",
-                 "--suppress-health-check", "too_slow", "--request-timeout", str(REQUEST_S),
-                 "--generation-database", "none", *more],
-                cwd=cluster.directory, check=False,
-                env=os.environ | {"SCHEMATHESIS_HOOKS": "hooks", "PYTHONPATH": HERE,
-                                  "PYTHONHASHSEED": "0"}).returncode
+                [
+                    program,
+                    "--config-file",
+                    f"{HERE}/schemathesis.toml",
+                    "run",
+                    f"http://{web.address}/openapi.json",
+                    "--seed",
+                    str(SEED),
+                    "--max-examples",
+                    str(EXAMPLES),
+                    "--phases",
+                    "coverage",
+                    "--exclude-path-regex",
+                    LEFT_OUT,
+                    "--continue-on-failure",
+                    "--no-shrink",
+                    "--warnings",
+                    "off",
+                    "--suppress-health-check",
+                    "too_slow",
+                    "--request-timeout",
+                    str(REQUEST_S),
+                    "--generation-database",
+                    "none",
+                    *more,
+                ],
+                cwd=cluster.directory,
+                check=False,
+                env=os.environ
+                | {"SCHEMATHESIS_HOOKS": "hooks", "PYTHONPATH": HERE, "PYTHONHASHSEED": "0"},
+            ).returncode
 
 
 if __name__ == "__main__":

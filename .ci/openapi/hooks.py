@@ -19,9 +19,12 @@ _JOBS = "neither a topic nor a long name"
 _KEY = "Idempotency-Key"
 _KEY_NUMBERS = itertools.count(1)
 _PLAIN = r"([0-9]+(\.[0-9]+)?|true|false)?"
-_SPELLINGS = {"boolean": "(?i)(0|1|true|false|yes|no|on|off)?", "integer": r"\+?\d+",
-              "number": r"(?i)\+?[\d.,]+\s*(ms|s|m|h|d)?"}
-_PARSED_AS = {"every": {"type": "number"}, "ids": {"type": "integer"}}      # unlike their schemas
+_SPELLINGS = {
+    "boolean": "(?i)(0|1|true|false|yes|no|on|off)?",
+    "integer": r"\+?\d+",
+    "number": r"(?i)\+?[\d.,]+\s*(ms|s|m|h|d)?",
+}
+_PARSED_AS = {"every": {"type": "number"}, "ids": {"type": "integer"}}  # unlike their schemas
 
 
 @schemathesis.hook  # type: ignore[untyped-decorator]
@@ -35,7 +38,7 @@ def before_call(_: Any, case: Any, __: Any) -> None:
     """Whatever is invalid stays as it is."""
     with contextlib.suppress(AttributeError, KeyError, TypeError, ValueError):
         if 0 < float(str(case.query["wait"])) <= _LONGEST_S:
-            case.query["wait"] = 0.001      # a string would make the request count as invalid
+            case.query["wait"] = 0.001  # a string would make the request count as invalid
     with contextlib.suppress(AttributeError, KeyError, TypeError):
         if "keep" in case.query and 0 < len(unquote(case.path_parameters["queue"])) <= _NAME_MAX:
             case.path_parameters["queue"] = _JOBS
@@ -47,16 +50,21 @@ def before_call(_: Any, case: Any, __: Any) -> None:
 @schemathesis.hook  # type: ignore[untyped-decorator]
 def filter_failure(_: Any, failure: Any, case: Any, response: Any) -> bool:
     """Return False if the response is right although the schema alone suggests otherwise."""
-    values = [*parse_qsl(urlsplit(response.request.url).query),
-              *((name, unquote(str(part))) for name, part in case.path_parameters.items())]
+    values = [
+        *parse_qsl(urlsplit(response.request.url).query),
+        *((name, unquote(str(part))) for name, part in case.path_parameters.items()),
+    ]
     match type(failure).__name__:
         case "RejectedPositiveData":
             return not _is_over_byte_limit([values, case.body], response)
         case "AcceptedNegativeData":
-            schemas = {each.name: each.definition["schema"]
-                       for each in case.operation.iter_parameters()} | _PARSED_AS
-            return not (_is_valid_only_as_read(case) or any(
-                _is_other_spelling(text, schemas.get(name, {})) for name, text in values))
+            schemas = {
+                each.name: each.definition["schema"] for each in case.operation.iter_parameters()
+            } | _PARSED_AS
+            return not (
+                _is_valid_only_as_read(case)
+                or any(_is_other_spelling(text, schemas.get(name, {})) for name, text in values)
+            )
     return True
 
 
@@ -64,8 +72,13 @@ def _is_over_byte_limit(sent: object, response: Any) -> bool:
     """Return whether a text exceeds the limit that the error names, but only in bytes. `maxLength`
     counts characters."""
     limit = re.search(r"(?:1 to|at most) (\d+) bytes", response.text)
-    return response.status_code == 400 and limit is not None and any(
-        len(text) <= int(limit[1]) < len(text.encode(errors="replace")) for text in _texts(sent))
+    return (
+        response.status_code == 400
+        and limit is not None
+        and any(
+            len(text) <= int(limit[1]) < len(text.encode(errors="replace")) for text in _texts(sent)
+        )
+    )
 
 
 def _texts(value: object) -> Iterator[str]:
@@ -81,7 +94,9 @@ def _is_other_spelling(text: str, schema: dict[str, Any]) -> bool:
     a value with spaces around it."""
     return not re.fullmatch(_PLAIN, text) and any(
         re.fullmatch(_SPELLINGS[each["type"]], text.strip())
-        for each in schema.get("anyOf", [schema]) if each.get("type") in _SPELLINGS)
+        for each in schema.get("anyOf", [schema])
+        if each.get("type") in _SPELLINGS
+    )
 
 
 def _is_valid_only_as_read(case: Any) -> bool:
@@ -99,6 +114,7 @@ def _as_read(value: object) -> object:
         return [_as_read(each) for each in value]
     if isinstance(value, dict):
         optional = ("delay", "priority", "ttl") if "enqueue" in value else ()
-        return {name: _as_read(each) for name, each in value.items()
-                if each or name not in optional}
+        return {
+            name: _as_read(each) for name, each in value.items() if each or name not in optional
+        }
     return round(value, 3) if isinstance(value, float) and value > 1 else value

@@ -44,7 +44,7 @@ class Attempts:
         def apply_and_observe(*arguments: Any, **options: Any) -> Any:
             request = getattr(options.get("accept_callback"), "__self__", None)
             leased = getattr(getattr(request, "message", None), "leased", None)
-            if leased is not None:      # extensions such as celery-batches submit other work too
+            if leased is not None:  # extensions such as celery-batches submit other work too
                 options |= _Attempt(self, request, leased).callbacks_before(options)
             return apply(*arguments, **options)
 
@@ -89,17 +89,25 @@ class _Attempt:
             "error_callback": self._on_error,
             "timeout_callback": self._on_time_limit,
         }
-        return {name: functools.partial(_call_both, observer, options[name])
-                for name, observer in observers.items() if options.get(name)}
+        return {
+            name: functools.partial(_call_both, observer, options[name])
+            for name, observer in observers.items()
+            if options.get(name)
+        }
 
     def as_running_job(self) -> RunningJob:
         assert self._started is not None
         retries = self._request.request_dict.get("retries")
-        if not isinstance(retries, int) or retries < 0:     # any program can write a header
+        if not isinstance(retries, int) or retries < 0:  # any program can write a header
             retries = 0
-        return RunningJob(self._leased.id, _name(self._request.name),
-                          attempt=retries + self._leased.deliveries, started=self._started,
-                          state="running", task_id=_name(self._request.id))
+        return RunningJob(
+            self._leased.id,
+            _name(self._request.name),
+            attempt=retries + self._leased.deliveries,
+            started=self._started,
+            state="running",
+            task_id=_name(self._request.id),
+        )
 
     def _on_start(self, _pid: int, started: float) -> None:
         self._started = min(started, time.monotonic())
@@ -109,7 +117,7 @@ class _Attempt:
         if isinstance(result, tuple):
             is_error, value, duration_s = result
             self._end(outcomes.of_return(is_error, value, duration_s), duration_s)
-        else:       # in a thread, the task has raised an exception such as SystemExit
+        else:  # in a thread, the task has raised an exception such as SystemExit
             self._on_error(result)
 
     def _on_error(self, exception_info: Any, **_options: Any) -> None:
@@ -127,15 +135,19 @@ class _Attempt:
         if duration_s is None:
             duration_s = time.monotonic() - self._started
         self._attempts.note_stopped(self)
-        self._attempts.add_ended(EndedAttempt(self.queue, self._leased.id,
-                                              _name(self._request.name), outcome, duration_s))
+        self._attempts.add_ended(
+            EndedAttempt(
+                self.queue, self._leased.id, _name(self._request.name), outcome, duration_s
+            )
+        )
 
 
-def _call_both(observer: Callable[..., None], callback: Callable[..., Any], /, *arguments: Any,
-               **options: Any) -> Any:
+def _call_both(
+    observer: Callable[..., None], callback: Callable[..., Any], /, *arguments: Any, **options: Any
+) -> Any:
     try:
         observer(*arguments, **options)
-    except Exception as error:      # noqa: BLE001  # the figures must never fail a task
+    except Exception as error:  # noqa: BLE001  # the figures must never fail a task
         failures.warn("count a task", repr(error))
     return callback(*arguments, **options)
 

@@ -34,13 +34,13 @@ from raftnet.client.running import wait_for_new_key
 from raftnet.config import WireConfig
 from raftnet.wire.reservedkeys import CELERY_CHORD, CELERY_GROUP, CELERY_RESULT
 
-Meta = dict[str, Any]       # Celery's record of a task's state and result
+Meta = dict[str, Any]  # Celery's record of a task's state and result
 
-_CHORD_TTL_S_MIN = 7 * 24 * 3600    # a member's outcome must last until the slowest member ends
+_CHORD_TTL_S_MIN = 7 * 24 * 3600  # a member's outcome must last until the slowest member ends
 _VALUE_BYTES_MAX = WireConfig().message_bytes_max
 _TRACEBACK_CHARACTERS_KEPT = 10_000
 _ENDS_OF_RUNS = states.READY_STATES | {states.RETRY}
-_TRANSPORT_PREFIX = re.compile(r"^[\w.:]+\+")      # as in raftnet.celery:Transport+raftnet://
+_TRANSPORT_PREFIX = re.compile(r"^[\w.:]+\+")  # as in raftnet.celery:Transport+raftnet://
 
 
 class Backend(KeyValueStoreBackend):
@@ -57,8 +57,9 @@ class Backend(KeyValueStoreBackend):
         cluster_url = self.url
         if not has_addresses(cluster_url):
             cluster_url = _url_of_broker(conf.broker_write_url)
-        cluster = cluster_of(cluster_url, {**conf.broker_transport_options,
-                                           **conf.result_backend_transport_options})
+        cluster = cluster_of(
+            cluster_url, {**conf.broker_transport_options, **conf.result_backend_transport_options}
+        )
         if conf.get("redis_backend_use_ssl"):
             warn_unless_encrypted(cluster.client, "redis_backend_use_ssl")
         self._client = cluster.client
@@ -103,17 +104,26 @@ class Backend(KeyValueStoreBackend):
 
     # --- storing results
 
-    def _store_result(self, task_id: str, result: Any, state: str, traceback: str | None = None,
-                      request: Any = None, **_options: Any) -> Any:
+    def _store_result(
+        self,
+        task_id: str,
+        result: Any,
+        state: str,
+        traceback: str | None = None,
+        request: Any = None,
+        **_options: Any,
+    ) -> Any:
         write = self._result_write(task_id, result, state, traceback, request)
         self._store(write, state, request)
         return result
 
-    def _result_write(self, task_id: str, result: Any, state: str, traceback: str | None,
-                      request: Any) -> Operation:
+    def _result_write(
+        self, task_id: str, result: Any, state: str, traceback: str | None, request: Any
+    ) -> Operation:
         """Return the put that stores an encoded result."""
-        meta = self._get_result_meta(result=result, state=state, traceback=traceback,
-                                     request=request)
+        meta = self._get_result_meta(
+            result=result, state=state, traceback=traceback, request=request
+        )
         meta["task_id"] = task_id
         value = self.encode(meta)
         if len(value) > _VALUE_BYTES_MAX:
@@ -126,9 +136,13 @@ class Backend(KeyValueStoreBackend):
         return {"put": self.get_key_for_task(task_id), "value": value, "ttl": _ttl_s(expires_s)}
 
     def _store(self, write: Operation, state: str, request: Any) -> None:
-        put = functools.partial(self._states.put, write, self._is_success,
-                                has_run_before=_has_run_before(request),
-                                ends_run=state in _ENDS_OF_RUNS)
+        put = functools.partial(
+            self._states.put,
+            write,
+            self._is_success,
+            has_run_before=_has_run_before(request),
+            ends_run=state in _ENDS_OF_RUNS,
+        )
         failures.send("store a result", put, wait_for_room=True)
 
     def _is_success(self, value: bytes) -> bool:
@@ -139,12 +153,17 @@ class Backend(KeyValueStoreBackend):
     def on_task_call(self, producer: Any, task_id: str) -> None:
         self._last_called_id = task_id
 
-    def wait_for_pending(self, result: Any, timeout: float | None = None,
-                         interval: float | None = None, no_ack: bool = True,
-                         on_message: Callable[[Meta], None] | None = None,
-                         on_interval: Callable[[], None] | None = None,
-                         callback: Callable[[str, Any], None] | None = None,
-                         propagate: bool = True) -> Any:
+    def wait_for_pending(
+        self,
+        result: Any,
+        timeout: float | None = None,
+        interval: float | None = None,
+        no_ack: bool = True,
+        on_message: Callable[[Meta], None] | None = None,
+        on_interval: Callable[[], None] | None = None,
+        callback: Callable[[str, Any], None] | None = None,
+        propagate: bool = True,
+    ) -> Any:
         self._ensure_not_eager()
         deadline = patience.deadline_of_get() or patience.deadline_after(timeout)
         meta = None
@@ -157,7 +176,7 @@ class Backend(KeyValueStoreBackend):
 
         result._maybe_set_cache(meta)
         if meta["status"] in states.PROPAGATE_STATES and on_interval is not None:
-            on_interval()       # raises the error of a failed parent, such as a chord's member
+            on_interval()  # raises the error of a failed parent, such as a chord's member
         return result.maybe_throw(propagate=propagate, callback=callback)
 
     def _wait_briefly(self, task_id: str, deadline: float) -> Meta | None:
@@ -187,12 +206,17 @@ class Backend(KeyValueStoreBackend):
         for task_id, meta in self.get_many(members, **options):
             yield task_id, members[task_id]._maybe_set_cache(meta)
 
-    def get_many(self, task_ids: Iterable[str], timeout: float | None = None,
-                 interval: float | None = None, no_ack: bool = True,
-                 on_message: Callable[[Meta], None] | None = None,
-                 on_interval: Callable[[], None] | None = None, max_iterations: int | None = None,
-                 READY_STATES: frozenset[str] = states.READY_STATES,    # Celery's name
-                 ) -> Iterator[tuple[str, Meta]]:
+    def get_many(
+        self,
+        task_ids: Iterable[str],
+        timeout: float | None = None,
+        interval: float | None = None,
+        no_ack: bool = True,
+        on_message: Callable[[Meta], None] | None = None,
+        on_interval: Callable[[], None] | None = None,
+        max_iterations: int | None = None,
+        READY_STATES: frozenset[str] = states.READY_STATES,  # Celery's name
+    ) -> Iterator[tuple[str, Meta]]:
         """Yield each task's id and Meta as it ends. `on_message` also gets the states before.
 
         `interval` is for backends that poll, and is ignored."""
@@ -202,13 +226,13 @@ class Backend(KeyValueStoreBackend):
         deadline = patience.deadline_after(timeout)
         updates = results.follow(self._client, list(pending), self.task_keyprefix, deadline)
         iterations = 0
-        with contextlib.closing(updates):       # a traceback must not keep the watch running
+        with contextlib.closing(updates):  # a traceback must not keep the watch running
             for update in updates:
                 if update is None:
                     iterations += 1
                     if iterations == max_iterations:
                         return
-                    if on_interval is not None:     # it may read states
+                    if on_interval is not None:  # it may read states
                         with contextlib.suppress(failures.UnavailableError):
                             on_interval()
                 elif update.key in pending:
@@ -230,8 +254,11 @@ class Backend(KeyValueStoreBackend):
         # lazy header is not a list, and must not be consumed here.
         if type(members) is list and any(isinstance(member, GroupResult) for member in members):
             header = self.app.GroupResult(group_id, members)
-            self._set_for(self.get_key_for_group(group_id),
-                          self.encode({"result": header.as_tuple()}), self._chord_ttl_s())
+            self._set_for(
+                self.get_key_for_group(group_id),
+                self.encode({"result": header.as_tuple()}),
+                self._chord_ttl_s(),
+            )
 
     def set_chord_size(self, group_id: str, chord_size: int) -> None:
         set_size = functools.partial(self._chord(group_id).set_size, chord_size)
@@ -241,8 +268,14 @@ class Backend(KeyValueStoreBackend):
         add = functools.partial(self._chord(chord_id).add_member, result.id)
         failures.send("add to a chord", add)
 
-    def mark_as_done(self, task_id: str, result: Any, request: Any = None,
-                     store_result: bool = True, state: str = states.SUCCESS) -> None:
+    def mark_as_done(
+        self,
+        task_id: str,
+        result: Any,
+        request: Any = None,
+        store_result: bool = True,
+        state: str = states.SUCCESS,
+    ) -> None:
         """Store a success. A chord's member is counted first, or in the same transaction."""
         is_member = request is not None and request.chord and request.group
         if not is_member or not store_result or request.ignore_result:
@@ -255,8 +288,9 @@ class Backend(KeyValueStoreBackend):
         if request.group and request.id:
             self._end_member(request, state, result, result_write=None)
 
-    def _end_member(self, request: Any, state: str, result: Any,
-                    result_write: Operation | None) -> None:
+    def _end_member(
+        self, request: Any, state: str, result: Any, result_write: Operation | None
+    ) -> None:
         def store_result() -> None:
             if result_write is not None:
                 self._store(result_write, state, request)
@@ -264,8 +298,9 @@ class Backend(KeyValueStoreBackend):
         chord = self._chord(request.group)
         # One task id can stand at several positions, if its signature was frozen.
         member = f"{request.group_index}.{request.id}"
-        outcome = chordbody.Outcome(request.id, request.group_index, state,
-                                    self.encode_result(result, state))
+        outcome = chordbody.Outcome(
+            request.id, request.group_index, state, self.encode_result(result, state)
+        )
         count = functools.partial(chord.count, member, self.encode(list(outcome)), result_write)
         counted = failures.send("store a result", count, wait_for_room=True)
         if counted is Counted.BEFORE:
@@ -299,7 +334,7 @@ def _url_of_broker(setting: str | list[str] | None) -> str:
 
 def _has_run_before(request: Any) -> bool:
     """Return whether another process has probably stored a state of this task."""
-    if workerprocess.is_main_process():     # it reports on a task of its pool, such as a lost one
+    if workerprocess.is_main_process():  # it reports on a task of its pool, such as a lost one
         return True
     delivery = getattr(request, "delivery_info", None) or {}
     return bool(getattr(request, "retries", 0) or delivery.get("redelivered"))

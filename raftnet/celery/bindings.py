@@ -21,7 +21,7 @@ from raftnet.client.calls.retrying import may_heal
 from raftnet.client.core.process import halt_if_forked, this_process
 from raftnet.wire.reservedkeys import CELERY_BINDING
 
-_LIFETIME_IN_LEASES = 4     # a temporary binding is renewed once per lease time
+_LIFETIME_IN_LEASES = 4  # a temporary binding is renewed once per lease time
 _RENEWING = "renew the binding of a temporary queue"
 
 
@@ -31,8 +31,8 @@ class Binding(NamedTuple):
     exchange: str
     exchange_type: str
     routing_key: str
-    queue: str              # raftnet's name for the queue
-    message_ttl_s: float    # 0 for a durable binding
+    queue: str  # raftnet's name for the queue
+    message_ttl_s: float  # 0 for a durable binding
 
     @property
     def is_temporary(self) -> bool:
@@ -48,8 +48,8 @@ class Bindings:
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
         self._client = cluster.client
-        self._temporary: dict[Binding, str] = {}    # this connection's bindings, and their keys
-        self._lock = threading.Lock()               # so that no renewal restores a deleted key
+        self._temporary: dict[Binding, str] = {}  # this connection's bindings, and their keys
+        self._lock = threading.Lock()  # so that no renewal restores a deleted key
         self._closed = threading.Event()
         self._renewer: threading.Thread | None = None
 
@@ -96,8 +96,9 @@ class Bindings:
         self._put_temporary(binding, key)
         self._temporary[binding] = key
         if self._renewer is None:
-            self._renewer = threading.Thread(target=self._renew_until_closed, daemon=True,
-                                             name="raftnet bindings")
+            self._renewer = threading.Thread(
+                target=self._renew_until_closed, daemon=True, name="raftnet bindings"
+            )
             self._renewer.start()
 
     def _renew_until_closed(self) -> None:

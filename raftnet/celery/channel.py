@@ -34,7 +34,7 @@ class _Unsettled(NamedTuple):
 
     keeper: LeaseKeeper
     message_id: int
-    has_slot: bool      # in the prefetch; a message from basic_get has none
+    has_slot: bool  # in the prefetch; a message from basic_get has none
 
 
 class Channel(virtual.Channel):
@@ -51,43 +51,56 @@ class Channel(virtual.Channel):
         self._prefetch = Prefetch()
         # By raftnet's name for the queue. A keeper lasts while it has a consumer or messages.
         self._keepers: WeakValueDictionary[str, LeaseKeeper] = WeakValueDictionary()
-        self._active: dict[str, Consumer] = {}              # by consumer tag
-        self._cancelled: list[Consumer] = []                # whose threads may still be running
-        self._unsettled: dict[str, _Unsettled] = {}         # by delivery tag
+        self._active: dict[str, Consumer] = {}  # by consumer tag
+        self._cancelled: list[Consumer] = []  # whose threads may still be running
+        self._unsettled: dict[str, _Unsettled] = {}  # by delivery tag
 
     # --- declaring
 
-    def exchange_declare(self, exchange: str | None = None, type: str = "direct", *arguments: Any,
-                         **options: Any) -> None:
+    def exchange_declare(
+        self, exchange: str | None = None, type: str = "direct", *arguments: Any, **options: Any
+    ) -> None:
         if type and type not in self.exchange_types:
-            raise OperationalError(f"raftnet has no exchanges of the type {type!r}: make "
-                                   f"{exchange!r} a direct, topic or fanout exchange")
+            raise OperationalError(
+                f"raftnet has no exchanges of the type {type!r}: make "
+                f"{exchange!r} a direct, topic or fanout exchange"
+            )
         super().exchange_declare(exchange, type, *arguments, **options)
 
     def prepare_queue_arguments(self, arguments: dict[str, Any], **options: Any) -> dict[str, Any]:
         return to_rabbitmq_queue_arguments(arguments, **options)
 
-    def _new_queue(self, queue: str, auto_delete: bool = False, exclusive: bool = False,
-                   arguments: dict[str, Any] | None = None, **_options: Any) -> None:
+    def _new_queue(
+        self,
+        queue: str,
+        auto_delete: bool = False,
+        exclusive: bool = False,
+        arguments: dict[str, Any] | None = None,
+        **_options: Any,
+    ) -> None:
         arguments = arguments or {}
         if auto_delete or exclusive or "x-expires" in arguments:
             self._router.declare_temporary(queue, arguments)
 
-    def queue_bind(self, queue: str, exchange: str | None = None, routing_key: str = "",
-                   **_options: Any) -> None:
+    def queue_bind(
+        self, queue: str, exchange: str | None = None, routing_key: str = "", **_options: Any
+    ) -> None:
         exchange = exchange or "amq.direct"
-        bind = functools.partial(self._router.bind, queue, exchange, self.typeof(exchange).type,
-                                 routing_key or "")
+        bind = functools.partial(
+            self._router.bind, queue, exchange, self.typeof(exchange).type, routing_key or ""
+        )
         failures.send(f"bind the queue {queue!r}", bind)
 
-    def queue_unbind(self, queue: str, exchange: str | None = None, routing_key: str = "",
-                     **_options: Any) -> None:
+    def queue_unbind(
+        self, queue: str, exchange: str | None = None, routing_key: str = "", **_options: Any
+    ) -> None:
         exchange = exchange or "amq.direct"
         with failures.explained(f"unbind the queue {queue!r}"):
             self._router.unbind(queue, exchange, self.typeof(exchange).type, routing_key or "")
 
-    def queue_delete(self, queue: str, if_unused: bool = False, if_empty: bool = False,
-                     **_options: Any) -> None:
+    def queue_delete(
+        self, queue: str, if_unused: bool = False, if_empty: bool = False, **_options: Any
+    ) -> None:
         if if_empty and self._size(queue):
             return
         with failures.explained(f"delete the queue {queue!r}"):
@@ -105,8 +118,9 @@ class Channel(virtual.Channel):
 
     # --- publishing
 
-    def basic_publish(self, message: Envelope, exchange: str, routing_key: str,
-                      **_options: Any) -> None:
+    def basic_publish(
+        self, message: Envelope, exchange: str, routing_key: str, **_options: Any
+    ) -> None:
         revoked_ids = revocations.revoked_by(message, exchange)
         self._inplace_augment_message(message, exchange, routing_key)
 
@@ -131,17 +145,27 @@ class Channel(virtual.Channel):
         if destinations:
             publishing.enqueue(self._cluster, message, destinations, dedup)
         elif "task" in message["headers"]:
-            failures.warn("route a task", f"no queue is bound to the exchange {exchange!r} with "
-                                          f"the routing key {routing_key!r}; dropped")
+            failures.warn(
+                "route a task",
+                f"no queue is bound to the exchange {exchange!r} with "
+                f"the routing key {routing_key!r}; dropped",
+            )
 
     # --- consuming
 
-    def basic_qos(self, prefetch_size: int = 0, prefetch_count: int = 0,
-                  apply_global: bool = False) -> None:
+    def basic_qos(
+        self, prefetch_size: int = 0, prefetch_count: int = 0, apply_global: bool = False
+    ) -> None:
         self._prefetch.set_limit(prefetch_count or 0)
 
-    def basic_consume(self, queue: str, no_ack: bool, callback: Callable[[virtual.Message], None],
-                      consumer_tag: str, **_options: Any) -> None:
+    def basic_consume(
+        self,
+        queue: str,
+        no_ack: bool,
+        callback: Callable[[virtual.Message], None],
+        consumer_tag: str,
+        **_options: Any,
+    ) -> None:
         name = self._router.queue_name(queue)
         keeper = self._keeper_of(name)
 
@@ -151,8 +175,9 @@ class Channel(virtual.Channel):
                 callback(message)
 
         # Celery acknowledges tasks. What it does not acknowledge are commands, replies and events.
-        consumer = Consumer(self._cluster, name, self._prefetch, keeper, self._inbox, deliver,
-                            is_urgent=no_ack)
+        consumer = Consumer(
+            self._cluster, name, self._prefetch, keeper, self._inbox, deliver, is_urgent=no_ack
+        )
         self._active[consumer_tag] = consumer
         consumer.thread.start()
 
@@ -164,8 +189,9 @@ class Channel(virtual.Channel):
         self._cancelled.append(consumer)
         consumer.cancel()
 
-    def basic_get(self, queue: str, no_ack: bool = False,
-                  **_options: Any) -> virtual.Message | None:
+    def basic_get(
+        self, queue: str, no_ack: bool = False, **_options: Any
+    ) -> virtual.Message | None:
         name = self._router.queue_name(queue)
         keeper = self._keeper_of(name)
         while True:
@@ -181,8 +207,9 @@ class Channel(virtual.Channel):
     def _keeper_of(self, name: str) -> LeaseKeeper:
         return self._keepers.setdefault(name, LeaseKeeper(self._cluster, self._inbox.put_error))
 
-    def _receive(self, leased: LeasedMessage, unsettled: _Unsettled,
-                 no_ack: bool) -> virtual.Message | None:
+    def _receive(
+        self, leased: LeasedMessage, unsettled: _Unsettled, no_ack: bool
+    ) -> virtual.Message | None:
         """Return kombu's message. If the body is not one, make it a dead letter and return None."""
         tag = uuid.uuid4().hex
         self._unsettled[tag] = unsettled
@@ -191,12 +218,15 @@ class Channel(virtual.Channel):
             payload["properties"]["delivery_tag"] = tag
             payload["properties"]["delivery_info"]["redelivered"] = leased.deliveries > 1
             message = self.Message(payload, channel=self)
-        except Exception:       # noqa: BLE001  # any program can enqueue any bytes
-            failures.warn("read a message", f"message {leased.id} of the queue {leased.queue!r} "
-                                            "was not published by Celery; it is now a dead letter")
+        except Exception:  # noqa: BLE001  # any program can enqueue any bytes
+            failures.warn(
+                "read a message",
+                f"message {leased.id} of the queue {leased.queue!r} "
+                "was not published by Celery; it is now a dead letter",
+            )
             self._settle(tag, Ending.REJECT)
             return None
-        message.leased = leased     # for the figures
+        message.leased = leased  # for the figures
         # kombu has decompressed the payload. A retry or a copy must not claim to be compressed.
         message.headers.pop("compression", None)
         if no_ack:
@@ -208,7 +238,7 @@ class Channel(virtual.Channel):
     def basic_ack(self, delivery_tag: str, multiple: bool = False) -> None:
         if multiple and delivery_tag in self._unsettled:
             tags = list(self._unsettled)
-            for earlier_tag in tags[:tags.index(delivery_tag)]:
+            for earlier_tag in tags[: tags.index(delivery_tag)]:
                 self._settle(earlier_tag, Ending.ACK)
         self._settle(delivery_tag, Ending.ACK)
 

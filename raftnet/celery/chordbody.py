@@ -22,13 +22,14 @@ class Outcome(NamedTuple):
     """How a member has ended. The backend's serializer stores this as a list."""
 
     task_id: str
-    position: int | None    # in the chord's header
+    position: int | None  # in the chord's header
     state: str
-    value: Any              # the result, or the exception in its stored form
+    value: Any  # the result, or the exception in its stored form
 
 
-def start_or_fail(backend: Any, chord: Chord, request: Any,
-                  store_result: Callable[[], None]) -> None:
+def start_or_fail(
+    backend: Any, chord: Chord, request: Any, store_result: Callable[[], None]
+) -> None:
     """Start the body, or fail it if a member has failed. Also calls `store_result`, which stores
     the last member's own result."""
     body = maybe_signature(request.chord, app=backend.app)
@@ -38,7 +39,7 @@ def start_or_fail(backend: Any, chord: Chord, request: Any,
             with publishing.holding_back(chord.completion_id):
                 _publish(body, values)
                 store_result()
-        else:       # no other broker can hold the body back
+        else:  # no other broker can hold the body back
             store_result()
             _publish(body, values)
     except ChordError as error:
@@ -62,7 +63,7 @@ def _values(backend: Any, chord: Chord, group_id: str) -> list[Any]:
     """Return the body's argument, or raise ChordError."""
     try:
         outcomes = _outcomes(backend, chord)
-        header = backend.restore_group(group_id)    # saved only if it contains groups
+        header = backend.restore_group(group_id)  # saved only if it contains groups
         if header is None:
             return [outcome.value for outcome in outcomes]
         by_task_id = {outcome.task_id: outcome.value for outcome in outcomes}

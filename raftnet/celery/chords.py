@@ -21,10 +21,10 @@ from typing import Any, NamedTuple
 
 from raftnet.client import Client, StateRefusedError, Status
 
-Operation = dict[str, Any]      # of a transaction
+Operation = dict[str, Any]  # of a transaction
 
 _PARTIAL_COUNTS = 16
-_DONE_TTL_S = 3600              # how long a chord that is done ignores late duplicates of members
+_DONE_TTL_S = 3600  # how long a chord that is done ignores late duplicates of members
 _DELETES_PER_REQUEST = 500
 _BACKOFF_S_MIN = 0.004
 _BACKOFF_S_MAX = 0.5
@@ -34,27 +34,27 @@ class Counted(enum.Enum):
     """The result of counting a member."""
 
     NEW = enum.auto()
-    BEFORE = enum.auto()        # by an earlier delivery
-    LAST = enum.auto()          # now or before; the caller must start the body and call `finish`
+    BEFORE = enum.auto()  # by an earlier delivery
+    LAST = enum.auto()  # now or before; the caller must start the body and call `finish`
 
 
 class _Write(enum.Enum):
     """The result of a transaction."""
 
     DONE = enum.auto()
-    CONFLICT = enum.auto()      # another process has changed a count or the state since the read
-    REPEATED = enum.auto()      # the key that was to be created exists
+    CONFLICT = enum.auto()  # another process has changed a count or the state since the read
+    REPEATED = enum.auto()  # the key that was to be created exists
 
 
 class _State(NamedTuple):
     """The value of a chord's main key."""
 
-    size: int | None = None     # Celery sets this just before it publishes the last member
-    added: int = 0              # by `Task.add_to_chord`
-    ended: int = 0              # not including the partial counts
+    size: int | None = None  # Celery sets this just before it publishes the last member
+    added: int = 0  # by `Task.add_to_chord`
+    ended: int = 0  # not including the partial counts
     last_member: str | None = None
     is_done: bool = False
-    run: int = 0                # rises if a frozen chord, which keeps its ids, is applied again
+    run: int = 0  # rises if a frozen chord, which keeps its ids, is applied again
 
 
 class Chord:
@@ -120,7 +120,7 @@ class Chord:
         items = list(self._client.kv_list(self._run_prefix() + "ended/"))
         if len(items) < self._ended():
             return None
-        items.sort(key=lambda item: item[1])        # by version
+        items.sort(key=lambda item: item[1])  # by version
         return [value for _key, _version, value in items]
 
     def finish(self) -> None:
@@ -129,11 +129,12 @@ class Chord:
         self._write_state(_State(is_done=True, run=self._state.run), deletes)
         keys = [key for key, _version, _value in self._client.kv_list(self._run_prefix())]
         for start in range(0, len(keys), _DELETES_PER_REQUEST):
-            batch = keys[start:start + _DELETES_PER_REQUEST]
+            batch = keys[start : start + _DELETES_PER_REQUEST]
             self._client.execute([{"delete": key} for key in batch])
 
-    def _try_to_count(self, member: str, outcome: str | bytes,
-                      result_write: Operation | None) -> _Write:
+    def _try_to_count(
+        self, member: str, outcome: str | bytes, result_write: Operation | None
+    ) -> _Write:
         state = self._state
         members_left = math.inf
         if state.size is not None:
@@ -147,8 +148,12 @@ class Chord:
             writes.append(result_write)
 
         if members_left <= _PARTIAL_COUNTS:
-            return self._write_state(state._replace(ended=state.ended + 1), writes, member_key,
-                                     unchanged=self._count_keys)
+            return self._write_state(
+                state._replace(ended=state.ended + 1),
+                writes,
+                member_key,
+                unchanged=self._count_keys,
+            )
         count_key = random.choice(self._count_keys)
         writes.append(self._put(count_key, str(self._partial_counts.get(count_key, 0) + 1)))
         return self._execute(writes, [self._state_key, count_key], member_key)
@@ -184,8 +189,13 @@ class Chord:
             else:
                 self._partial_counts[key] = int(value)
 
-    def _write_state(self, state: _State, others: Sequence[Operation] = (),
-                     new_key: str | None = None, unchanged: Sequence[str] = ()) -> _Write:
+    def _write_state(
+        self,
+        state: _State,
+        others: Sequence[Operation] = (),
+        new_key: str | None = None,
+        unchanged: Sequence[str] = (),
+    ) -> _Write:
         """Replace the state that was last read, in one transaction with other operations."""
         put = self._put(self._state_key, json.dumps(state._asdict()))
         if state.is_done:
@@ -195,8 +205,9 @@ class Chord:
             self._state = state
         return write
 
-    def _execute(self, operations: list[Operation], unchanged: list[str],
-                 new_key: str | None) -> _Write:
+    def _execute(
+        self, operations: list[Operation], unchanged: list[str], new_key: str | None
+    ) -> _Write:
         """Run a transaction if these keys are as they were last read, and `new_key` is absent."""
         conditions = [{"kv": key, "version": self._versions.get(key, 0)} for key in unchanged]
         if new_key is not None:

@@ -14,7 +14,7 @@ from raftnet.input.redaction import hide_tokens
 SCHEME = "raftnet://"
 TTL_S_MAX = MachineConfig().ttl_ms_max / 1000
 _DEFAULT_LEASE_S = 30
-_DEFAULT_TIMEOUT_S = 5      # with Celery's retries, a publish fails within a web server's 30 s
+_DEFAULT_TIMEOUT_S = 5  # with Celery's retries, a publish fails within a web server's 30 s
 _OPTION_S_MAX = 3600
 
 
@@ -22,7 +22,7 @@ class Cluster(NamedTuple):
     """A client, with the options that apply to it."""
 
     client: Client
-    prefix: str                 # the start of the name of every queue and key
+    prefix: str  # the start of the name of every queue and key
     lease_s: float
     has_redis_priorities: bool  # 0 is the highest priority
     publishes_figures: bool
@@ -43,30 +43,37 @@ def cluster_of(url: str, options: Mapping[str, Any]) -> Cluster:
     prefix = options.get("global_keyprefix") or ""
     if not isinstance(prefix, str):
         raise ImproperlyConfigured(
-            f"raftnet: the transport option global_keyprefix must be a string, not {prefix!r}")
+            f"raftnet: the transport option global_keyprefix must be a string, not {prefix!r}"
+        )
     timeout_s = _seconds(options, "timeout_s", _DEFAULT_TIMEOUT_S)
-    return Cluster(client=_shared_client(url, timeout_s),
-                   prefix=prefix,
-                   lease_s=_seconds(options, "lease_s", _DEFAULT_LEASE_S),
-                   has_redis_priorities=bool(options.get("redis_priorities")),
-                   publishes_figures=_switch(options, "publish_figures", default=True))
+    return Cluster(
+        client=_shared_client(url, timeout_s),
+        prefix=prefix,
+        lease_s=_seconds(options, "lease_s", _DEFAULT_LEASE_S),
+        has_redis_priorities=bool(options.get("redis_priorities")),
+        publishes_figures=_switch(options, "publish_figures", default=True),
+    )
 
 
 def check_single_url(urls: Sequence[str]) -> None:
     """Refuse a list of alternative URLs. kombu loses their ports and tokens when it switches."""
     if len(urls) > 1:
-        raise ImproperlyConfigured("raftnet: the broker must have one URL; list the nodes in it "
-                                   f"with commas, as in {SCHEME}HOST:PORT,HOST:PORT")
+        raise ImproperlyConfigured(
+            "raftnet: the broker must have one URL; list the nodes in it "
+            f"with commas, as in {SCHEME}HOST:PORT,HOST:PORT"
+        )
 
 
-@functools.cache        # once, not for each connection
+@functools.cache  # once, not for each connection
 def warn_unless_encrypted(client: Client, setting: str) -> None:
     """Warn that one of Celery's settings for TLS, which the application has set, is ignored."""
     if client.endpoint.credentials:
         return
     failures.log.warning(
         "raftnet ignores %s, and its connections are not encrypted. For TLS, start the nodes with "
-        "--secret, and use the URL that `raftnet token create NAME` prints", setting)
+        "--secret, and use the URL that `raftnet token create NAME` prints",
+        setting,
+    )
 
 
 def has_addresses(url: str) -> bool:
@@ -99,14 +106,17 @@ def _check_no_database(url: str) -> None:
         raise ImproperlyConfigured(
             f"raftnet: the URL ends with {hide_tokens('/' + path)!r}, but a cluster has no "
             "databases or virtual hosts; remove that, and separate applications with the transport "
-            "option global_keyprefix")
+            "option global_keyprefix"
+        )
 
 
 def _seconds(options: Mapping[str, Any], name: str, default: float) -> float:
     seconds = options.get(name, default)
     if not isinstance(seconds, int | float) or not 1 <= seconds <= _OPTION_S_MAX:
-        raise ImproperlyConfigured(f"raftnet: the transport option {name} must be a number of "
-                                   f"seconds from 1 to {_OPTION_S_MAX}, not {seconds!r}")
+        raise ImproperlyConfigured(
+            f"raftnet: the transport option {name} must be a number of "
+            f"seconds from 1 to {_OPTION_S_MAX}, not {seconds!r}"
+        )
     return seconds
 
 
@@ -116,14 +126,15 @@ def _switch(options: Mapping[str, Any], name: str, default: bool) -> bool:
     word = str(value).lower()
     if word not in ("true", "false", "1", "0"):
         raise ImproperlyConfigured(
-            f"raftnet: the transport option {name} must be True or False, not {value!r}")
+            f"raftnet: the transport option {name} must be True or False, not {value!r}"
+        )
     return word in ("true", "1")
 
 
 @functools.cache
 def _shared_client(url: str, timeout_s: float) -> Client:
     """Celery creates many connections and backends. One client serves all threads and forks."""
-    servers = None      # the client reads the environment
+    servers = None  # the client reads the environment
     if "@" in url:
         servers = url
     elif has_addresses(url):

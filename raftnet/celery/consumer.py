@@ -16,8 +16,16 @@ class Consumer:
     """Leases messages once its `thread` is started. `deliver` is called in the event loop's thread,
     with a message that occupies a slot."""
 
-    def __init__(self, cluster: Cluster, queue: str, prefetch: Prefetch, keeper: LeaseKeeper,
-                 inbox: Inbox, deliver: Callable[[LeasedMessage], None], is_urgent: bool) -> None:
+    def __init__(
+        self,
+        cluster: Cluster,
+        queue: str,
+        prefetch: Prefetch,
+        keeper: LeaseKeeper,
+        inbox: Inbox,
+        deliver: Callable[[LeasedMessage], None],
+        is_urgent: bool,
+    ) -> None:
         self.thread = threading.Thread(target=self._fetch, name="raftnet consumer", daemon=True)
         self._fetcher = Fetcher(cluster, queue, prefetch, keeper)
         self._prefetch = prefetch
@@ -25,8 +33,8 @@ class Consumer:
         self._inbox = inbox
         self._deliver = deliver
         self._is_urgent = is_urgent
-        self._lock = threading.RLock()      # a signal handler of Celery may call `cancel`
-        self._undelivered: set[int] = set()     # the ids of the messages in the inbox
+        self._lock = threading.RLock()  # a signal handler of Celery may call `cancel`
+        self._undelivered: set[int] = set()  # the ids of the messages in the inbox
         self._is_cancelled = False
 
     def cancel(self) -> None:
@@ -40,7 +48,7 @@ class Consumer:
         try:
             for messages in self._fetcher.batches():
                 self._arrive(messages)
-        except Exception as error:      # noqa: BLE001  # the event loop raises it
+        except Exception as error:  # noqa: BLE001  # the event loop raises it
             self._inbox.put_error(error)
 
     def _arrive(self, messages: list[LeasedMessage]) -> None:
@@ -57,7 +65,7 @@ class Consumer:
             if message.id not in self._undelivered:
                 return False
             self._undelivered.remove(message.id)
-        if not self._keeper.is_valid(message.id):       # another worker may have it by now
+        if not self._keeper.is_valid(message.id):  # another worker may have it by now
             self._release(message.id)
             return False
         self._prefetch.note_delivered()

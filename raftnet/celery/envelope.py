@@ -40,18 +40,22 @@ def _can_compress(envelope: Envelope) -> bool:
 def _compressed(envelope: Envelope) -> Envelope:
     """Return a copy, because kombu uses the same headers again if it repeats the publish."""
     payload, method = compress(base64.b64decode(envelope["body"]), "zlib")
-    return envelope | {"headers": envelope["headers"] | {"compression": method},
-                       "body": base64.b64encode(payload).decode()}
+    return envelope | {
+        "headers": envelope["headers"] | {"compression": method},
+        "body": base64.b64encode(payload).decode(),
+    }
 
 
 def _as_json(envelope: Envelope) -> bytes:
     headers = envelope["headers"]
     leading = {name: headers[name] for name in _LEADING_HEADERS if name in headers}
-    ordered = {"headers": leading | headers,
-               "content-type": envelope["content-type"],
-               "content-encoding": envelope["content-encoding"],
-               "properties": envelope["properties"],
-               "body": envelope["body"]}
+    ordered = {
+        "headers": leading | headers,
+        "content-type": envelope["content-type"],
+        "content-encoding": envelope["content-encoding"],
+        "properties": envelope["properties"],
+        "body": envelope["body"],
+    }
     return dumps(ordered, separators=(",", ":")).encode()
 
 
@@ -68,7 +72,7 @@ def delay_s(headers: dict[str, Any]) -> float:
     try:
         eta = datetime.fromisoformat(eta_text)
     except (TypeError, ValueError):
-        return 0.0      # the worker reports an invalid ETA
+        return 0.0  # the worker reports an invalid ETA
     if eta.tzinfo is None:
-        eta = eta.replace(tzinfo=UTC)       # as a worker reads it
+        eta = eta.replace(tzinfo=UTC)  # as a worker reads it
     return min(max(eta.timestamp() - time.time(), 0.0), DELAY_S_MAX)

@@ -21,11 +21,11 @@ _ADVICE = {
     ErrorCode.FORBIDDEN: "if the token has a prefix, set the transport option global_keyprefix",
     ErrorCode.TOO_LARGE: "pass an id instead of large data",
 }
-if celery.version_info >= (5, 7):       # older versions ignore this setting
+if celery.version_info >= (5, 7):  # older versions ignore this setting
     _ADVICE[ErrorCode.TOO_LARGE] += ", or set result_compression if this is a result"
 
 log = logging.getLogger("raftnet")
-_warned_at: dict[str, float] = {}       # by the activity that failed
+_warned_at: dict[str, float] = {}  # by the activity that failed
 
 
 class UnavailableError(OperationalError):

@@ -21,15 +21,16 @@ from raftnet.client.running import lease_until_stopped
 class Fetcher:
     """One thread iterates over `batches`, and any other may call `stop`."""
 
-    def __init__(self, cluster: Cluster, queue: str, prefetch: Prefetch,
-                 keeper: LeaseKeeper) -> None:
+    def __init__(
+        self, cluster: Cluster, queue: str, prefetch: Prefetch, keeper: LeaseKeeper
+    ) -> None:
         self._queue = cluster.client.queue(queue)
         self._lease_s = cluster.lease_s
         self._prefetch = prefetch
         self._keeper = keeper
         self._stop = Stop()
         self._process = this_process()
-        self._has_backlog = False       # the last lease may have left ready messages behind
+        self._has_backlog = False  # the last lease may have left ready messages behind
 
     def stop(self) -> None:
         """End the wait at the cluster, and then `batches`. This does not block."""
@@ -56,7 +57,7 @@ class Fetcher:
                         return
                     if not may_heal(error):
                         raise
-                    self._has_backlog = False       # so that an unavailable queue occupies no slots
+                    self._has_backlog = False  # so that an unavailable queue occupies no slots
                     failures.pause_after("receive tasks", error)
 
     def _wait_for_messages(self) -> list[LeasedMessage]:

@@ -42,12 +42,15 @@ class Publisher:
         self._cluster = cluster
         self._consumer = consumer
         self._process = this_process()
-        self._pool_fields = {"name": default_consumer(), "started": round(time.time()),
-                             "celery": consumer.hostname} | _size_of(consumer.pool)
+        self._pool_fields = {
+            "name": default_consumer(),
+            "started": round(time.time()),
+            "celery": consumer.hostname,
+        } | _size_of(consumer.pool)
         self._ids = KeyIds.random()
         self._attempts = Attempts()
-        self._queues: dict[str, QueueFigures] = {}      # by raftnet's name
-        self._writers: dict[Hashable, threading.Thread] = {}        # the latest of each shard
+        self._queues: dict[str, QueueFigures] = {}  # by raftnet's name
+        self._writers: dict[Hashable, threading.Thread] = {}  # the latest of each shard
         self._is_ending = threading.Event()
         self._thread = threading.Thread(target=self._run, name="raftnet figures", daemon=True)
 
@@ -55,7 +58,7 @@ class Publisher:
         self._attempts.observe(self._consumer.pool)
         signals.task_unknown.connect(self._on_unknown_task)
         signals.worker_shutdown.connect(self.finish)
-        atexit.register(self.finish)        # Celery sends no signal after a cold shutdown
+        atexit.register(self.finish)  # Celery sends no signal after a cold shutdown
         self._thread.start()
 
     def finish(self, **_arguments: Any) -> None:
@@ -66,18 +69,21 @@ class Publisher:
 
     def _on_unknown_task(self, message: Any, name: object, **_arguments: Any) -> None:
         leased = message.leased
-        self._attempts.add_ended(EndedAttempt(leased.queue, leased.id, UNKNOWN,
-                                              outcomes.of_unknown_task(name), duration_s=0.0))
+        self._attempts.add_ended(
+            EndedAttempt(
+                leased.queue, leased.id, UNKNOWN, outcomes.of_unknown_task(name), duration_s=0.0
+            )
+        )
 
     def _run(self) -> None:
         for second in itertools.count(0, CHANGED_S):
             halt_if_forked(self._process)
             try:
-                if self._consumer.pool.active:      # --autoscale and `pool_grow` change its size
+                if self._consumer.pool.active:  # --autoscale and `pool_grow` change its size
                     self._pool_fields |= _size_of(self._consumer.pool)
                 self._update_queues()
                 self._start_due_writes(second)
-            except Exception as error:      # noqa: BLE001  # for example, no thread can be started
+            except Exception as error:  # noqa: BLE001  # for example, no thread can be started
                 failures.warn("publish this worker's figures", repr(error))
             if self._is_ending.wait(CHANGED_S):
                 break
@@ -125,8 +131,9 @@ class Publisher:
             if not due or (earlier is not None and earlier.is_alive()):
                 continue
             writes = self._take_writes(due, is_last=False)
-            writer = threading.Thread(target=self._send, args=(writes,), daemon=True,
-                                      name="raftnet figures writer")
+            writer = threading.Thread(
+                target=self._send, args=(writes,), daemon=True, name="raftnet figures writer"
+            )
             writer.start()
             self._writers[shard] = writer
 
@@ -160,7 +167,7 @@ class Publisher:
 
 
 def _size_of(pool: Any) -> dict[str, int]:
-    if pool.uses_semaphore:     # only the prefork pool sets this
+    if pool.uses_semaphore:  # only the prefork pool sets this
         return {"processes": pool.num_processes, "concurrency": 1}
     return {"processes": 1, "concurrency": pool.limit or 1}
 

@@ -37,6 +37,7 @@ class Inbox:
 
     def put_error(self, error: Exception) -> None:
         """Have the event loop raise an error."""
+
         def raise_error() -> bool:
             raise error
 

@@ -23,7 +23,7 @@ from raftnet.client.values.statuses import is_too_old
 
 _RENEWALS_PER_LEASE = 3
 _RECEIPTS_PER_REQUEST = 1000
-_IDLE_S = 1.0       # a thread without messages ends within this time
+_IDLE_S = 1.0  # a thread without messages ends within this time
 _ACTIVITY = "acknowledge tasks or renew their leases"
 
 
@@ -31,11 +31,11 @@ class Ending(enum.Enum):
     """How a lease ends."""
 
     ACK = enum.auto()
-    AUTO_ACK = enum.auto()      # of a command, reply or event, whose queue may be deleted first
-    REQUEUE = enum.auto()       # counts as an attempt
-    BACK_OFF = enum.auto()      # like REQUEUE, but the message waits for its queue's backoff
-    REJECT = enum.auto()        # makes a dead letter
-    RELEASE = enum.auto()       # does not count as an attempt
+    AUTO_ACK = enum.auto()  # of a command, reply or event, whose queue may be deleted first
+    REQUEUE = enum.auto()  # counts as an attempt
+    BACK_OFF = enum.auto()  # like REQUEUE, but the message waits for its queue's backoff
+    REJECT = enum.auto()  # makes a dead letter
+    RELEASE = enum.auto()  # does not count as an attempt
 
 
 class LeaseKeeper:
@@ -47,10 +47,10 @@ class LeaseKeeper:
         self._renew_every_s = cluster.lease_s / _RENEWALS_PER_LEASE
         self._on_error = on_error
         self._changed = threading.Condition()
-        self._held: dict[int, LeasedMessage] = {}       # by message id
+        self._held: dict[int, LeasedMessage] = {}  # by message id
         self._unsent: dict[Ending, list[LeasedMessage]] = {}
-        self._acknowledged: set[int] = set()    # by Celery, but perhaps still in the queue
-        self._thread: threading.Thread | None = None    # ends when it has nothing left to do
+        self._acknowledged: set[int] = set()  # by Celery, but perhaps still in the queue
+        self._thread: threading.Thread | None = None  # ends when it has nothing left to do
         self._is_closed = False
         self._process = this_process()
 
@@ -59,8 +59,9 @@ class LeaseKeeper:
         with self._changed:
             self._held[message.id] = message
             if self._thread is None:
-                self._thread = threading.Thread(target=self._run, name="raftnet leases",
-                                                daemon=True)
+                self._thread = threading.Thread(
+                    target=self._run, name="raftnet leases", daemon=True
+                )
                 self._thread.start()
 
     def adopt(self, message: LeasedMessage) -> bool:
@@ -110,7 +111,7 @@ class LeaseKeeper:
         try:
             with failures.explained(_ACTIVITY):
                 self._work()
-        except Exception as error:      # noqa: BLE001  # the event loop raises it
+        except Exception as error:  # noqa: BLE001  # the event loop raises it
             with self._changed:
                 self._held.clear()
                 self._unsent.clear()
@@ -124,7 +125,7 @@ class LeaseKeeper:
         renewal_due = self._next_renewal()
         while self._wait_for_work(renewal_due):
             halt_if_forked(self._process)
-            self._attempt(self._send_endings)       # its failure must not prevent the renewal
+            self._attempt(self._send_endings)  # its failure must not prevent the renewal
             if time.monotonic() >= renewal_due and self._attempt(self._renew):
                 renewal_due = self._next_renewal()
 
@@ -159,7 +160,7 @@ class LeaseKeeper:
             messages = unsent[:_RECEIPTS_PER_REQUEST]
             self._send(ending, messages)
             with self._changed:
-                del unsent[:len(messages)]
+                del unsent[: len(messages)]
                 if not unsent:
                     del self._unsent[ending]
 
@@ -197,20 +198,23 @@ class LeaseKeeper:
             return False
         with self._changed:
             for message_id, outcome in outcomes.items():
-                if outcome != "leased":     # perhaps to this worker, whose `adopt` must know it
+                if outcome != "leased":  # perhaps to this worker, whose `adopt` must know it
                     self._acknowledged.discard(message_id)
         return not outcomes.failed
 
     def _requeue(self, messages: list[LeasedMessage], delay_s: float | None) -> None:
         outcomes = self._client.nack(messages, delay_s, reason="requeued by Celery")
         if Outcome.DEAD_LETTERED in outcomes:
-            failures.warn("requeue a task", "it has reached its queue's delivery limit, and is now "
-                                            "a dead letter; `raftnet redrive` retries it")
+            failures.warn(
+                "requeue a task",
+                "it has reached its queue's delivery limit, and is now "
+                "a dead letter; `raftnet redrive` retries it",
+            )
 
     def _renew(self) -> None:
         with self._changed:
             messages = [message for message in self._held.values() if not message.lost]
         for start in range(0, len(messages), _RECEIPTS_PER_REQUEST):
-            batch = messages[start:start + _RECEIPTS_PER_REQUEST]
+            batch = messages[start : start + _RECEIPTS_PER_REQUEST]
             if Outcome.STALE in self._client.extend(batch, self._lease_s):
                 failures.warn("renew the lease of a task", "it has ended, so the task may repeat")

@@ -13,7 +13,7 @@ from raftnet.celery.envelope import Envelope
 from raftnet.client import Client, NoAnswerError, RaftnetError
 from raftnet.client.calls.retrying import may_heal
 
-_TRANSIENT = 1      # the delivery mode of notices
+_TRANSIENT = 1  # the delivery mode of notices
 _ACTIVITY = "send this worker's events and replies"
 
 _unavailable: set[Client] = set()
@@ -48,8 +48,9 @@ def send_or_drop(cluster: Cluster, publish: Callable[[], None]) -> None:
             failures.warn(_ACTIVITY, f"{error}; dropping them")
             if isinstance(error, NoAnswerError):
                 _unavailable.add(cluster.client)
-                threading.Thread(target=_wait_for_answer, args=(cluster,), daemon=True,
-                                 name="raftnet outage").start()
+                threading.Thread(
+                    target=_wait_for_answer, args=(cluster,), daemon=True, name="raftnet outage"
+                ).start()
 
 
 def _wait_for_answer(cluster: Cluster) -> None:
@@ -59,5 +60,5 @@ def _wait_for_answer(cluster: Cluster) -> None:
         except NoAnswerError:
             continue
         except RaftnetError:
-            pass        # a refusal is an answer, and the next notice reports it
+            pass  # a refusal is an answer, and the next notice reports it
         _unavailable.discard(cluster.client)

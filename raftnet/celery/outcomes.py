@@ -13,8 +13,11 @@ from celery.exceptions import Ignore, Reject, Retry, Terminated, TimeLimitExceed
 from raftnet.client.figures.tally import REASON_CHARACTERS_MAX, RETRY_AFTER_ERROR
 from raftnet.client.values.endings import reason_of
 
-_CHAINING = re.compile(r"^(?:During handling of the above exception"
-                       r"|The above exception was the direct cause)", re.MULTILINE)
+_CHAINING = re.compile(
+    r"^(?:During handling of the above exception"
+    r"|The above exception was the direct cause)",
+    re.MULTILINE,
+)
 _FRAME = '\n  File "'
 # The rest of a frame: its place, its indented lines of source, and the line of the exception.
 _LAST_FRAME = re.compile(r'(?P<path>.+?)", line (?P<line>\d+).*\n(?: .*\n)*+(?P<exception>.+)')
@@ -39,7 +42,7 @@ def of_return(is_error: bool, value: Any, duration_s: float | None) -> Outcome:
         return _CANCELLED if duration_s is None else _DONE
 
     error = _exception_in(value)
-    if isinstance(error, Ignore):       # the task has replaced itself, or stored its own state
+    if isinstance(error, Ignore):  # the task has replaced itself, or stored its own state
         return _DONE
     if isinstance(error, Retry) or (isinstance(error, Reject) and error.requeue):
         cause = _cause_of_retry(error, value.traceback)
@@ -74,7 +77,7 @@ def of_unknown_task(name: object) -> Outcome:
 
 def _exception_in(exception_info: Any) -> BaseException:
     error = exception_info.exception
-    if type(error).__name__ == "ExceptionWithTraceback":    # billiard's wrapper; pickling ends it
+    if type(error).__name__ == "ExceptionWithTraceback":  # billiard's wrapper; pickling ends it
         return error.exc
     return error
 
@@ -96,7 +99,7 @@ def _last_exception_in(traceback: str) -> str:
         return ""
     file = os.path.basename(match["path"])[-_FILE_CHARACTERS_MAX:]
     place = f" ({file}:{match['line']})"
-    return match["exception"][:REASON_CHARACTERS_MAX - len(place)] + place
+    return match["exception"][: REASON_CHARACTERS_MAX - len(place)] + place
 
 
 def _text_of(error: BaseException) -> str:

@@ -19,7 +19,7 @@ class _AnnouncingGet:
         """Wait until the task is ready, and return its result. See celery.result.AsyncResult."""
         token = _deadline.set(deadline_after(timeout))
         try:
-            return super().get(timeout, *arguments, **options)      # type: ignore[misc]
+            return super().get(timeout, *arguments, **options)  # type: ignore[misc]
         finally:
             _deadline.reset(token)
 

@@ -4,8 +4,8 @@ import threading
 from collections import deque
 from collections.abc import Callable
 
-BATCH_MAX = 100     # the most messages that wait in the inbox, and so the most in one lease
-_GATHER_S = 0.005   # how long a lease waits for more room, so that short tasks share one request
+BATCH_MAX = 100  # the most messages that wait in the inbox, and so the most in one lease
+_GATHER_S = 0.005  # how long a lease waits for more room, so that short tasks share one request
 
 
 class Prefetch:
@@ -13,10 +13,10 @@ class Prefetch:
 
     def __init__(self) -> None:
         self._changed = threading.Condition()
-        self._limit = 0             # 0: unlimited
+        self._limit = 0  # 0: unlimited
         self._occupied = 0
-        self._undelivered = 0       # the occupied slots whose messages Celery has not got yet
-        self._turns: deque[object] = deque()        # one token for each thread that waits for room
+        self._undelivered = 0  # the occupied slots whose messages Celery has not got yet
+        self._turns: deque[object] = deque()  # one token for each thread that waits for room
 
     @property
     def room(self) -> int:

@@ -14,14 +14,14 @@ from raftnet.client import Queue, RaftnetError
 from raftnet.config import MachineConfig
 
 _PRIORITY_MAX = MachineConfig().priorities - 1
-_PUBLISH_ID = "raftnet_publish_id"      # a property that is never stored
+_PUBLISH_ID = "raftnet_publish_id"  # a property that is never stored
 _HOLD_S = 30.0
 
 
 class Destination(NamedTuple):
     """A queue that gets a copy of a message."""
 
-    queue: str              # raftnet's name for the queue
+    queue: str  # raftnet's name for the queue
     ttl_s: float = 0.0
 
 
@@ -73,8 +73,9 @@ def assign_publish_id(message: Envelope) -> str:
     return message["properties"].setdefault(_PUBLISH_ID, uuid.uuid4().hex)
 
 
-def enqueue(cluster: Cluster, message: Envelope, destinations: list[Destination],
-            dedup: str | None) -> None:
+def enqueue(
+    cluster: Cluster, message: Envelope, destinations: list[Destination], dedup: str | None
+) -> None:
     """Enqueue a copy of the message into each destination."""
     properties = dict(message["properties"])
     properties.pop(_PUBLISH_ID, None)
@@ -99,7 +100,7 @@ def _priority(cluster: Cluster, celery_priority: int | str | None) -> int:
     try:
         priority = min(max(int(celery_priority or 0), 0), _PRIORITY_MAX)
     except (TypeError, ValueError):
-        priority = 0        # as kombu's other transports do
+        priority = 0  # as kombu's other transports do
     if cluster.has_redis_priorities:
         return _PRIORITY_MAX - priority
     return priority

@@ -10,8 +10,8 @@ from raftnet.celery import failures
 from raftnet.client import Client, ErrorCode, NoAnswerError, RefusedError
 from raftnet.client.pooledwatch import PooledWatch
 
-TICK_S = 1.0        # as on Redis. At each tick, Celery checks whether a task's parents have failed.
-TIMED_OUT = "The operation timed out."      # Celery's text
+TICK_S = 1.0  # as on Redis. At each tick, Celery checks whether a task's parents have failed.
+TIMED_OUT = "The operation timed out."  # Celery's text
 _KEYS_PER_REQUEST = 500
 
 
@@ -26,7 +26,7 @@ def read_many(client: Client, keys: list[bytes]) -> list[bytes | None]:
     """Return each key's value, or None if it does not exist."""
     values = []
     for start in range(0, len(keys), _KEYS_PER_REQUEST):
-        values += _read_batch(client, keys[start:start + _KEYS_PER_REQUEST])
+        values += _read_batch(client, keys[start : start + _KEYS_PER_REQUEST])
     return values
 
 
@@ -56,8 +56,9 @@ def _read_batch(client: Client, keys: list[bytes]) -> list[bytes | None]:
     return [item and item.value for item in items]
 
 
-def follow(client: Client, keys: list[bytes], prefix: bytes,
-           deadline: float) -> Generator[Update | None, None, None]:
+def follow(
+    client: Client, keys: list[bytes], prefix: bytes, deadline: float
+) -> Generator[Update | None, None, None]:
     """Yield the keys that exist, and then each change, until the deadline by time.monotonic.
 
     None is yielded every TICK_S. An outage only delays the updates, and may repeat some. All keys
@@ -73,11 +74,12 @@ def follow(client: Client, keys: list[bytes], prefix: bytes,
                 failures.pause_after("wait for a result", error)
 
 
-def _follow(client: Client, keys: list[bytes], prefix: bytes,
-            deadline: float) -> Iterator[Update | None]:
+def _follow(
+    client: Client, keys: list[bytes], prefix: bytes, deadline: float
+) -> Iterator[Update | None]:
     tick = time.monotonic() + TICK_S
     values = read_many(client, keys[:1])
-    index = client.read_index or 0      # the watch reports all that has happened since this read
+    index = client.read_index or 0  # the watch reports all that has happened since this read
     values += read_many(client, keys[1:])
     for key, value in zip(keys, values, strict=True):
         if value is not None:
@@ -85,7 +87,7 @@ def _follow(client: Client, keys: list[bytes], prefix: bytes,
 
     if len(keys) == 1:
         watch = PooledWatch(client, keys[0], from_index=index)
-    else:       # each watch needs a connection, so one watch of all results serves a whole group
+    else:  # each watch needs a connection, so one watch of all results serves a whole group
         watch = PooledWatch(client, prefix=prefix, from_index=index)
     wanted = set(keys)
     with watch:

@@ -29,9 +29,10 @@ def revoked_by(message: Envelope, exchange: str) -> list[str]:
         return []
     content_type = message["content-type"]
     try:
-        command = serialization.loads(message["body"], content_type, message["content-encoding"],
-                                      accept={content_type})    # this process has just encoded it
-    except DecodeError:     # a signed command, which only the workers can verify
+        command = serialization.loads(
+            message["body"], content_type, message["content-encoding"], accept={content_type}
+        )  # this process has just encoded it
+    except DecodeError:  # a signed command, which only the workers can verify
         return []
     if command["method"] != "revoke" or command["destination"] or command["pattern"]:
         return []
@@ -44,8 +45,12 @@ def revoked_by(message: Envelope, exchange: str) -> list[str]:
 def remember(cluster: Cluster, task_ids: list[str]) -> None:
     """Store a key for each task, which lasts longer than any delay."""
     for start in range(0, len(task_ids), _KEYS_PER_REQUEST):
-        cluster.client.execute([{"put": _key(cluster, task_id), "value": "", "ttl": _TTL_S}
-                                for task_id in task_ids[start:start + _KEYS_PER_REQUEST]])
+        cluster.client.execute(
+            [
+                {"put": _key(cluster, task_id), "value": "", "ttl": _TTL_S}
+                for task_id in task_ids[start : start + _KEYS_PER_REQUEST]
+            ]
+        )
 
 
 @signals.task_received.connect

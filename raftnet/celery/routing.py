@@ -19,7 +19,7 @@ from raftnet.celery.publishing import Destination
 from raftnet.client import RaftnetError
 from raftnet.wire.celeryqueues import is_celery_replies
 
-_DEFAULT_MESSAGE_TTL_S = 24 * 3600.0        # in a temporary queue
+_DEFAULT_MESSAGE_TTL_S = 24 * 3600.0  # in a temporary queue
 
 
 class Router:
@@ -30,7 +30,7 @@ class Router:
         self._bindings = Bindings(cluster)
         # All three by Celery's name for the queue.
         self._declared: dict[str, set[Binding]] = {}
-        self._message_ttls_s: dict[str, float] = {}     # of the temporary queues
+        self._message_ttls_s: dict[str, float] = {}  # of the temporary queues
         self._private_names: dict[str, str] = {}
 
     def queue_name(self, queue: str) -> str:
@@ -91,8 +91,13 @@ class Router:
                 self._cluster.client.queue(name).purge()
 
     def _binding(self, queue: str, exchange: str, exchange_type: str, routing_key: str) -> Binding:
-        return Binding(exchange, exchange_type, routing_key, self.queue_name(queue),
-                       self._message_ttls_s.get(queue, 0.0))
+        return Binding(
+            exchange,
+            exchange_type,
+            routing_key,
+            self.queue_name(queue),
+            self._message_ttls_s.get(queue, 0.0),
+        )
 
 
 def _matches(binding: Binding, routing_key: str) -> bool:

@@ -19,7 +19,7 @@ from celery._state import _task_stack
 from celery.app.task import Context
 from celery.exceptions import SoftTimeLimitExceeded
 
-_WAIT_S_MIN = 1.0       # a faster request is part of the task's own work
+_WAIT_S_MIN = 1.0  # a faster request is part of the task's own work
 _POOL_HANDLER_NAME = "soft_timeout_sighandler"
 
 
@@ -28,7 +28,7 @@ class _Limit:
 
     def __init__(self, run: Context) -> None:
         self._run = weakref.ref(run)
-        self._waited_s = 0.0        # and not yet made up for
+        self._waited_s = 0.0  # and not yet made up for
         self._is_held_back = False
         self.is_in_request = False
 
@@ -61,8 +61,8 @@ class _Limit:
             os.kill(os.getpid(), signal.SIGUSR1)
 
 
-_latest: _Limit | None = None       # of the last task that has sent a request
-_repeating: _Limit | None = None    # whose repeated signal is on its way
+_latest: _Limit | None = None  # of the last task that has sent a request
+_repeating: _Limit | None = None  # whose repeated signal is on its way
 
 
 @contextlib.contextmanager
@@ -110,7 +110,7 @@ def _on_signal(_number: int, _frame: FrameType | None) -> None:
     repeating = _repeating
     _repeating = None
     if repeating is not None and not repeating.is_of(run):
-        return      # its task has ended
+        return  # its task has ended
     if _latest is None or not _latest.is_of(run):
         raise SoftTimeLimitExceeded
     _latest.expire()

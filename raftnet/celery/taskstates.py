@@ -12,7 +12,7 @@ from collections.abc import Callable
 from raftnet.celery.chords import Operation
 from raftnet.client import Client, StateRefusedError, Status
 
-_ABSENT = 0             # the version of a key that does not exist
+_ABSENT = 0  # the version of a key that does not exist
 _VERSIONS_KEPT = 10_000
 
 
@@ -21,12 +21,17 @@ class StateWriter:
 
     def __init__(self, client: Client) -> None:
         self._client = client
-        self._versions: OrderedDict[bytes, int] = OrderedDict()     # the oldest write comes first
+        self._versions: OrderedDict[bytes, int] = OrderedDict()  # the oldest write comes first
         # Some applications store a state as they publish a task, so that no key is new to a worker.
         self._do_keys_exist = False
 
-    def put(self, write: Operation, is_success: Callable[[bytes], bool], has_run_before: bool,
-            ends_run: bool) -> None:
+    def put(
+        self,
+        write: Operation,
+        is_success: Callable[[bytes], bool],
+        has_run_before: bool,
+        ends_run: bool,
+    ) -> None:
         """Store a state, unless `is_success` says that the stored one is a success.
 
         `has_run_before`: another process has probably stored a state. `ends_run`: the next state,
@@ -55,8 +60,9 @@ class StateWriter:
     def _put_if_unchanged(self, write: Operation, version: int) -> int | None:
         """Return the key's new version, or None if it no longer had `version`."""
         try:
-            return self._client.kv_put(write["put"], write["value"], write["ttl"],
-                                       condition={"version": version})
+            return self._client.kv_put(
+                write["put"], write["value"], write["ttl"], condition={"version": version}
+            )
         except StateRefusedError as error:
             if error.status != Status.CONFLICT:
                 raise

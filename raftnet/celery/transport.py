@@ -30,11 +30,12 @@ class Transport(virtual.Transport):
     connection_errors = (*virtual.Transport.connection_errors, failures.UnavailableError)
     recoverable_connection_errors = connection_errors
     implements = virtual.Transport.implements.extend(
-        asynchronous=True, exchange_type=frozenset(["direct", "topic", "fanout"]))
+        asynchronous=True, exchange_type=frozenset(["direct", "topic", "fanout"])
+    )
 
     def __init__(self, client: Any, **options: Any) -> None:
         super().__init__(client, **options)
-        self._process: Process | None = None        # the process that has connected
+        self._process: Process | None = None  # the process that has connected
         self._loop: Any = None
         # `celery inspect stats` prints a connection's host name, but not its password.
         url, token = split_token(client.hostname or "")
@@ -62,7 +63,7 @@ class Transport(virtual.Transport):
         self.cluster = cluster_of(url, self.client.transport_options)
         if self.client.ssl:
             warn_unless_encrypted(self.cluster.client, "broker_use_ssl")
-        if workerprocess.is_main_process():     # Celery's own settings decide how often it tries
+        if workerprocess.is_main_process():  # Celery's own settings decide how often it tries
             with failures.explained("connect"):
                 self.cluster.client.rights()
         else:

@@ -16,7 +16,7 @@ DRIVER_TYPE = "raftnet"
 
 _MINGLE_MODULE = "celery.worker.consumer.mingle"
 
-_main_process: Process | None = None        # of the worker; the forks of its pool inherit this
+_main_process: Process | None = None  # of the worker; the forks of its pool inherit this
 _is_pool_process = False
 
 
@@ -64,5 +64,5 @@ def _allow_mingle(**_arguments: Any) -> None:
     Mingle.compatible_transports.add(DRIVER_TYPE)
 
 
-if _MINGLE_MODULE in sys.modules:       # worker_init may have been sent
+if _MINGLE_MODULE in sys.modules:  # worker_init may have been sent
     _allow_mingle()

@@ -21,11 +21,12 @@ def command_again(arguments: argparse.Namespace, options: dict[str, str | None])
     for word in left:
         if any(_is_option(word, option) for option in options):
             if "=" not in word and (word.startswith("--") or len(word) == 2):
-                next(left, None)            # its value
+                next(left, None)  # its value
         else:
             kept.append(word)
-    given = [text for option, value in options.items() if value is not None
-             for text in (option, value)]
+    given = [
+        text for option, value in options.items() if value is not None for text in (option, value)
+    ]
     text = " ".join(map(_quote, [*kept, *given, *words[end:]]))
     return text if getattr(arguments, "at_prompt", False) else f"{PROGRAM} {text}"
 
@@ -36,8 +37,9 @@ def _quote(word: str) -> str:
     start = word.lower().find("raftnet://")
     if start < 0 or not is_url(url := word[start:]):
         return shlex.quote(word) if word.isprintable() else shell_word(word)
-    variables = (f'"${name}"' for name, value in os.environ.items()
-                 if value == url and name.isidentifier())
+    variables = (
+        f'"${name}"' for name, value in os.environ.items() if value == url and name.isidentifier()
+    )
     return (shlex.quote(word[:start]) if start else "") + next(variables, "SAME-URL")
 
 

@@ -35,7 +35,7 @@ class ClientBase:
         self._client_state.client = weakref.ref(self)
         self._routes = self._client_state.routes
         self._routes.attach()
-        self._pipelines: set[AckPipeline] = set()       # those with unconfirmed acknowledgements
+        self._pipelines: set[AckPipeline] = set()  # those with unconfirmed acknowledgements
         self.timeout_s = timeout_s
 
     @property
@@ -50,7 +50,7 @@ class ClientBase:
 
     @timeout_s.setter
     def timeout_s(self, seconds: Time | None) -> None:
-        if seconds is False:        # it would count as 0, and every call would time out
+        if seconds is False:  # it would count as 0, and every call would time out
             raise wrong_type("timeout_s", "a time, or None for the default", seconds)
         self._timeout_s = timeouts.CALL_S if seconds is None else to_seconds(seconds, "timeout_s")
         for nodes in self._routes.all_nodes():
@@ -108,8 +108,9 @@ class ClientBase:
         """The addresses of the servers, and of the members that some node has named. In a
         sharded store, those of other shards than the first server's are left out."""
         nodes = self._nodes
-        return list(dict.fromkeys((*(nodes.servers if nodes.shard else self.servers),
-                                   *nodes.learned)))
+        return list(
+            dict.fromkeys((*(nodes.servers if nodes.shard else self.servers), *nodes.learned))
+        )
 
     @property
     def store_endpoint(self) -> Endpoint:

@@ -30,18 +30,35 @@ from raftnet.wire.queueresults import Outcome
 class Consumer:
     """What Queue.consume gives, and says."""
 
-    def __init__(self, client: Any, queue: bytes, lease_s: Time, prefetch: int,
-                 wait_s: Time | None, consumer: str | None, stop: Stop | None = None,
-                 ending: Callable[[LeasedMessage], Operation[list[Outcome]]] = leases.ack,
-                 auto_ack: bool = True) -> None:
+    def __init__(
+        self,
+        client: Any,
+        queue: bytes,
+        lease_s: Time,
+        prefetch: int,
+        wait_s: Time | None,
+        consumer: str | None,
+        stop: Stop | None = None,
+        ending: Callable[[LeasedMessage], Operation[list[Outcome]]] = leases.ack,
+        auto_ack: bool = True,
+    ) -> None:
         self._client = client
         self._queue = queue
         self._auto_ack = auto_ack
         self._stop = Stop() if stop is None else stop
         self._new_loop = lambda: ConsumeLoop(
-            client._caller, queue, lease_s, prefetch, wait_s, consumer, lambda: self._stop.asked,
-            warn, auto_ack, ending)
-        self._new_loop()                   # raises for invalid arguments now
+            client._caller,
+            queue,
+            lease_s,
+            prefetch,
+            wait_s,
+            consumer,
+            lambda: self._stop.asked,
+            warn,
+            auto_ack,
+            ending,
+        )
+        self._new_loop()  # raises for invalid arguments now
 
     def stop(self) -> None:
         """End the loop, when the message of now is done with. Another thread or a signal handler
@@ -54,7 +71,7 @@ class Consumer:
             loop.held.on_change = changed.set
         acks = BlockingAcks(self._client, loop.held, warn, self._queue)
         keeper, steps = _LeaseKeeper(self._client, loop), loop.steps(acks)
-        limit_s = END_S                     # after Ctrl-C, or if the loop has just waited in vain
+        limit_s = END_S  # after Ctrl-C, or if the loop has just waited in vain
         try:
             keeper.start()
             request: Any = next(steps)
@@ -69,10 +86,13 @@ class Consumer:
                     request = next(steps)
                     continue
                 try:
-                    found = (acks.confirm(*request) if type(request) is Confirm
-                             else self._client._send(request, self._stop))
+                    found = (
+                        acks.confirm(*request)
+                        if type(request) is Confirm
+                        else self._client._send(request, self._stop)
+                    )
                 except RaftnetError as error:
-                    keeper.check_process()      # a fork copies a green thread that is waiting
+                    keeper.check_process()  # a fork copies a green thread that is waiting
                     request = steps.throw(error)
                 else:
                     request = steps.send(found)
@@ -85,7 +105,7 @@ class Consumer:
             try:
                 acks.finish(limit_s)
                 keeper.leave()
-            except BaseException:           # Ctrl-C may have interrupted `leave` itself
+            except BaseException:  # Ctrl-C may have interrupted `leave` itself
                 keeper.leave()
                 raise
 
@@ -97,7 +117,7 @@ class _LeaseKeeper:
         self._client = client
         self._loop = loop
         self._held = loop.held
-        self._pool = client._pool           # closing the client replaces it
+        self._pool = client._pool  # closing the client replaces it
         self._process = this_process()
         self._has_left = False
         self._thread = RepeatingThread(self._extend, loop.extend_every_s, "raftnet leases")

@@ -65,7 +65,7 @@ class KeyMapping(MutableMapping[str, str]):
             try:
                 if self._client.kv_delete(key, {"version": found.version}) is not None:
                     return found.text
-            except StateRefusedError:       # the value has changed meanwhile
+            except StateRefusedError:  # the value has changed meanwhile
                 continue
         if default is _NONE:
             raise KeyError(key)

@@ -47,8 +47,9 @@ class Lock(LockState):
         if not self._take(claim, end):
             return False
         self._note_acquired(claim)
-        self._renewing = RepeatingThread(lambda: self._renew(claim), self._renewal_pause_s(claim),
-                                         "raftnet lock")
+        self._renewing = RepeatingThread(
+            lambda: self._renew(claim), self._renewal_pause_s(claim), "raftnet lock"
+        )
         try:
             self._renewing.start()
         except BaseException:
@@ -59,7 +60,7 @@ class Lock(LockState):
     def release(self) -> None:
         """Let others have it. Where nobody answers, they get it when its time is over."""
         if (renewing := self._renewing) is not None and self._process == this_process():
-            renewing.end()              # first, so that an interrupted release can be repeated
+            renewing.end()  # first, so that an interrupted release can be repeated
             self._renewing = None
             with contextlib.suppress(RaftnetError):
                 self._client._perform_within(self._claim.release(), END_S)
@@ -73,7 +74,7 @@ class Lock(LockState):
         try:
             held = self.held or self._process != this_process()
             self.release()
-        except BaseException:           # after Ctrl-C the lock must not be renewed for ever
+        except BaseException:  # after Ctrl-C the lock must not be renewed for ever
             self.release()
             raise
         if not held and error is None:
@@ -102,8 +103,9 @@ class Lock(LockState):
         left_s, problem = claim.sure_until - clock(), None
         if left_s > 0:
             # On a slow network a call outlasts its time limit, but `lost` must be set in time.
-            expiry = RepeatingThread(lambda: self._note_renewal(claim, None), left_s,
-                                     "raftnet lock expiry")
+            expiry = RepeatingThread(
+                lambda: self._note_renewal(claim, None), left_s, "raftnet lock expiry"
+            )
             with contextlib.suppress(NoThreadError):
                 expiry.start()
             try:
@@ -119,9 +121,9 @@ class Lock(LockState):
 class Leadership(Lock):
     """What Client.leadership gives, and says: as a Lock, but for long, so that its end is no error:
 
-        with client.leadership("scheduler") as leader:
-            while not leader.lost.wait(1):
-                ...
+    with client.leadership("scheduler") as leader:
+        while not leader.lost.wait(1):
+            ...
     """
 
     def _report_loss(self) -> None:
@@ -132,13 +134,19 @@ class CommandLock(Lock):
     """The lock of `raftnet lock`, for one use. Once a node has answered, it waits through outages.
     It watches its key, so it notices a deletion at once. `on_busy` receives the current owner."""
 
-    def __init__(self, client: Any, key: str, ttl_s: Time, wait_s: Time | None,
-                 on_busy: Callable[[str], None]) -> None:
+    def __init__(
+        self,
+        client: Any,
+        key: str,
+        ttl_s: Time,
+        wait_s: Time | None,
+        on_busy: Callable[[str], None],
+    ) -> None:
         super().__init__(client, key, ttl_s, wait_s)
         self._renew_every_s = self._ttl_s / _COMMAND_RENEWALS
         self._on_busy = on_busy
         nodes, nobody = client._nodes, client._nodes.nobody
-        if nobody is not None:      # its text announces a time limit, which then no longer applies
+        if nobody is not None:  # its text announces a time limit, which then no longer applies
             nodes.nobody = lambda text: None if nodes.was_reached else nobody(text)
 
     @property

@@ -21,7 +21,7 @@ from raftnet.client.values.receipts import default_consumer
 from raftnet.client.values.times import Time, to_seconds
 from raftnet.errors import LockError, RaftnetError, StateRefusedError
 
-RENEWALS = 3                # per time to live
+RENEWALS = 3  # per time to live
 FREEING_EVENTS = (watching.DELETED, watching.EXPIRED, watching.GONE)
 
 
@@ -38,11 +38,11 @@ class LockState:
         self._ttl_s = to_seconds(ttl_s, "ttl_s")
         self._renew_every_s = self._ttl_s / RENEWALS
         self._wait_s = None if wait_s is None else milliseconds(wait_s, "wait_s") / 1000
-        self._claim = self._new_claim()     # raises for invalid arguments now
-        self._renewing: Any = None          # the renewing thread or task; has `end`
+        self._claim = self._new_claim()  # raises for invalid arguments now
+        self._renewing: Any = None  # the renewing thread or task; has `end`
         self._process = this_process()
-        self._holder = ""                   # the owner that was seen last
-        self._refusal = ""                  # why the client can never renew the lock
+        self._holder = ""  # the owner that was seen last
+        self._refusal = ""  # why the client can never renew the lock
 
     def _new_claim(self) -> LockClaim:
         return LockClaim(self._key, f"{default_consumer()} {os.urandom(8).hex()}", self._ttl_s)
@@ -50,8 +50,12 @@ class LockState:
     @property
     def held(self) -> bool:
         """Ask before each step that must not be done by two."""
-        return (self._renewing is not None and not self.lost.is_set()
-                and self._claim.is_sure and self._process == this_process())
+        return (
+            self._renewing is not None
+            and not self.lost.is_set()
+            and self._claim.is_sure
+            and self._process == this_process()
+        )
 
     @property
     def condition(self) -> dict[str, str | bytes]:
@@ -67,8 +71,10 @@ class LockState:
     def _begin_acquire(self) -> tuple[LockClaim, float]:
         """Return a new claim and the deadline for acquiring it."""
         if self._renewing is not None and self._process == this_process():
-            raise LockError(f"this object already holds the lock {self._name}: create a separate "
-                            "lock object for each thread or task")
+            raise LockError(
+                f"this object already holds the lock {self._name}: create a separate "
+                "lock object for each thread or task"
+            )
         return self._new_claim(), math.inf if self._wait_s is None else clock() + self._wait_s
 
     def _is_free(self, found: KeyItem | None) -> bool:
@@ -76,20 +82,24 @@ class LockState:
         if found is None:
             return True
         if not found.expires_ms:
-            raise LockError(f"the key {self._name} cannot be used as a lock, because it holds a "
-                            "value without a time to live: choose another name")
+            raise LockError(
+                f"the key {self._name} cannot be used as a lock, because it holds a "
+                "value without a time to live: choose another name"
+            )
         self._holder = found.text.partition(" ")[0]
         return False
 
     def _note_acquired(self, claim: LockClaim) -> None:
         self._claim, self.number, self._process = claim, claim.number, this_process()
         self._refusal = ""
-        if self.lost.is_set():              # an interrupted `clear` can leave the event locked
+        if self.lost.is_set():  # an interrupted `clear` can leave the event locked
             self.lost.clear()
 
     def _timeout_error(self) -> LockError:
-        return LockError(f"timed out after {self._wait_s:g} s waiting for the lock {self._name}, "
-                         f"which is held by {self._holder}")
+        return LockError(
+            f"timed out after {self._wait_s:g} s waiting for the lock {self._name}, "
+            f"which is held by {self._holder}"
+        )
 
     # --- renewing
 
@@ -106,7 +116,7 @@ class LockState:
         """Set `lost` if the renewal was refused, or if the lock's time has run out."""
         refusal = str(error) if is_shut_out(error) else ""
         is_lost = refusal or isinstance(error, StateRefusedError) or clock() >= claim.sure_until
-        renewing = self._renewing           # another thread may release the lock
+        renewing = self._renewing  # another thread may release the lock
         if is_lost and claim is self._claim and renewing is not None:
             self._refusal = refusal
             self.lost.set()
@@ -116,8 +126,12 @@ class LockState:
 
     def _report_loss(self) -> None:
         if self._refusal:
-            raise LockError(f"the lock {self._name} was lost before the end of its `with` block: "
-                            f"{self._refusal}")
-        raise LockError(f"the lock {self._name} was lost before the end of its `with` block, so "
-                        "another owner may have acquired it; this process or the network may have "
-                        f"stalled for {self._ttl_s:g} s")
+            raise LockError(
+                f"the lock {self._name} was lost before the end of its `with` block: "
+                f"{self._refusal}"
+            )
+        raise LockError(
+            f"the lock {self._name} was lost before the end of its `with` block, so "
+            "another owner may have acquired it; this process or the network may have "
+            f"stalled for {self._ttl_s:g} s"
+        )

@@ -25,13 +25,15 @@ Listener = Callable[[str], None] | None
 _RESUME_TOKEN = r"([0-9a-f]{32}):([0-9]{1,19})(?::([0-9a-f]{8}|[0-9a-f]{16}))?"
 
 
-def nodes_of(servers: Servers, redirect: bool, secret: SecretFiles, nobody: Listener,
-             redirected: Listener) -> Nodes:
+def nodes_of(
+    servers: Servers, redirect: bool, secret: SecretFiles, nobody: Listener, redirected: Listener
+) -> Nodes:
     """Return the Nodes of a new client. Raises MalformedError."""
     check_callback(nobody, "nobody")
     check_callback(redirected, "redirected")
-    endpoint = endpoint_of(_checked_servers(servers), flag(redirect, "redirect"),
-                           _secret_paths(secret))
+    endpoint = endpoint_of(
+        _checked_servers(servers), flag(redirect, "redirect"), _secret_paths(secret)
+    )
     try:
         nodes = Nodes(endpoint, nobody or None, redirected or None)
     except MalformedError as error:
@@ -52,14 +54,15 @@ def _checked_servers(servers: Servers) -> Servers:
         servers = list(servers)
         if all(isinstance(address, str) for address in servers):
             return servers
-    raise wrong_type("servers", 'a URL, an address such as "127.0.0.1:5001", or a list of '
-                     "addresses", servers)
+    raise wrong_type(
+        "servers", 'a URL, an address such as "127.0.0.1:5001", or a list of addresses', servers
+    )
 
 
 def _secret_paths(secret: SecretFiles) -> list[str]:
     if not secret and not isinstance(secret, str):
         return []
-    if isinstance(secret, bytes):       # probably the file's contents, which no error may show
+    if isinstance(secret, bytes):  # probably the file's contents, which no error may show
         raise ArgumentTypeError("secret must be the path of the secret file, not bytes")
     if isinstance(secret, str | os.PathLike) or not isinstance(secret, Iterable):
         secret = [secret]

@@ -19,7 +19,7 @@ from raftnet.wire.frames import Kind
 from raftnet.wire.slots import slot_of
 from raftnet.wire.watches import WatchWhat, decode_watch_event, encode_watch
 
-_LEASE_WAIT_S = 20.0        # the longest wait that protocol.md recommends
+_LEASE_WAIT_S = 20.0  # the longest wait that protocol.md recommends
 
 
 def perform(client: Any, call: Callable[[CallerState], Operation[Any]]) -> Any:
@@ -32,8 +32,9 @@ def shard_of(client: Client, queue: str) -> Hashable:
     return client._caller.client_state.routes.owner_of(slot_of(queue_name(queue)))
 
 
-def lease_until_stopped(queue: Queue, lease_s: float, count: int,
-                        stop: Stop) -> list[LeasedMessage]:
+def lease_until_stopped(
+    queue: Queue, lease_s: float, count: int, stop: Stop
+) -> list[LeasedMessage]:
     """Like Queue.lease with a long wait, but another thread can end the wait without leaving a
     message leased to nobody. Returns [] if no message has arrived."""
     client = queue._client
@@ -43,7 +44,7 @@ def lease_until_stopped(queue: Queue, lease_s: float, count: int,
 
 def try_to_connect(client: Client, key: str, limit_s: float) -> None:
     """Connect to the leader of a key's shard before the first call. Give up after `limit_s`."""
-    if client.timeout_s == math.inf:        # a call cannot shorten that time limit
+    if client.timeout_s == math.inf:  # a call cannot shorten that time limit
         return
     read = keys.get(key, None)._replace(wait_s=limit_s - client.timeout_s)
     with contextlib.suppress(RaftnetError):

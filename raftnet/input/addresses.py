@@ -15,8 +15,8 @@ from raftnet.wire.address import format_address, parse_address
 
 QUOTES = "\"'`“”„‟‘’‚‛«»"
 INVISIBLE = "\u00a0\u00ad\u200b\u200c\u200d\u200e\u200f\u2060\ufeff"
-AROUND = QUOTES + INVISIBLE + " \t\r\n"       # left around a word by pasting
-_WIDE = str.maketrans("：，；．", ":,;.")       # of Chinese and Japanese keyboards
+AROUND = QUOTES + INVISIBLE + " \t\r\n"  # left around a word by pasting
+_WIDE = str.maketrans("：，；．", ":,;.")  # of Chinese and Japanese keyboards
 _ENCRYPTED = ("https", "wss", "tls", "ssl", "amqps", "rediss")
 _USER = re.compile(r"^([^:@]*://)?.*@", re.DOTALL)
 
@@ -32,26 +32,33 @@ def read_address(text: str) -> str:
 def _read_address(text: str) -> str:
     word = text.translate(_WIDE).strip(AROUND + ",;")
     scheme, mark, rest = word.partition("://")
-    text = _USER.sub(r"\1***@", text, 1).partition("?")[0]      # errors must show no password
-    if mark and (scheme.startswith("[") or "?" in rest):        # [ is from `node.py HOST PORT`
+    text = _USER.sub(r"\1***@", text, 1).partition("?")[0]  # errors must show no password
+    if mark and (scheme.startswith("[") or "?" in rest):  # [ is from `node.py HOST PORT`
         parse_address(word)
     if mark and scheme.lower() in _ENCRYPTED:
-        raise MalformedError(f"{shown(text)}: nodes do not support {scheme}://, and it would not "
-                             f"enable encryption; write {_host_and_port(rest)}, and for TLS use "
-                             "--secret FILE or a raftnet:// URL")
+        raise MalformedError(
+            f"{shown(text)}: nodes do not support {scheme}://, and it would not "
+            f"enable encryption; write {_host_and_port(rest)}, and for TLS use "
+            "--secret FILE or a raftnet:// URL"
+        )
     if scheme.lower() == "raftnet" and "@" in rest:
-        raise MalformedError("expected an address (HOST:PORT), got a URL; pass the URL on its own, "
-                             "with -s or in RAFTNET_URL")
+        raise MalformedError(
+            "expected an address (HOST:PORT), got a URL; pass the URL on its own, "
+            "with -s or in RAFTNET_URL"
+        )
     word = (rest if mark else word).rstrip("/")
     if "/" in word or "@" in word:
-        raise MalformedError(f"expected only HOST:PORT, got {shown(text)}; write "
-                             f"{_host_and_port(word)}")
+        raise MalformedError(
+            f"expected only HOST:PORT, got {shown(text)}; write {_host_and_port(word)}"
+        )
     if "," in word or ";" in word:
-        raise MalformedError(f"expected one address, got {shown(text)} (if the command takes "
-                             "several addresses, separate them with spaces)")
+        raise MalformedError(
+            f"expected one address, got {shown(text)} (if the command takes "
+            "several addresses, separate them with spaces)"
+        )
     host, _, port = word.rpartition(":")
     if host.isdigit() and not port.isdigit() and port:
-        word = f"{port}:{host}"                 # 5001:127.0.0.1
+        word = f"{port}:{host}"  # 5001:127.0.0.1
     return format_address(*parse_address(word))
 
 
@@ -81,4 +88,4 @@ def is_loopback(host: str) -> bool:
     try:
         return ipaddress.ip_address(host).is_loopback
     except ValueError:
-        return False        # a name: where it leads is not known
+        return False  # a name: where it leads is not known

@@ -14,10 +14,16 @@ from raftnet.input.plaintext import describe_latin
 
 Pairs = list[tuple[str, object]]
 # What stands where JSON was expected to go on, and what that means.
-_HINTS = {"“": 'use " for quotes, not “ or ”', "'": "use \" for quotes, not '",
-          "#": "JSON does not allow comments", "/": "JSON does not allow comments",
-          "T": "write true in lower case", "F": "write false in lower case",
-          "N": "write null for a missing value", "`": "remove the lines with ```"}
+_HINTS = {
+    "“": 'use " for quotes, not “ or ”',
+    "'": "use \" for quotes, not '",
+    "#": "JSON does not allow comments",
+    "/": "JSON does not allow comments",
+    "T": "write true in lower case",
+    "F": "write false in lower case",
+    "N": "write null for a missing value",
+    "`": "remove the lines with ```",
+}
 _HINTS |= dict.fromkeys("”„‟‘’«»", _HINTS["“"])
 
 
@@ -30,13 +36,15 @@ class _Number:
         self.text = text
 
 
-def read_json(data: bytes, say: Callable[[str], None],
-              pairs_hook: Callable[[Pairs], object] | None = None) -> object:
+def read_json(
+    data: bytes, say: Callable[[str], None], pairs_hook: Callable[[Pairs], object] | None = None
+) -> object:
     """What a JSON document holds; raises MalformedError. `pairs_hook`: as that of json.loads."""
     text = _decoded(data, say)
     try:
-        return _with_options(json.loads(text, object_pairs_hook=pairs_hook, parse_float=_Number,
-                                        parse_int=_integer))
+        return _with_options(
+            json.loads(text, object_pairs_hook=pairs_hook, parse_float=_Number, parse_int=_integer)
+        )
     except json.JSONDecodeError as error:
         hint = _hint(error)
         raise MalformedError(f"invalid JSON: {error}{hint and '; '}{hint}") from error
@@ -101,8 +109,10 @@ def _decoded(data: bytes, say: Callable[[str], None]) -> str:
         return data.decode(encoding)
     except UnicodeDecodeError as error:
         if not encoding.startswith("utf-8"):
-            raise MalformedError(f"the input starts as {encoding.upper()} but is not valid "
-                                 f"{encoding.upper()} ({error}); save it as UTF-8") from error
+            raise MalformedError(
+                f"the input starts as {encoding.upper()} but is not valid "
+                f"{encoding.upper()} ({error}); save it as UTF-8"
+            ) from error
         say(describe_latin(error))
         return data.decode(encoding, "surrogateescape")
 
@@ -111,13 +121,13 @@ def _hint(error: json.JSONDecodeError) -> str:
     """What to do, where that can be told."""
     if not error.doc.strip():
         return "the input is empty"
-    at = error.doc[error.pos:error.pos + 1]
+    at = error.doc[error.pos : error.pos + 1]
     if error.msg.startswith("Invalid \\escape"):
         return "write a backslash as \\\\"
     if error.msg.startswith("Extra data"):
         return "put all items in one list: [..., ...]"
     # Python 3.13 points at the comma, older ones at what follows.
-    before, behind = error.doc[:error.pos].rstrip(), error.doc[error.pos:].lstrip(", \t\r\n")
+    before, behind = error.doc[: error.pos].rstrip(), error.doc[error.pos :].lstrip(", \t\r\n")
     if behind[:1] in ("]", "}") and (at == "," or before.endswith(",")):
         return f"remove the comma before {behind[0]}"
     return _HINTS.get(at, "")

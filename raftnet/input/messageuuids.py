@@ -5,8 +5,9 @@ The second and the last group of digits are the id. The others come from the nam
 
 import re
 
-_UUID = re.compile(r"[0-9a-f]{8}-([0-9a-f]{4})-[0-9a-f]{4}-[0-9a-f]{4}-([0-9a-f]{12})",
-                   re.ASCII | re.IGNORECASE).fullmatch
+_UUID = re.compile(
+    r"[0-9a-f]{8}-([0-9a-f]{4})-[0-9a-f]{4}-[0-9a-f]{4}-([0-9a-f]{12})", re.ASCII | re.IGNORECASE
+).fullmatch
 
 
 def format_uuid(queue: bytes, message_id: int) -> str:

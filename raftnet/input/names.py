@@ -3,7 +3,7 @@ it is never changed: whoever takes it says what it has."""
 
 from raftnet.input.addresses import INVISIBLE
 
-QUOTES = {"“": "”“", "„": "“”", "‘": "’", "«": "»", "»": "«"}      # and what ends each
+QUOTES = {"“": "”“", "„": "“”", "‘": "’", "«": "»", "»": "«"}  # and what ends each
 
 
 def describe_name(name: str) -> str:

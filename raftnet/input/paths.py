@@ -14,6 +14,8 @@ def read_path(text: str) -> str:
         return text
     variable = re.match(r"\$\w+|\$\{\w+\}|%\w+%", text)
     if variable is not None:
-        raise MalformedError(f"{shown(text)}: the variable {variable[0]:.80} is not expanded here; "
-                             "write the actual path")
+        raise MalformedError(
+            f"{shown(text)}: the variable {variable[0]:.80} is not expanded here; "
+            "write the actual path"
+        )
     return os.path.expanduser(text)

@@ -12,27 +12,38 @@ from collections.abc import Callable, Iterator
 
 from raftnet.errors import MalformedError
 
-_MARKS = ((codecs.BOM_UTF8, "utf-8"), (codecs.BOM_UTF32_LE, "utf-32"),
-          (codecs.BOM_UTF32_BE, "utf-32"), (codecs.BOM_UTF16_LE, "utf-16"),
-          (codecs.BOM_UTF16_BE, "utf-16"))      # the mark of UTF-16 begins that of UTF-32
+_MARKS = (
+    (codecs.BOM_UTF8, "utf-8"),
+    (codecs.BOM_UTF32_LE, "utf-32"),
+    (codecs.BOM_UTF32_BE, "utf-32"),
+    (codecs.BOM_UTF16_LE, "utf-16"),
+    (codecs.BOM_UTF16_BE, "utf-16"),
+)  # the mark of UTF-16 begins that of UTF-32
 _SHOWN_BYTES = 40
-_NO_MARK = ("the input looks like UTF-16 without a byte-order mark, and is kept unchanged; to "
-            "convert it, use iconv -f UTF-16LE -t UTF-8")
-_NO_LINES = ("the input has carriage returns but no line feeds, so it is read as one line; to "
-             "split it, use tr '\\r' '\\n'")
+_NO_MARK = (
+    "the input looks like UTF-16 without a byte-order mark, and is kept unchanged; to "
+    "convert it, use iconv -f UTF-16LE -t UTF-8"
+)
+_NO_LINES = (
+    "the input has carriage returns but no line feeds, so it is read as one line; to "
+    "split it, use tr '\\r' '\\n'"
+)
 
 
 def describe_latin(error: UnicodeDecodeError) -> str:
     """What is said of a text with bytes that are no UTF-8, with the first line that has some."""
     start = error.object.rfind(b"\n", 0, error.start) + 1
     start = max(start, error.start - _SHOWN_BYTES // 2)
-    line = error.object[start:start + _SHOWN_BYTES].partition(b"\n")[0].rstrip(b"\r")
-    return (f"'{line.decode('utf-8', 'backslashreplace')}' is not valid UTF-8 (perhaps Latin-1), "
-            "and is kept unchanged; to convert the input, use iconv -f LATIN1 -t UTF-8")
+    line = error.object[start : start + _SHOWN_BYTES].partition(b"\n")[0].rstrip(b"\r")
+    return (
+        f"'{line.decode('utf-8', 'backslashreplace')}' is not valid UTF-8 (perhaps Latin-1), "
+        "and is kept unchanged; to convert the input, use iconv -f LATIN1 -t UTF-8"
+    )
 
 
-def clean_blocks(blocks: Iterator[bytes | None], say: Callable[[str], None]
-                 ) -> Iterator[bytes | None]:
+def clean_blocks(
+    blocks: Iterator[bytes | None], say: Callable[[str], None]
+) -> Iterator[bytes | None]:
     """The blocks of a text, each cleaned as soon as it comes; a None is passed on. Raises
     MalformedError where its encoding breaks off."""
     text = _Text(say)
@@ -49,16 +60,16 @@ class _Text:
 
     def __init__(self, say: Callable[[str], None]):
         self._say = say
-        self._head: bytes | None = b""          # the first bytes, until it is known what they are
-        self._decoder: codecs.IncrementalDecoder | None = None      # of UTF-16
-        self._checker: codecs.IncrementalDecoder | None = None      # None: nothing is to be checked
-        self._checks = False                    # a character is cut by the end of the last block
-        self._lines = 0                         # decoded so far
-        self._encoding = ""                     # if it is another one than UTF-8
-        self._found: list[str] = []             # what no message has; said with the first line
-        self._windows: bool | None = None       # None: the first line has not ended yet
-        self._held = b""                        # a carriage return, of which more must be known
-        self._returns = 0                       # carriage returns in the first line
+        self._head: bytes | None = b""  # the first bytes, until it is known what they are
+        self._decoder: codecs.IncrementalDecoder | None = None  # of UTF-16
+        self._checker: codecs.IncrementalDecoder | None = None  # None: nothing is to be checked
+        self._checks = False  # a character is cut by the end of the last block
+        self._lines = 0  # decoded so far
+        self._encoding = ""  # if it is another one than UTF-8
+        self._found: list[str] = []  # what no message has; said with the first line
+        self._windows: bool | None = None  # None: the first line has not ended yet
+        self._held = b""  # a carriage return, of which more must be known
+        self._returns = 0  # carriage returns in the first line
 
     def clean(self, data: bytes, last: bool = False) -> bytes:
         """A block, or the rest of what is held."""
@@ -81,14 +92,15 @@ class _Text:
                 break
         else:
             mark, encoding = b"", "utf-8"
-            if len(data) >= 4 and (data[1] == data[3] == 0 != data[0] or
-                                   data[0] == data[2] == 0 != data[1]):
+            if len(data) >= 4 and (
+                data[1] == data[3] == 0 != data[0] or data[0] == data[2] == 0 != data[1]
+            ):
                 self._say(_NO_MARK)
         if mark:
             self._found.append("a byte-order mark")
         if encoding == "utf-8":
             self._checker = codecs.getincrementaldecoder(encoding)()
-            return data[len(mark):]
+            return data[len(mark) :]
         self._encoding = f"{encoding.upper()} "
         self._decoder = codecs.getincrementaldecoder(encoding)()
         return data
@@ -97,8 +109,10 @@ class _Text:
         try:
             text = decoder.decode(data, last).encode()
         except UnicodeError as error:
-            raise MalformedError(f"after line {self._lines}, the input does not match the encoding "
-                                 f"of its byte-order mark: {error}") from error
+            raise MalformedError(
+                f"after line {self._lines}, the input does not match the encoding "
+                f"of its byte-order mark: {error}"
+            ) from error
         self._lines += text.count(b"\n")
         return text
 
@@ -120,14 +134,16 @@ class _Text:
             end = data.find(b"\n")
             if end >= 0:
                 self._windows = data[:end].endswith(b"\r")
-                if self._windows and os.linesep != "\r\n":      # there they are as they should be
+                if self._windows and os.linesep != "\r\n":  # there they are as they should be
                     self._found.append("Windows line endings")
-            elif last and self._returns > len(data):    # not only the one that may be held
+            elif last and self._returns > len(data):  # not only the one that may be held
                 self._say(_NO_LINES)
             if (end >= 0 or last) and self._found:
-                self._say(f"stdin is {self._encoding}text with {' and '.join(self._found)}; "
-                          f"converting it to plain {'UTF-8 ' if self._encoding else ''}lines (use "
-                          "--raw to keep every byte)")
+                self._say(
+                    f"stdin is {self._encoding}text with {' and '.join(self._found)}; "
+                    f"converting it to plain {'UTF-8 ' if self._encoding else ''}lines (use "
+                    "--raw to keep every byte)"
+                )
         if self._windows is False:
             return data
         if data.endswith(b"\r") and not last:

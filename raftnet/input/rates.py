@@ -11,7 +11,7 @@ from raftnet.input.quoting import shown
 
 DAY_S = 86_400
 RATE_FORMS = "10/s, 100/m, 5/h or 2/d"
-RATE_MAX = 1_000_000_000        # per second
+RATE_MAX = 1_000_000_000  # per second
 _RATE = r"(?ai)(\d+(?:\.\d*)?(?:e[+-]?\d\d?)?|\.\d+)(?: ?/ ?([a-z]+))?"
 _TEXT_MAX = 40
 
@@ -22,11 +22,13 @@ def read_rate(rate: object) -> int:
     count, period_s = _split(rate) if isinstance(rate, str) else (rate, 1.0)
     text = shown(rate)[:_TEXT_MAX]
     if isinstance(count, bool) or not isinstance(count, (int, float)) or not count >= 0:
-        raise MalformedError(f"{text} is not a rate: use a form such as {RATE_FORMS}, or a number "
-                             "per second")
+        raise MalformedError(
+            f"{text} is not a rate: use a form such as {RATE_FORMS}, or a number per second"
+        )
     if count > RATE_MAX * period_s or 0 < count * DAY_S < 0.999 * period_s:
-        raise MalformedError(f"the rate {text} is out of range: use 1/d to {RATE_MAX}/s, or 0 for "
-                             "no limit")
+        raise MalformedError(
+            f"the rate {text} is out of range: use 1/d to {RATE_MAX}/s, or 0 for no limit"
+        )
     return round(count * DAY_S / period_s)
 
 

@@ -6,12 +6,13 @@ import re
 # because a mistyped token is nearly as secret as a correct one.
 _TOKEN = re.compile(r"(?<=://)[^\s/@]+(?=@)|(?<=\.)00\w{30,}|\b\w{20,}(?=@)", re.IGNORECASE)
 # An AWS secret access key looks like a node id, so it is recognised only after its name or key id.
-_SECRET_KEY = re.compile(r"""((?:secret_access_key|\.00[0-9a-f]{14})["' =,:]{1,8})(?!aws)\w{20,}""",
-                         re.IGNORECASE)
+_SECRET_KEY = re.compile(
+    r"""((?:secret_access_key|\.00[0-9a-f]{14})["' =,:]{1,8})(?!aws)\w{20,}""", re.IGNORECASE
+)
 
 
 def hide_tokens(text: str) -> str:
     """Return the text with *** in place of each token and AWS secret access key."""
     if "@" not in text and max(map(len, text.split()), default=0) < 20:
-        return text     # no pattern can match, and a pool logs a line for each job
+        return text  # no pattern can match, and a pool logs a line for each job
     return _SECRET_KEY.sub(r"\1***", _TOKEN.sub("***", text))

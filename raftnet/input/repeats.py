@@ -14,11 +14,27 @@ from raftnet.input.quoting import shortened, shown
 from raftnet.input.redaction import hide_tokens
 
 # These were added after a release, so they yield to other options: --se still means --servers.
-_NEWER_OPTIONS = ("--secret", "--https", "--setup", "--time-limit", "--quiet", "--log-format",
-                  "--max-leased", "--rate", "--result", "--state", "--aws", "--shards",
-                  "--no-tracebacks", "--running", "--preload", "--history", "--history-size")
-OPTIONS_MAX = 5_000         # argparse takes quadratic time for them
-MESSAGE_MAX = 500           # characters of an error of argparse, which quotes whole arguments
+_NEWER_OPTIONS = (
+    "--secret",
+    "--https",
+    "--setup",
+    "--time-limit",
+    "--quiet",
+    "--log-format",
+    "--max-leased",
+    "--rate",
+    "--result",
+    "--state",
+    "--aws",
+    "--shards",
+    "--no-tracebacks",
+    "--running",
+    "--preload",
+    "--history",
+    "--history-size",
+)
+OPTIONS_MAX = 5_000  # argparse takes quadratic time for them
+MESSAGE_MAX = 500  # characters of an error of argparse, which quotes whole arguments
 
 
 class RepeatWarningParser(argparse.ArgumentParser):
@@ -26,7 +42,7 @@ class RepeatWarningParser(argparse.ArgumentParser):
 
     def __init__(self, *arguments: Any, **options: Any) -> None:
         super().__init__(*arguments, **options)
-        self._given: dict[str, list[tuple[object, str]]] = {}   # by option: (value, typed text)
+        self._given: dict[str, list[tuple[object, str]]] = {}  # by option: (value, typed text)
         self._is_subcommand = False
 
     def parse_known_args(self, args: Any = None, namespace: Any = None) -> Any:
@@ -37,8 +53,10 @@ class RepeatWarningParser(argparse.ArgumentParser):
         words = takewhile("--".__ne__, sys.argv[1:] if args is None else args)
         count = sum(1 for word in words if word[:1] == "-" and word.lstrip("-")[:1].isalpha())
         if count > OPTIONS_MAX:
-            self.error(f"{count} options are too many: pass at most {OPTIONS_MAX}, and put texts "
-                       "that start with - after --")
+            self.error(
+                f"{count} options are too many: pass at most {OPTIONS_MAX}, and put texts "
+                "that start with - after --"
+            )
         if self._is_subcommand or namespace is not None:
             return super().parse_known_args(args, namespace)
         self._given = {}
@@ -46,8 +64,12 @@ class RepeatWarningParser(argparse.ArgumentParser):
         for option, (*earlier, (used, used_text)) in self._given.items():
             ignored = dict.fromkeys(shown(text) for value, text in earlier if value != used)
             if ignored:
-                self.warn(hide_tokens(f"{option} was given more than once: using {shown(used_text)}"
-                                      f", ignoring {shortened(', '.join(ignored), MESSAGE_MAX)}"))
+                self.warn(
+                    hide_tokens(
+                        f"{option} was given more than once: using {shown(used_text)}"
+                        f", ignoring {shortened(', '.join(ignored), MESSAGE_MAX)}"
+                    )
+                )
         return parsed
 
     def warn(self, text: str) -> None:
@@ -56,7 +78,7 @@ class RepeatWarningParser(argparse.ArgumentParser):
 
     def error(self, message: str) -> NoReturn:
         """Print the usage and the message, and exit with status 2."""
-        super().error(hide_tokens(shortened(message, 2 * MESSAGE_MAX)))      # with room for advice
+        super().error(hide_tokens(shortened(message, 2 * MESSAGE_MAX)))  # with room for advice
 
     def _get_option_tuples(self, option_string: str) -> Any:
         found = super()._get_option_tuples(option_string)
@@ -66,10 +88,14 @@ class RepeatWarningParser(argparse.ArgumentParser):
         # argparse has no public hook that sees every occurrence of an option
         value = super()._get_values(action, arg_strings)
         if isinstance(action, argparse._SubParsersAction):
-            command = action.choices[value[0]]      # an option may be both before and after it
+            command = action.choices[value[0]]  # an option may be both before and after it
             command._given, command._is_subcommand = self._given, True
-        elif (action.option_strings and action.nargs != 0
-              and not isinstance(action, argparse._AppendAction)):
+        elif (
+            action.option_strings
+            and action.nargs != 0
+            and not isinstance(action, argparse._AppendAction)
+        ):
             self._given.setdefault("/".join(action.option_strings), []).append(
-                (value, " ".join(arg_strings)))
+                (value, " ".join(arg_strings))
+            )
         return value

@@ -17,9 +17,14 @@ def shell_word(text: str) -> str:
     """Quote a word for a shell, using only printable characters."""
     if text.isprintable() and "`" not in text:
         return shlex.quote(text)
-    return "$'" + "".join(chr(byte) if 32 <= byte < 127 and byte not in b"'\\`!"
-                          else f"\\{byte:03o}"
-                          for byte in text.encode("utf-8", "surrogateescape")) + "'"
+    return (
+        "$'"
+        + "".join(
+            chr(byte) if 32 <= byte < 127 and byte not in b"'\\`!" else f"\\{byte:03o}"
+            for byte in text.encode("utf-8", "surrogateescape")
+        )
+        + "'"
+    )
 
 
 def name_words(names: list[bytes], options: str) -> str:

@@ -5,9 +5,9 @@ A wrong guess is worse than none, so a word that is merely similar gets no sugge
 
 from collections.abc import Iterable, Sequence
 
-_PREFIX_MIN = 3         # letters of an abbreviation
-_LONG = 8               # letters of a name in which two slips are accepted
-_DISTINCT = 6           # letters of a name that is recognisable after a wrong first letter
+_PREFIX_MIN = 3  # letters of an abbreviation
+_LONG = 8  # letters of a name in which two slips are accepted
+_DISTINCT = 6  # letters of a name that is recognisable after a wrong first letter
 _GUESSES_MAX = 3
 
 
@@ -46,13 +46,13 @@ def _rank(word: str, name: str) -> int | None:
         return None
     starts_alike = typed[0] == meant[:1]
     if _is_within(typed, meant, 1):
-        if sorted(typed) == sorted(meant):      # two letters are swapped
+        if sorted(typed) == sorted(meant):  # two letters are swapped
             return 1
-        if starts_alike or len(meant) >= _DISTINCT:     # `fork` is no typo of `work`
+        if starts_alike or len(meant) >= _DISTINCT:  # `fork` is no typo of `work`
             return 2
     if len(typed) >= _PREFIX_MIN and meant.startswith(typed):
         return 3
-    if name.startswith("--") and word.startswith(f"{name}-"):       # --wait-time for --wait
+    if name.startswith("--") and word.startswith(f"{name}-"):  # --wait-time for --wait
         return 3
     return 4 if starts_alike and len(meant) >= _LONG and _is_within(typed, meant, 2) else None
 

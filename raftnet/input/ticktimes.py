@@ -18,7 +18,7 @@ from raftnet.input.timetable import Cron
 _END_S = 250_246_627_200
 _EPOCH = datetime.fromisoformat("1970-01-01")
 _SECOND = timedelta(seconds=1)
-_COUNTED_S = 1_461 * 86_400     # four years; the ticks of a longer time are estimated from these
+_COUNTED_S = 1_461 * 86_400  # four years; the ticks of a longer time are estimated from these
 
 RuleAndZone = tuple[int | Cron, tzinfo]
 
@@ -30,8 +30,9 @@ class TickTime(NamedTuple):
     offset_s: int
 
 
-def next_tick(rule: int | Cron, zone: tzinfo, after_s: int,
-              after_local_s: int = 0) -> TickTime | None:
+def next_tick(
+    rule: int | Cron, zone: tzinfo, after_s: int, after_local_s: int = 0
+) -> TickTime | None:
     """Return the rule's first tick after a Unix time, or None if that time is absurdly late.
 
     `after_local_s` is the previous tick plus its offset. A rule that does not follow real time is
@@ -62,15 +63,23 @@ def count_ticks(rule: int | Cron, zone: tzinfo, after_s: int, until_s: int) -> t
     old_s, new_s = _offset_s(zone, after_s), _offset_s(zone, until_s)
     if old_s == new_s:
         return _count_local(rule, after_s + old_s, until_s + old_s), False
-    last_old_s = after_s - 1 + bisect_left(range(after_s, until_s), True,
-                                           key=lambda unix_s: _offset_s(zone, unix_s) != old_s)
+    last_old_s = (
+        after_s
+        - 1
+        + bisect_left(
+            range(after_s, until_s), True, key=lambda unix_s: _offset_s(zone, unix_s) != old_s
+        )
+    )
     count = _count_local(rule, after_s + old_s, last_old_s + old_s)
     if rule.real_time:
         return count + _count_local(rule, last_old_s + new_s, until_s + new_s), False
     # The times in a gap, and the first one after it, are a single tick.
     resumed_s = last_old_s + max(old_s, new_s + 1)
-    return (count + bool(_count_local(rule, last_old_s + old_s, resumed_s))
-            + _count_local(rule, resumed_s, until_s + new_s)), False
+    return (
+        count
+        + bool(_count_local(rule, last_old_s + old_s, resumed_s))
+        + _count_local(rule, resumed_s, until_s + new_s)
+    ), False
 
 
 def _count_local(rule: Cron, after_s: int, until_s: int) -> int:
@@ -80,8 +89,10 @@ def _count_local(rule: Cron, after_s: int, until_s: int) -> int:
     def passed(day: date, moment: datetime) -> int:
         if day != moment.date():
             return len(rule.hours) * len(rule.minutes) * (day < moment.date())
-        return (bisect_left(rule.hours, moment.hour) * len(rule.minutes)
-                + (moment.hour in rule.hours) * bisect_left(rule.minutes, moment.minute + 1))
+        return bisect_left(rule.hours, moment.hour) * len(rule.minutes) + (
+            moment.hour in rule.hours
+        ) * bisect_left(rule.minutes, moment.minute + 1)
+
     days = takewhile(lambda day: day <= until.date(), _days(rule, after.date()))
     return max(0, sum(passed(day, until) - passed(day, after) for day in days))
 
@@ -93,9 +104,9 @@ def _first_showing(rule: Cron, zone: tzinfo, after_s: int, fold: int) -> int:
     after = now - _SECOND * max(_unix_s(now, zone, fold) - after_s, 0)
     for local in _local_times(rule, after):
         passes = _unix_s(local, zone, 0), _unix_s(local, zone, 1)
-        if passes[0] <= passes[1] and passes[fold] > after_s:       # reversed in a gap
+        if passes[0] <= passes[1] and passes[fold] > after_s:  # reversed in a gap
             return passes[fold]
-    return _END_S       # every matching time is in a gap
+    return _END_S  # every matching time is in a gap
 
 
 def _reached_s(local: datetime, zone: tzinfo) -> int:
@@ -104,8 +115,11 @@ def _reached_s(local: datetime, zone: tzinfo) -> int:
     if first_s <= second_s:
         return first_s
     # In a gap, the two readings lie on either side of the clock change.
-    return second_s + bisect_left(range(second_s, first_s), _offset_s(zone, first_s),
-                                  key=lambda unix_s: _offset_s(zone, unix_s))
+    return second_s + bisect_left(
+        range(second_s, first_s),
+        _offset_s(zone, first_s),
+        key=lambda unix_s: _offset_s(zone, unix_s),
+    )
 
 
 def _local_times(rule: Cron, after: datetime) -> Iterator[datetime]:
@@ -113,7 +127,7 @@ def _local_times(rule: Cron, after: datetime) -> Iterator[datetime]:
     start = after.replace(second=0) + timedelta(minutes=1)
     for day in _days(rule, start.date()):
         earliest = (start.hour, start.minute) if day == start.date() else (0, 0)
-        for hour in rule.hours[bisect_left(rule.hours, earliest[0]):]:
+        for hour in rule.hours[bisect_left(rule.hours, earliest[0]) :]:
             skipped = bisect_left(rule.minutes, earliest[1]) if hour == earliest[0] else 0
             for minute in rule.minutes[skipped:]:
                 yield _EPOCH.replace(day.year, day.month, day.day, hour, minute)
@@ -129,8 +143,11 @@ def _days(rule: Cron, start: date) -> Iterator[date]:
             first = date(year, month, 1)
             for number in range(1, 32) if rule.either_day else rule.days:
                 day = date.fromordinal(first.toordinal() + number - 1)
-                if day >= start and day.month == month and (
-                        day.isoweekday() in weekdays or rule.either_day and number in rule.days):
+                if (
+                    day >= start
+                    and day.month == month
+                    and (day.isoweekday() in weekdays or rule.either_day and number in rule.days)
+                ):
                     yield day
 
 

@@ -13,14 +13,21 @@ from raftnet.input.quoting import shown
 
 if TYPE_CHECKING:
     from datetime import tzinfo
+
     Zone = str | tzinfo
 
 UTC = "UTC"
 EVERY_S_MAX = 1_000_000_000
 _RULE_CHARACTERS_MAX = 255
-_SHORTHANDS = {"@hourly": "0 * * * *", "@daily": "0 0 * * *", "@weekly": "0 0 * * 0",
-               "@monthly": "0 0 1 * *", "@yearly": "0 0 1 1 *",
-               "@midnight": "0 0 * * *", "@annually": "0 0 1 1 *"}
+_SHORTHANDS = {
+    "@hourly": "0 * * * *",
+    "@daily": "0 0 * * *",
+    "@weekly": "0 0 * * 0",
+    "@monthly": "0 0 1 * *",
+    "@yearly": "0 0 1 1 *",
+    "@midnight": "0 0 * * *",
+    "@annually": "0 0 1 1 *",
+}
 _MONTHS = ("jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec")
 _WEEKDAYS = ("sun", "mon", "tue", "wed", "thu", "fri", "sat")
 _MONTH_DAYS = (31, 29, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31)
@@ -32,12 +39,16 @@ class _Field(NamedTuple):
     title: str
     low: int
     high: int
-    names: tuple[str, ...] = ()     # of the values from `low` on
+    names: tuple[str, ...] = ()  # of the values from `low` on
 
 
 _FIELDS = (
-    _Field("minute", 0, 59), _Field("hour", 0, 23), _Field("day of the month", 1, 31),
-    _Field("month", 1, 12, _MONTHS), _Field("day of the week", 0, 7, _WEEKDAYS))
+    _Field("minute", 0, 59),
+    _Field("hour", 0, 23),
+    _Field("day of the month", 1, 31),
+    _Field("month", 1, 12, _MONTHS),
+    _Field("day of the week", 0, 7, _WEEKDAYS),
+)
 
 
 class Cron(NamedTuple):
@@ -47,24 +58,30 @@ class Cron(NamedTuple):
     hours: list[int]
     days: list[int]
     months: list[int]
-    weekdays: list[int]     # Sunday is 0 or 7
-    either_day: bool        # neither day field starts with *, so a day has to match only one
-    real_time: bool         # the hour field starts with *, so clock changes get no special care
+    weekdays: list[int]  # Sunday is 0 or 7
+    either_day: bool  # neither day field starts with *, so a day has to match only one
+    real_time: bool  # the hour field starts with *, so clock changes get no special care
 
 
 def checked_rule(every_s: float | None, cron: str | None, zone: "Zone | None") -> tuple[str, str]:
     """Return the texts of rule and zone that are stored for these arguments of a user."""
     if (every_s is None) == (cron is None):
-        raise MalformedError("a schedule needs either an interval (every) or a cron rule: specify "
-                             "exactly one of them")
+        raise MalformedError(
+            "a schedule needs either an interval (every) or a cron rule: specify "
+            "exactly one of them"
+        )
     if every_s is not None:
         if zone is not None:
-            raise MalformedError(f"the time zone {shown(zone)} has no effect on an interval "
-                                 "(every): omit the zone, or use a cron rule")
+            raise MalformedError(
+                f"the time zone {shown(zone)} has no effect on an interval "
+                "(every): omit the zone, or use a cron rule"
+            )
         return f"every {_whole_seconds(every_s)}s", UTC
     if not isinstance(cron, str) or len(cron) > _RULE_CHARACTERS_MAX:
-        raise MalformedError(f"{shown(cron)} is not a cron rule: use a text of at most "
-                             f"{_RULE_CHARACTERS_MAX} characters, such as '30 2 * * mon-fri'")
+        raise MalformedError(
+            f"{shown(cron)} is not a cron rule: use a text of at most "
+            f"{_RULE_CHARACTERS_MAX} characters, such as '30 2 * * mon-fri'"
+        )
     rule = " ".join(cron.split())
     rule = _SHORTHANDS.get(rule.lower(), rule)
     _parse_cron(rule)
@@ -82,50 +99,68 @@ def load_zone(name: str) -> "tzinfo | None":
     """Return the time zone from this machine's files, or None. UTC needs no file."""
     if name == UTC:
         import datetime
+
         return datetime.UTC
     if not re.fullmatch(_ZONE_NAME, name):
         return None
     try:
         import zoneinfo  # slow to import, and most programs never need it
+
         return zoneinfo.ZoneInfo(name)
     except Exception:  # noqa: BLE001 - a missing file, a folder and each kind of damage differ
         return None
 
 
 def _checked_zone(zone: object) -> str:
-    zone = getattr(zone, "key", None) or zone       # the name of a ZoneInfo
+    zone = getattr(zone, "key", None) or zone  # the name of a ZoneInfo
     if zone in (None, UTC, "utc") or zone == load_zone(UTC):
         return UTC
     # A machine without any zone data cannot tell, and leaves the decision to the leader.
-    if (isinstance(zone, str) and re.fullmatch(_ZONE_NAME, zone)
-            and (load_zone(zone) is not None or load_zone("Europe/London") is None)):
+    if (
+        isinstance(zone, str)
+        and re.fullmatch(_ZONE_NAME, zone)
+        and (load_zone(zone) is not None or load_zone("Europe/London") is None)
+    ):
         return zone
-    raise MalformedError(f"unknown time zone {shown(zone)}: use a name from the IANA database, "
-                         "such as Europe/Berlin, America/New_York or UTC")
+    raise MalformedError(
+        f"unknown time zone {shown(zone)}: use a name from the IANA database, "
+        "such as Europe/Berlin, America/New_York or UTC"
+    )
 
 
 def _whole_seconds(every_s: object) -> int:
     # Rounding accepts a product such as 1.1 * 3600, which is not exact as a float.
-    if (isinstance(every_s, int | float) and not isinstance(every_s, bool)
-            and 1 <= every_s <= EVERY_S_MAX and round(every_s, 6) == round(every_s)):
+    if (
+        isinstance(every_s, int | float)
+        and not isinstance(every_s, bool)
+        and 1 <= every_s <= EVERY_S_MAX
+        and round(every_s, 6) == round(every_s)
+    ):
         return round(every_s)
-    raise MalformedError(f"cannot schedule every {shown(every_s)} seconds: use a whole number of "
-                         f"seconds from 1 to {EVERY_S_MAX}")
+    raise MalformedError(
+        f"cannot schedule every {shown(every_s)} seconds: use a whole number of "
+        f"seconds from 1 to {EVERY_S_MAX}"
+    )
 
 
 def _parse_cron(rule: str) -> Cron:
     texts = rule.split(" ")
     try:
         if len(texts) != len(_FIELDS):
-            raise MalformedError("write five fields (minute, hour, day of the month, month, day of "
-                                 "the week), such as '30 2 * * mon-fri'")
+            raise MalformedError(
+                "write five fields (minute, hour, day of the month, month, day of "
+                "the week), such as '30 2 * * mon-fri'"
+            )
         minutes, hours, days, months, weekdays = (
             sorted({value for item in text.split(",") for value in _values(item, field)})
-            for text, field in zip(texts, _FIELDS, strict=True))
+            for text, field in zip(texts, _FIELDS, strict=True)
+        )
         either_day = not texts[2].startswith("*") and not texts[4].startswith("*")
         if not either_day and all(days[0] > _MONTH_DAYS[month - 1] for month in months):
-            raise MalformedError(f"it is never due, because none of its months has {days[0]} "
-                                 "days; change the day or the month")
+            raise MalformedError(
+                f"it is never due, because none of its months has {days[0]} "
+                "days; change the day or the month"
+            )
     except MalformedError as error:
         raise MalformedError(f"invalid cron rule {shown(rule)}: {error}") from None
     return Cron(minutes, hours, days, months, weekdays, either_day, texts[1].startswith("*"))
@@ -141,10 +176,11 @@ def _values(item: str, field: _Field) -> range:
         low = _value(first, field)
         high = _value(last, field) if dash else field.high if slash else low
     if field is _FIELDS[-1] and high == 0 < low:
-        high = 7        # fri-sun
+        high = 7  # fri-sun
     if low > high:
-        raise MalformedError(f"the range {shown(span)} runs backwards; write it as two ranges, "
-                             "separated by a comma")
+        raise MalformedError(
+            f"the range {shown(span)} runs backwards; write it as two ranges, separated by a comma"
+        )
     steps = _Field(f"step for the {field.title}", 1, field.high - field.low + 1)
     return range(low, high + 1, _value(step, steps) if slash else 1)
 
@@ -155,5 +191,6 @@ def _value(word: str, field: _Field) -> int:
     if word.isascii() and word.isdigit() and field.low <= int(word) <= field.high:
         return int(word)
     names = f", or {field.names[0]} to {field.names[-1]}" if field.names else ""
-    raise MalformedError(f"{shown(word)} is not a valid {field.title}; use {field.low} to "
-                         f"{field.high}{names}")
+    raise MalformedError(
+        f"{shown(word)} is not a valid {field.title}; use {field.low} to {field.high}{names}"
+    )

@@ -20,18 +20,18 @@ from raftnet.input.quantities import SIZE_UNITS, TIME_UNITS
 from raftnet.input.quoting import shortened
 
 LONG_DASHES = "‐‑‒–—―−﹣－"
-TIME, SIZE = "TIME", "SIZE"         # metavars of options that take units
-ADDRESSES = ",..."                  # how the metavars end of those that take several addresses
+TIME, SIZE = "TIME", "SIZE"  # metavars of options that take units
+ADDRESSES = ",..."  # how the metavars end of those that take several addresses
 _UNITS = {TIME: TIME_UNITS, SIZE: SIZE_UNITS}
 _NO_BREAK = "\u00a0"
 
-Names = dict[str, str]              # of options and commands, and what an option takes
+Names = dict[str, str]  # of options and commands, and what an option takes
 
 
 def names_of(parser: argparse.ArgumentParser) -> Names:
     """All options and commands of a program."""
     found: Names = {}
-    for action in parser._actions:      # argparse offers no public way to list them
+    for action in parser._actions:  # argparse offers no public way to list them
         found |= dict.fromkeys(action.option_strings, str(action.metavar or ""))
         if isinstance(action, argparse._SubParsersAction):
             for name, command in action.choices.items():
@@ -40,8 +40,9 @@ def names_of(parser: argparse.ArgumentParser) -> Names:
     return found
 
 
-def meant_words(words: list[str], known: Callable[[], Names],
-                takes_text: bool = False) -> list[str]:
+def meant_words(
+    words: list[str], known: Callable[[], Names], takes_text: bool = False
+) -> list[str]:
     """The same list where nothing is to be done, as nearly always; only in doubt `known` is asked.
     Raises MalformedError for an option that may be a text."""
     end = words.index("--") if "--" in words else len(words)
@@ -49,13 +50,17 @@ def meant_words(words: list[str], known: Callable[[], Names],
     if not any(map(_is_doubtful, typed, [*typed[1:], ""])):
         return words
     names = known()
-    found: list[list[str]] = []     # the pieces of each word
+    found: list[list[str]] = []  # the pieces of each word
     for place, word in enumerate(typed):
         for each in _meant(word, names, takes_text, place == 0):
             takes = names.get(found[-2][0], "") if len(found) > 1 else ""
-            value = "".join(found[-1][-3:]) if takes else ""        # only its end matters
-            if takes and (takes.endswith(ADDRESSES) and _goes_on(value, each)
-                          or not takes_text and _is_apart(takes, value, each)):
+            value = "".join(found[-1][-3:]) if takes else ""  # only its end matters
+            if takes and (
+                takes.endswith(ADDRESSES)
+                and _goes_on(value, each)
+                or not takes_text
+                and _is_apart(takes, value, each)
+            ):
                 found[-1].append(each)
             else:
                 found.append([each])
@@ -68,8 +73,12 @@ def _is_doubtful(word: str, following: str) -> bool:
         return word[0] in LONG_DASHES + INVISIBLE + "-" or _NO_BREAK in word
     if word[:1] == "-":
         return len(word) > 2 and word[1].isalpha()
-    return (word[-1:].isdigit() and following.lower() in TIME_UNITS | SIZE_UNITS
-            or word[-1:] == "," or following[:1] == ",")
+    return (
+        word[-1:].isdigit()
+        and following.lower() in TIME_UNITS | SIZE_UNITS
+        or word[-1:] == ","
+        or following[:1] == ","
+    )
 
 
 def _meant(word: str, names: Names, takes_text: bool, is_first: bool) -> list[str]:
@@ -84,10 +93,12 @@ def _meant(word: str, names: Names, takes_text: bool, is_first: bool) -> list[st
         return [word]
     if takes_text and alone[0] in LONG_DASHES:
         alone = shortened(alone)
-        raise MalformedError(f"{alone} starts with a long dash, probably copied from a web page; "
-                             f"type {option} (if it is meant as text, put it after --, as in: -- "
-                             f"{alone})")
-    rest = bare[len(name):]
+        raise MalformedError(
+            f"{alone} starts with a long dash, probably copied from a web page; "
+            f"type {option} (if it is meant as text, put it after --, as in: -- "
+            f"{alone})"
+        )
+    rest = bare[len(name) :]
     return [option, *rest[1:].split(_NO_BREAK)] if rest[:1] == _NO_BREAK else [option + rest]
 
 
@@ -98,6 +109,8 @@ def _is_apart(takes: str, value: str, word: str) -> bool:
 
 def _goes_on(value: str, word: str) -> bool:
     """-s a:1, b:2"""
-    return ((value[-1:] == "," or word[:1] == ",")
-            and is_address(value.rstrip(",").rpartition(",")[2])
-            and (word == "," or is_address(word.strip(",").partition(",")[0])))
+    return (
+        (value[-1:] == "," or word[:1] == ",")
+        and is_address(value.rstrip(",").rpartition(",")[2])
+        and (word == "," or is_address(word.strip(",").partition(",")[0]))
+    )

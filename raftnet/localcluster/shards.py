@@ -17,8 +17,10 @@ def form_store(clusters: Sequence[LocalCluster]) -> list[dict]:
             if number > len(listed) or not listed[number - 1].is_removed:
                 added, _ = shards.add(client, cluster.addresses)
                 if added != number:
-                    raise RaftnetError(f"{cluster.addresses[0]} is shard {added}, not {number}: "
-                                       "use the same --nodes as before, or another --data")
+                    raise RaftnetError(
+                        f"{cluster.addresses[0]} is shard {added}, not {number}: "
+                        "use the same --nodes as before, or another --data"
+                    )
         rows = shards.table(client)
         if not all(row["slots"] for row in rows):
             shards.rebalance(client)

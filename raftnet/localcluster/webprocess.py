@@ -20,8 +20,8 @@ from raftnet.localcluster.processes import (
 from raftnet.server.childprocess import python_command
 
 DEFAULT_PORT = 8080
-_OTHERS = 100               # ports behind it that are looked at, where it is taken
-_PROGRAM = os.path.join(ROOT, "tools", "dashboard.py")      # of a checkout
+_OTHERS = 100  # ports behind it that are looked at, where it is taken
+_PROGRAM = os.path.join(ROOT, "tools", "dashboard.py")  # of a checkout
 
 
 class WebProcess(NodeProcess):
@@ -30,12 +30,23 @@ class WebProcess(NodeProcess):
     def __init__(self, cluster: LocalCluster, port: int) -> None:
         address = f"{HOST}:{port}"
         # What it would take by itself, beside nodes whose data is in the usual place.
-        plots = [] if cluster.directory == default_directory(cluster.addresses) else [
-            "--plots", os.path.join(cluster.directory, f"web-{port}.plots")]
+        plots = (
+            []
+            if cluster.directory == default_directory(cluster.addresses)
+            else ["--plots", os.path.join(cluster.directory, f"web-{port}.plots")]
+        )
         super().__init__(
-            address, ["-s", ",".join(cluster.addresses), "--listen", address, *plots,
-                      *secret_options(cluster)],
-            os.path.join(cluster.directory, "web.log"))
+            address,
+            [
+                "-s",
+                ",".join(cluster.addresses),
+                "--listen",
+                address,
+                *plots,
+                *secret_options(cluster),
+            ],
+            os.path.join(cluster.directory, "web.log"),
+        )
 
     @property
     def command(self) -> list[str]:
@@ -53,15 +64,20 @@ class WebProcess(NodeProcess):
     def stop(self) -> None:
         """Ctrl-C, once it listens to that. Raises RaftnetError where it does not end by it."""
         if self.running:
-            wait_until(lambda: self.log_text() or not self.running, STOP_S,
-                       "the web process starts")
+            wait_until(
+                lambda: self.log_text() or not self.running, STOP_S, "the web process starts"
+            )
             self.interrupt()
 
 
 def secret_options(cluster: LocalCluster) -> list[str]:
     """Return the --secret options of the cluster's nodes."""
-    return [word for pair in itertools.pairwise(cluster.arguments) if pair[0] == "--secret"
-            for word in pair]
+    return [
+        word
+        for pair in itertools.pairwise(cluster.arguments)
+        if pair[0] == "--secret"
+        for word in pair
+    ]
 
 
 def choose_port(wanted: int | None) -> int:
@@ -71,5 +87,7 @@ def choose_port(wanted: int | None) -> int:
     for port in ports:
         if not port_is_taken(f"{HOST}:{port}"):
             return port
-    raise RaftnetError(f"{HOST}:{ports[0]} is already in use: stop the process that uses it, "
-                       "choose another port with --web-port, or add --no-web")
+    raise RaftnetError(
+        f"{HOST}:{ports[0]} is already in use: stop the process that uses it, "
+        "choose another port with --web-port, or add --no-web"
+    )

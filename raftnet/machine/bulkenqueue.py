@@ -10,7 +10,7 @@ from raftnet.machine.executor import Executor
 from raftnet.machine.operations.handlers import OK, Result
 from raftnet.wire import commands, queuecommands, queueresults
 
-_LENGTH_BYTES = 4           # before a command
+_LENGTH_BYTES = 4  # before a command
 _ONE_RESULT_BYTES = len(queueresults.encode_enqueue_with_result([0], [0]))
 
 
@@ -23,20 +23,26 @@ def enqueue_with(executor: Executor, body: bytes, offset: int, count: int) -> li
     """Execute the `count` commands from `offset` if they are ENQUEUE_WITHs that differ only in
     their one message. Returns the result of each, or None if nothing was done."""
     alike = queuecommands.decode_alike_enqueues(body, offset)
-    if (alike is None or len(alike.messages) != count
-            or count * _ONE_RESULT_BYTES > executor.result_bytes_max):
+    if (
+        alike is None
+        or len(alike.messages) != count
+        or count * _ONE_RESULT_BYTES > executor.result_bytes_max
+    ):
         return None
     first_id = _perform(executor, alike.queue, queuecommands.encode_enqueue_with(*alike))
     if first_id is None:
         return None
-    return [(OK, queueresults.encode_one_added(message_id))
-            for message_id in range(first_id, first_id + count)]
+    return [
+        (OK, queueresults.encode_one_added(message_id))
+        for message_id in range(first_id, first_id + count)
+    ]
 
 
 def _perform(executor: Executor, name: bytes, command: bytes) -> int | None:
     queue = executor.queues.by_name.get(name)
-    if queue is not None and (queue.waiters or queue.subscribers
-                              or queue.settings is not None and queue.settings.overflow):
+    if queue is not None and (
+        queue.waiters or queue.subscribers or queue.settings is not None and queue.settings.overflow
+    ):
         return None
     first_id = executor.next_message_id
     executor.begin_request()

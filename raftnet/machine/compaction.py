@@ -20,11 +20,11 @@ from raftnet.machine.contents.walk import walk
 from raftnet.machine.paging.page import Page, PagedBody
 from raftnet.machine.paging.pager import Pager
 
-_WORK_PER_BYTE = 4          # of input; a third of what is read gets freed, so a sweep keeps up
-_VISIT_WORK = 256           # for each message or queue of a walk
-_LOOK_BYTES = 1 << 20       # each call of `look` counts as so much input
+_WORK_PER_BYTE = 4  # of input; a third of what is read gets freed, so a sweep keeps up
+_VISIT_WORK = 256  # for each message or queue of a walk
+_LOOK_BYTES = 1 << 20  # each call of `look` counts as so much input
 
-ChooseFiles = Callable[[Counter[int]], set[int]]    # gets the used bytes, by the file's number
+ChooseFiles = Callable[[Counter[int]], set[int]]  # gets the used bytes, by the file's number
 
 
 class Compactor:
@@ -36,7 +36,7 @@ class Compactor:
         self._by_name = by_name
         self._pager = pager
         self._work_left = 0
-        self.sweep: Iterator[int] | None = None     # yields the work of each step
+        self.sweep: Iterator[int] | None = None  # yields the work of each step
 
     def check(self) -> None:
         """Let the pager check its budget, and start a sweep if one is needed."""
@@ -50,12 +50,12 @@ class Compactor:
     def advance(self, input_bytes: int) -> None:
         """Do the part of the sweep that is due for so much input. Raises StorageError."""
         store = self._pager.store
-        if store is not None and store.failure is None:     # else the copies would fill the memory
+        if store is not None and store.failure is None:  # else the copies would fill the memory
             self._work_left += _WORK_PER_BYTE * input_bytes
         while self.sweep is not None and self._work_left > 0:
             try:
                 work = next(self.sweep, None)
-            except DamagedError:        # no body was changed, and the read has started a repair
+            except DamagedError:  # no body was changed, and the read has started a repair
                 work = None
             if work is None:
                 self.sweep, self._work_left = None, 0
@@ -74,8 +74,9 @@ class Compactor:
                 self.advance(_LOOK_BYTES)
 
 
-def _sweep(by_name: dict[bytes, Queue], pager: Pager,
-           choose: ChooseFiles | None = None) -> Iterator[int]:
+def _sweep(
+    by_name: dict[bytes, Queue], pager: Pager, choose: ChooseFiles | None = None
+) -> Iterator[int]:
     """Empty the written pages of which less than two thirds are used, or the chosen files."""
     used: defaultdict[ReferenceType[Page], int] = defaultdict(int)
     for _, _, bodies in walk(by_name):
@@ -87,9 +88,15 @@ def _sweep(by_name: dict[bytes, Queue], pager: Pager,
     sparse: defaultdict[Page, list[PagedBody]] = defaultdict(list)
     for _, _, bodies in walk(by_name):
         for body in bodies:
-            if type(body) is PagedBody and (size := used.get(ref(body.page))) and (
-                    3 * size < 2 * body.page.ends[-1] if files is None
-                    else body.page.extent.place.file in files):
+            if (
+                type(body) is PagedBody
+                and (size := used.get(ref(body.page)))
+                and (
+                    3 * size < 2 * body.page.ends[-1]
+                    if files is None
+                    else body.page.extent.place.file in files
+                )
+            ):
                 sparse[body.page].append(body)
         yield _VISIT_WORK * (len(bodies) + 1)
     for page in list(sparse):
@@ -100,6 +107,6 @@ def _sweep(by_name: dict[bytes, Queue], pager: Pager,
 def _by_file(used: dict[ReferenceType[Page], int]) -> Counter[int]:
     totals: Counter[int] = Counter()
     for reference, size in used.items():
-        if (page := reference()) is not None:       # the copies of a topic count only once
+        if (page := reference()) is not None:  # the copies of a topic count only once
             totals[page.extent.place.file] += min(size, page.ends[-1])
     return totals

@@ -50,7 +50,7 @@ class Losses:
     which must not occur in real data."""
 
     def __init__(self, mark: bytes) -> None:
-        self.packed: dict[int, Lost] = {}       # left out of undelivered parcels, by their entry
+        self.packed: dict[int, Lost] = {}  # left out of undelivered parcels, by their entry
         self._mark = mark
         self._applying: tuple[MachineState, Entry] | None = None
         # The commands that may have read a placeholder, by session and first sequence.
@@ -79,7 +79,8 @@ class Losses:
         for key, wait in machine.executor.waits.pending.items():
             if not wait.lease_ms:
                 self._readers[key] = commands.split_commands(
-                    commands.encode_dequeue(wait.queue, wait.count), 0)
+                    commands.encode_dequeue(wait.queue, wait.count), 0
+                )
         for request in commands.decode_batch(entry.payload):
             with suppress(MalformedError):
                 if pieces := commands.split_commands(request, requests.REQUEST_HEAD_BYTES):
@@ -124,13 +125,17 @@ class Losses:
                 continue
             # In a sharded store, the old id may be in use again.
             place = executor.deliveries.place() if slots is not None else message_id
-            executor.deliveries.put(name, executor.queues.make(name),
-                                    Message(place, place, data, 0, 0, 0, b"", (), machine.time_ms))
+            executor.deliveries.put(
+                name,
+                executor.queues.make(name),
+                Message(place, place, data, 0, 0, 0, b"", (), machine.time_ms),
+            )
         executor.settle_touched()
         return lost
 
-    def _remove_replies(self, machine: MachineState,
-                        lost: Lost) -> Iterator[tuple[bytes, int, bytes]]:
+    def _remove_replies(
+        self, machine: MachineState, lost: Lost
+    ) -> Iterator[tuple[bytes, int, bytes]]:
         """Replace the replies that depend on a placeholder by refusals. Yields the queue, id and
         body of each message that they had dequeued: the client may never have got it."""
         sessions = machine.sessions
@@ -141,14 +146,18 @@ class Losses:
                     continue
                 reply = requests.decode_reply(
                     keptleases.sent_again(kept, machine.executor.leases, machine.time_ms)
-                    if keptleases.is_kept(kept) else kept)
+                    if keptleases.is_kept(kept)
+                    else kept
+                )
                 results = list(_successes(pieces, reply.results or []))
                 # A listing may cut the mark off, or search the bodies.
-                if self._mark not in kept and all(command[0] != Operation.LIST_MESSAGES
-                                                  for command, _ in results):
+                if self._mark not in kept and all(
+                    command[0] != Operation.LIST_MESSAGES for command, _ in results
+                ):
                     continue
                 session.replies[at] = refusal = requests.encode_reply_refused(
-                    first, reply.count, ErrorCode.ALREADY_ACKNOWLEDGED, f"the reply was {REASON}")
+                    first, reply.count, ErrorCode.ALREADY_ACKNOWLEDGED, f"the reply was {REASON}"
+                )
                 sessions.kept_bytes += len(refusal) - len(kept)
                 lost.replies += 1
                 for command, payload in results:
@@ -169,7 +178,11 @@ def _successes(pieces: list[bytes], results: list[Result]) -> Iterator[tuple[byt
 def _cancel_waits(machine: MachineState) -> None:
     """The clients are gone, so their waits must not take the messages that become ready."""
     for (session, first), wait in list(machine.executor.waits.pending.items()):
-        machine.sessions.complete(session, first, requests.encode_reply_results(
-            first, [(CANCELLED, b"")]), machine.time_ms)
+        machine.sessions.complete(
+            session,
+            first,
+            requests.encode_reply_results(first, [(CANCELLED, b"")]),
+            machine.time_ms,
+        )
         machine.executor.end_wait(wait, CANCELLED)
     machine.executor.ended.clear()

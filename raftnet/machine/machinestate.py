@@ -12,26 +12,28 @@ from raftnet.wire.operations import BOUNDED_SINCE
 # The version of the replicated state since which sessions keep less: no messages that are leased,
 # and of closed ones next to nothing.
 SPARING_SINCE = 3
-_ROOM_DIVISOR = 4           # a stored reply may take this part of what is left for all of them,
-_ROOM_BYTES_MIN = 1_024     # and at least this much
+_ROOM_DIVISOR = 4  # a stored reply may take this part of what is left for all of them,
+_ROOM_BYTES_MIN = 1_024  # and at least this much
 
 
 class MachineState:
     """Queues, waits, leases, keys, tokens, sessions and shards as of `applied_index`."""
 
-    def __init__(self, machine_config: MachineConfig, wire_config: WireConfig,
-                 pager: Pager | None = None):
+    def __init__(
+        self, machine_config: MachineConfig, wire_config: WireConfig, pager: Pager | None = None
+    ):
         self.applied_index = 0
-        self.digest = 0             # CRC-32 chain over entries and their replies
-        self.time_ms = 0            # replicated time: the stamp of the last batch
-        self.state_version = 1      # of the replicated state; Invariant: <= STATE_VERSION
+        self.digest = 0  # CRC-32 chain over entries and their replies
+        self.time_ms = 0  # replicated time: the stamp of the last batch
+        self.state_version = 1  # of the replicated state; Invariant: <= STATE_VERSION
         self.wire_config = wire_config
         self.sessions = Sessions(machine_config)
         self.executor = Executor(machine_config, wire_config, pager)
         self.shards = self.executor.shards
         # Up to this size of the stored replies, `withheld_bytes` is 0 unless the throttle is on.
-        self.kept_bytes_plenty = (machine_config.kept_reply_bytes_max
-                                  - _ROOM_DIVISOR * wire_config.result_bytes_max)
+        self.kept_bytes_plenty = (
+            machine_config.kept_reply_bytes_max - _ROOM_DIVISOR * wire_config.result_bytes_max
+        )
 
     def withheld_bytes(self) -> int:
         """Return by how much results must be smaller than usual, because so many replies are

@@ -10,18 +10,20 @@ from raftnet.storage.snapshot import SnapshotFile
 class Damage:
     """Part of the NodeState."""
 
-    pages: dict[Place, str] = field(default_factory=dict)   # with their errors, until repaired
-    found: int = 0                          # damaged pages since the process started
-    files_found: int = 0                    # other damaged files since the process started
-    is_suspected: bool = False              # a child process has failed to read a page
-    is_stuck: bool = False                  # no member has supplied some of the bodies
-    snapshot: SnapshotFile | None = None    # the current snapshot, if it refers to `pages`
-    wants_snapshot: bool = False            # that snapshot can be replaced now
+    pages: dict[Place, str] = field(default_factory=dict)  # with their errors, until repaired
+    found: int = 0  # damaged pages since the process started
+    files_found: int = 0  # other damaged files since the process started
+    is_suspected: bool = False  # a child process has failed to read a page
+    is_stuck: bool = False  # no member has supplied some of the bodies
+    snapshot: SnapshotFile | None = None  # the current snapshot, if it refers to `pages`
+    wants_snapshot: bool = False  # that snapshot can be replaced now
 
     @property
     def note(self) -> str:
         """A line for the node's status during a repair."""
         if self.is_stuck:
-            return ("no reachable member has a good copy of some damaged messages: start all "
-                    "members, and run `raftnet why`")
+            return (
+                "no reachable member has a good copy of some damaged messages: start all "
+                "members, and run `raftnet why`"
+            )
         return f"repairing {len(self.pages)} damaged page(s)"

@@ -86,14 +86,14 @@ class StoppedCalendar:
 class ServerNumbers(NamedTuple):
     """What the server around a node has in use."""
 
-    clients: int                    # connections of clients that have a place
+    clients: int  # connections of clients that have a place
     clients_max: int
-    peers: int                      # connections that other nodes have opened
-    buffer_bytes: int               # held for all clients together
+    peers: int  # connections that other nodes have opened
+    buffer_bytes: int  # held for all clients together
     buffer_bytes_max: int
-    disk_free_bytes: int | None     # None: not known
-    syncs: Durations                # of the disk, from the order until all of it was durable
-    security: dict[str, int] | None = None                  # these two: only with a secret
+    disk_free_bytes: int | None  # None: not known
+    syncs: Durations  # of the disk, from the order until all of it was durable
+    security: dict[str, int] | None = None  # these two: only with a secret
     outdated_callers: Callable[[], Table] | None = None
     disk_size_bytes: int | None = None
 
@@ -105,8 +105,8 @@ AskServer = Callable[[], ServerNumbers]
 class Task:
     """Work that was given to the background."""
 
-    done: bool = False                      # set last
-    error: BaseException | None = None      # what ended it
+    done: bool = False  # set last
+    error: BaseException | None = None  # what ended it
 
 
 class Background(Protocol):

@@ -19,31 +19,47 @@ def old_messages(now: ClusterView, before: ClusterView | None) -> Iterator[Findi
         option = queue_option(queue.name) or "-q QUEUE"
         advice = f"Check that its consumers are running, and show it with `describe {option}`"
         if queue.leased:
-            advice = (f"Show the running jobs with `leases {option}` or `tasks --running`. If they "
-                      "hang, restart their workers; otherwise add workers")
-        yield Finding("old_messages", f"the queue {shown_name(queue.name)} is not keeping up: "
-                      f"{old_facts(queue)}", advice, wrong=False)
+            advice = (
+                f"Show the running jobs with `leases {option}` or `tasks --running`. If they "
+                "hang, restart their workers; otherwise add workers"
+            )
+        yield Finding(
+            "old_messages",
+            f"the queue {shown_name(queue.name)} is not keeping up: {old_facts(queue)}",
+            advice,
+            wrong=False,
+        )
 
 
 def old_facts(queue: OldQueue) -> str:
     """Return the details of a finding, without the name of its queue."""
-    return (f"{counted(queue.ready, 'message')} ready, the oldest for {duration(queue.age_ms)}, "
-            f"and {queue.leased:,} in flight")
+    return (
+        f"{counted(queue.ready, 'message')} ready, the oldest for {duration(queue.age_ms)}, "
+        f"and {queue.leased:,} in flight"
+    )
 
 
 def held_calls(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
     """Report the queues that refuse enqueues, or soon will, and have rolled-back calls."""
     for queue in now.look.backlogs.crowded:
         option = queue_option(queue.name) or "-q QUEUE"
-        advice = (f"Raise the limit with `configure {option} {queue.option} N`, or `cancel` the "
-                  f"rolled-back calls. `inspect {option} --state scheduled --find {HELD.folder}` "
-                  "also lists committed calls with a delay, so check each with `inspect --id`")
-        yield Finding("held_calls", f"the queue {shown_name(queue.name)} is running out of room: "
-                      f"{crowded_facts(queue)}", advice, wrong=False)
+        advice = (
+            f"Raise the limit with `configure {option} {queue.option} N`, or `cancel` the "
+            f"rolled-back calls. `inspect {option} --state scheduled --find {HELD.folder}` "
+            "also lists committed calls with a delay, so check each with `inspect --id`"
+        )
+        yield Finding(
+            "held_calls",
+            f"the queue {shown_name(queue.name)} is running out of room: {crowded_facts(queue)}",
+            advice,
+            wrong=False,
+        )
 
 
 def crowded_facts(queue: CrowdedQueue) -> str:
     """Return the details of a finding, without the name of its queue."""
-    return (f"{queue.percent} % of its {queue.option} is used, {queue.delayed:,} of "
-            f"{counted(queue.messages, 'message')} are delayed, and it has calls whose database "
-            "transaction was rolled back or is still open")
+    return (
+        f"{queue.percent} % of its {queue.option} is used, {queue.delayed:,} of "
+        f"{counted(queue.messages, 'message')} are delayed, and it has calls whose database "
+        "transaction was rolled back or is still open"
+    )

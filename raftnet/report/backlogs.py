@@ -19,11 +19,11 @@ from raftnet.wire.reservedkeys import HELD
 from raftnet.wire.statistics import OLDEST_READY_MS, QueueStatistics, Statistics
 from raftnet.wire.text.limits import NEAR_PERCENT
 
-OLD_S = 600             # the threshold of the alert RaftnetOldestMessageTooOld
-ROWS_MAX = 500          # of one scan of all queues
-CHECKED_MAX = 25        # candidates of each kind
-NAMED_MAX = 5           # queues of each kind in the result
-_SAMPLE = 100           # the ready or leased messages that are read from a queue with groups
+OLD_S = 600  # the threshold of the alert RaftnetOldestMessageTooOld
+ROWS_MAX = 500  # of one scan of all queues
+CHECKED_MAX = 25  # candidates of each kind
+NAMED_MAX = 5  # queues of each kind in the result
+_SAMPLE = 100  # the ready or leased messages that are read from a queue with groups
 
 
 class OldQueue(NamedTuple):
@@ -42,8 +42,8 @@ class CrowdedQueue(NamedTuple):
     name: bytes
     messages: int
     delayed: int
-    percent: int        # of the limit
-    option: str         # the option of `configure` that sets this limit
+    percent: int  # of the limit
+    option: str  # the option of `configure` that sets this limit
 
 
 class Backlogs(NamedTuple):
@@ -72,8 +72,15 @@ def _rows(leader: str, told: Statistics, order: str) -> Steps[list[QueueStatisti
     if len(rows) < (told.all_queues.get("queues") or 0):
         # Folding leaves out the queues NAME.dead, whose messages are often the oldest.
         scanned = yield from cluster.statistics(
-            leader, ROWS_MAX, order, prefix=b"", part=b"", has_ready=order == OLDEST_READY_MS,
-            after=None, fold_dead=True)
+            leader,
+            ROWS_MAX,
+            order,
+            prefix=b"",
+            part=b"",
+            has_ready=order == OLDEST_READY_MS,
+            after=None,
+            fold_dead=True,
+        )
         rows = scanned.queues
     return sorted(rows, key=lambda row: -(getattr(row, order) or 0))
 
@@ -89,7 +96,7 @@ def _old_queues(caller: CallerState, leader: str, told: Statistics) -> Steps[lis
         name = to_bytes(row.name)
         try:
             is_exempt = yield from _is_exempt(caller, leader, name, old_before_ms)
-        except RefusedError:        # the queue has moved to another shard, or a node is too old
+        except RefusedError:  # the queue has moved to another shard, or a node is too old
             continue
         if not is_exempt:
             found.append(OldQueue(name, row.ready or 0, row.leased or 0, row.oldest_ready_ms or 0))
@@ -128,8 +135,17 @@ def _is_exempt(caller: CallerState, leader: str, name: bytes, old_before_ms: int
     count = 1
     if has_group_limit:
         count = _SAMPLE
-    _, ready = yield from messages.listing(name, count, leader, state="ready", id=None, find=None,
-                                           after=None, preview=1, requests_max=1)
+    _, ready = yield from messages.listing(
+        name,
+        count,
+        leader,
+        state="ready",
+        id=None,
+        find=None,
+        after=None,
+        preview=1,
+        requests_max=1,
+    )
     if not ready or ready[0].origin:
         return True
     if not has_group_limit:
@@ -140,13 +156,23 @@ def _is_exempt(caller: CallerState, leader: str, name: bytes, old_before_ms: int
         return False
     if description.waiting:
         return True
-    _, leased = yield from messages.listing(name, _SAMPLE, leader, state="leased", id=None,
-                                            find=None, after=None, preview=1, requests_max=1)
+    _, leased = yield from messages.listing(
+        name,
+        _SAMPLE,
+        leader,
+        state="leased",
+        id=None,
+        find=None,
+        after=None,
+        preview=1,
+        requests_max=1,
+    )
     return not leased or any(each.taken_ms >= old_before_ms for each in leased)
 
 
-def _crowded_queues(caller: CallerState, leader: str,
-                    told: Statistics) -> Steps[list[CrowdedQueue]]:
+def _crowded_queues(
+    caller: CallerState, leader: str, told: Statistics
+) -> Steps[list[CrowdedQueue]]:
     if not told.all_queues.get("delayed"):
         return []
     rows = yield from _rows(leader, told, "delayed")
@@ -160,7 +186,7 @@ def _crowded_queues(caller: CallerState, leader: str,
             if crowded is None:
                 continue
             _, markers = yield keys.page(name + HELD.folder_bytes, b"", 1, leader)
-        except (RefusedError, MalformedError):      # it has moved, or its name fits into no key
+        except (RefusedError, MalformedError):  # it has moved, or its name fits into no key
             continue
         if markers:
             found.append(crowded)
@@ -177,8 +203,10 @@ def _is_mostly_delayed(row: QueueStatistics) -> bool:
 def _near_its_limit(name: bytes, description: Description) -> CrowdedQueue | None:
     """Return a queue's numbers if it is near its maximum length or size."""
     count = description.ready + description.leased + description.delayed + description.behind
-    for option, setting, used in (("--max-messages", Setting.MESSAGES_MAX, count),
-                                  ("--max-bytes", Setting.BYTES_MAX, description.held_bytes)):
+    for option, setting, used in (
+        ("--max-messages", Setting.MESSAGES_MAX, count),
+        ("--max-bytes", Setting.BYTES_MAX, description.held_bytes),
+    ):
         maximum = int(description.settings.get(setting, 0))
         if maximum and 100 * used > NEAR_PERCENT * maximum:
             return CrowdedQueue(name, count, description.delayed, 100 * used // maximum, option)

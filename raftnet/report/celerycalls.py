@@ -13,29 +13,35 @@ from raftnet.report.jsonforms import Object
 from raftnet.report.queuefindings import shown
 
 _START = b'{"headers":{"task":"'
-_READ_BYTES = 32 * 1024     # Celery's two texts have 1,024 characters of up to 12 bytes each
-_UNKNOWN = "…"              # replaces arguments that are missing or cut off
+_READ_BYTES = 32 * 1024  # Celery's two texts have 1,024 characters of up to 12 bytes each
+_UNKNOWN = "…"  # replaces arguments that are missing or cut off
 
 # A header with a string, which may be cut anywhere, or with null, a boolean or a number.
-_HEADER = re.compile(r"""
+_HEADER = re.compile(
+    r"""
     "(?P<name>task|id|argsrepr|kwargsrepr)":
     (?: "(?P<text>(?:[^"\\]|\\["\\/bfnrt]|\\u[0-9a-fA-F]{4})*+)(?P<quote>")? | [\w.+-]+ )
-    ,?""", re.VERBOSE)
+    ,?""",
+    re.VERBOSE,
+)
 _HALF_OF_A_PAIR = re.compile(r"[\ud800-\udbff]\Z")
 
 # The parts of a dict's repr that show whether a key belongs to that dict or to one of its values.
-_DICT_TOKEN = re.compile(r"""
+_DICT_TOKEN = re.compile(
+    r"""
     (?P<separator>^|,[ ])'(?P<key>\w+)':[ ]
     | '(?:[^'\\]|\\.)*+'? | "(?:[^"\\]|\\.)*+"?
-    | (?P<opening>[(\[{]) | (?P<closing>[)\]}])""", re.VERBOSE | re.DOTALL)
+    | (?P<opening>[(\[{]) | (?P<closing>[)\]}])""",
+    re.VERBOSE | re.DOTALL,
+)
 
 
 class CeleryCall(NamedTuple):
     """The texts to show for a Celery message. Unprintable characters are escaped."""
 
     task: str
-    task_id: str        # empty if it is unknown
-    text: str           # such as "shop.add(1, 2, width=80)"
+    task_id: str  # empty if it is unknown
+    text: str  # such as "shop.add(1, 2, width=80)"
 
 
 class _Header(NamedTuple):
@@ -60,8 +66,11 @@ def celery_call(data: bytes) -> CeleryCall | None:
     if task_id.is_cut:
         task_id = _MISSING
     arguments = _arguments(headers.get("argsrepr", _MISSING), headers.get("kwargsrepr", _MISSING))
-    return CeleryCall(task=_escaped(task.text), task_id=_escaped(task_id.text),
-                      text=_escaped(f"{task.text}({arguments})"))
+    return CeleryCall(
+        task=_escaped(task.text),
+        task_id=_escaped(task_id.text),
+        text=_escaped(f"{task.text}({arguments})"),
+    )
 
 
 def celery_object(data: bytes) -> Object:

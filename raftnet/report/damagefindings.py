@@ -11,26 +11,42 @@ _MANUAL = 'See "Disk failures" in raftnet/docs/operations.md'
 def nodes_with(now: ClusterView, name: str) -> dict[str, int]:
     """Return this statistic of each member for which it is not 0, by the member's address."""
     members = {status.address for status in now.nodes.values()}
-    return {told.address: told.numbers[name] for told in now.look.statistics.values()
-            if told.numbers.get(name) and told.address in members}
+    return {
+        told.address: told.numbers[name]
+        for told in now.look.statistics.values()
+        if told.numbers.get(name) and told.address in members
+    }
 
 
 def damaged_pages(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
     """Report each member that has found damaged pages since its start."""
     stuck, damaged = nodes_with(now, "repair_stuck"), nodes_with(now, "damaged_pages")
     for address in stuck:
-        yield Finding("repair_stuck", f"{address} cannot repair its damaged pages, because no "
-                      "member that it reaches has a good copy of some messages",
-                      _stuck_advice(now), address=address)
+        yield Finding(
+            "repair_stuck",
+            f"{address} cannot repair its damaged pages, because no "
+            "member that it reaches has a good copy of some messages",
+            _stuck_advice(now),
+            address=address,
+        )
     for address, count in nodes_with(now, "damaged_pages_found").items():
         if address not in damaged:
-            yield Finding("repaired", f"{address} has repaired {count:,} damaged page(s) since its "
-                          "start, and nothing was lost", "Check its disk", False, address)
+            yield Finding(
+                "repaired",
+                f"{address} has repaired {count:,} damaged page(s) since its "
+                "start, and nothing was lost",
+                "Check its disk",
+                False,
+                address,
+            )
         elif address not in stuck:
-            yield Finding("repairing", f"{address} is repairing {damaged[address]:,} damaged "
-                          "page(s)", "Keep all members running and keep their data directories. "
-                          "If this persists, check that node's log and free disk space",
-                          address=address)
+            yield Finding(
+                "repairing",
+                f"{address} is repairing {damaged[address]:,} damaged page(s)",
+                "Keep all members running and keep their data directories. "
+                "If this persists, check that node's log and free disk space",
+                address=address,
+            )
 
 
 def damaged_files(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
@@ -38,12 +54,21 @@ def damaged_files(now: ClusterView, before: ClusterView | None) -> Iterator[Find
     damaged = nodes_with(now, "damaged_files")
     for address, count in nodes_with(now, "damaged_files_found").items():
         if address in damaged:
-            yield Finding("rewriting", f"{address} has a damaged log or snapshot, and is writing "
-                          "it again from memory", "Do not stop that node. If this persists, check "
-                          "its log and free disk space", address=address)
+            yield Finding(
+                "rewriting",
+                f"{address} has a damaged log or snapshot, and is writing it again from memory",
+                "Do not stop that node. If this persists, check its log and free disk space",
+                address=address,
+            )
         else:
-            yield Finding("rewritten", f"{address} has replaced {count:,} damaged file(s) since "
-                          "its start, and nothing was lost", "Check its disk", False, address)
+            yield Finding(
+                "rewritten",
+                f"{address} has replaced {count:,} damaged file(s) since "
+                "its start, and nothing was lost",
+                "Check its disk",
+                False,
+                address,
+            )
 
 
 def _stuck_advice(now: ClusterView) -> str:
@@ -54,5 +79,7 @@ def _stuck_advice(now: ClusterView) -> str:
     best = max(now.nodes.values(), key=lambda status: (status.applied_index, status.last_index))
     if best.address not in nodes_with(now, "damaged_pages"):
         return f"Check the network between this node and {best.address}, which has the data"
-    return (f"{first}, stop all nodes, and restore a new cluster from the data directory of "
-            f"{best.address} with --restore DIR --accept-loss. {_MANUAL}")
+    return (
+        f"{first}, stop all nodes, and restore a new cluster from the data directory of "
+        f"{best.address} with --restore DIR --accept-loss. {_MANUAL}"
+    )

@@ -14,14 +14,17 @@ from raftnet.wire.text.limits import DISK, SHORT_DISK, near_limits
 # A disk is low on space if less than this share of it is free, and less than _AMPLE_BYTES.
 _WANTED_SHARE = 0.1
 _AMPLE_BYTES = 1 << 30
-_WANTED_BYTES_WITHOUT_SIZE = 64 << 20       # nodes before 0.4.0 do not report their disk's size
-_HELPFUL_SHARE = 0.05       # of the free space that a disk should have; deleting less is pointless
+_WANTED_BYTES_WITHOUT_SIZE = 64 << 20  # nodes before 0.4.0 do not report their disk's size
+_HELPFUL_SHARE = 0.05  # of the free space that a disk should have; deleting less is pointless
 
 
 def nodes_low_on_disk(now: ClusterView) -> dict[str, Statistics]:
     """Return the statistics of the nodes whose disk is low on space, by their own addresses."""
-    return {told.address: told for told in now.look.statistics.values()
-            if told.numbers.get("disk_free_bytes", math.inf) < _wanted_free_bytes(told)}
+    return {
+        told.address: told
+        for told in now.look.statistics.values()
+        if told.numbers.get("disk_free_bytes", math.inf) < _wanted_free_bytes(told)
+    }
 
 
 def _wanted_free_bytes(told: Statistics) -> float:
@@ -36,8 +39,14 @@ def low_disks(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]
     covered |= set(_snapshot_needs(now))
     for address, told in nodes_low_on_disk(now).items():
         if address not in covered:
-            yield Finding("disk_short", _text(told), "Free some space on that disk, or enlarge it. "
-                          "A node whose disk is full cannot store writes", False, address)
+            yield Finding(
+                "disk_short",
+                _text(told),
+                "Free some space on that disk, or enlarge it. "
+                "A node whose disk is full cannot store writes",
+                False,
+                address,
+            )
 
 
 def _text(told: Statistics) -> str:
@@ -58,7 +67,7 @@ def helpful_bytes(now: ClusterView) -> float | None:
     if wanted:
         return _HELPFUL_SHARE * min(wanted)
     if any(status.disk_full for status in now.look.answered.values()):
-        return 0        # its size is not known
+        return 0  # its size is not known
     return None
 
 
@@ -67,5 +76,7 @@ def _snapshot_needs(now: ClusterView) -> dict[str, int]:
     told = now.look.statistics.get(now.server) if now.leader is not None else None
     if told is None:
         return {}
-    return {name.decode(errors="replace"): row.get("needed") or 0
-            for name, row in told.rows(SHORT_DISK).items()}
+    return {
+        name.decode(errors="replace"): row.get("needed") or 0
+        for name, row in told.rows(SHORT_DISK).items()
+    }

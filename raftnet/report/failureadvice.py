@@ -5,8 +5,8 @@ from raftnet.client.values.checks import to_bytes
 from raftnet.client.values.poolfigures import Figures, TaskFigures, failing
 from raftnet.input.shellwords import queue_option
 
-_RECENT_S = 900         # a task that has run within this time would be stopped by a pause
-_JOBS_MIN = 3           # if fewer jobs have caused the latest failures, their arguments may be bad
+_RECENT_S = 900  # a task that has run within this time would be stopped by a pause
+_JOBS_MIN = 3  # if fewer jobs have caused the latest failures, their arguments may be bad
 
 
 def failure_advice(figures: Figures, queue: bytes) -> str:

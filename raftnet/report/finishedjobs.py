@@ -51,14 +51,17 @@ def period_text(period: Period | None, now: float) -> str:
     """Return how far back a history goes, as the end of a sentence about it."""
     if period is None:
         return "is off or empty: to record finished jobs, run the pools with --history 7d"
-    return (f"goes back {_age(period.start, now)}, and its newest job ended "
-            f"{_age(period.end, now)} ago")
+    return (
+        f"goes back {_age(period.start, now)}, and its newest job ended {_age(period.end, now)} ago"
+    )
 
 
 def searched_text(find: str) -> str:
     """Return what a search for this text can find, as the end of a sentence about a history."""
-    text = (f"covers only the first {MESSAGE_BYTES} bytes of each message, the task's name and the "
-            "start of the failure reason")
+    text = (
+        f"covers only the first {MESSAGE_BYTES} bytes of each message, the task's name and the "
+        "start of the failure reason"
+    )
     if find.isascii() and find.isdigit():
         text += ", and finds a number only as a whole"
     return text

@@ -7,7 +7,7 @@ from raftnet.client.values.results import JobProgress
 from raftnet.report.statusview import duration
 from raftnet.wire.listings import Listed
 
-Step = dict[str, Any]       # a row of values/timelines.py
+Step = dict[str, Any]  # a row of values/timelines.py
 _NAMED_MAX = 3
 
 
@@ -35,19 +35,25 @@ def step_text(step: Step, now: float) -> str:
     """Return a step's result, or the facts about a wait."""
     children = ""
     if "count" in step:
-        counts = [f"{count:,} {state}" for state, count in sorted(step.get("counts", {}).items())
-                  if count]
-        children = (f"{step['count']:,} {'child' if step['count'] == 1 else 'children'}"
-                    + ": " * bool(counts) + ", ".join(counts))
+        counts = [
+            f"{count:,} {state}" for state, count in sorted(step.get("counts", {}).items()) if count
+        ]
+        children = (
+            f"{step['count']:,} {'child' if step['count'] == 1 else 'children'}"
+            + ": " * bool(counts)
+            + ", ".join(counts)
+        )
     return step.get("result") or "; ".join(filter(None, (children, _end_text(step, now))))
 
 
 def status_text(message: Listed | None, now_ms: int, details: Details, now: float) -> str:
     """Return the state of a job as the end of a sentence that starts with "job 7"."""
     if message is None:
-        return {"done": "is done", "failed": "has failed",
-                "pending": "is pending, but its message has just moved"}.get(
-            details.outcome.state, "is not in this queue, and has no stored result")
+        return {
+            "done": "is done",
+            "failed": "has failed",
+            "pending": "is pending, but its message has just moved",
+        }.get(details.outcome.state, "is not in this queue, and has no stored result")
     if message.origin:
         return "has failed, and is a dead letter"
     if details.is_held:

@@ -42,17 +42,19 @@ from raftnet.wire.text.describevalues import describe_number
 Object = dict[str, Any]
 Leased = LeasedMessage | AsyncLeasedMessage
 _NAMED: dict[int, type[Overflow] | type[Expired]] = {
-    int(Setting.OVERFLOW): Overflow, int(Setting.EXPIRED): Expired}
-_DEAD = b".dead"            # (protocol.md, Leases)
-_ABSENT = KvItem(0, 0, b"")     # stands for a missing key
-_PIECE_BYTES = 64 * 1024        # decoded at once; other threads are blocked meanwhile
+    int(Setting.OVERFLOW): Overflow,
+    int(Setting.EXPIRED): Expired,
+}
+_DEAD = b".dead"  # (protocol.md, Leases)
+_ABSENT = KvItem(0, 0, b"")  # stands for a missing key
+_PIECE_BYTES = 64 * 1024  # decoded at once; other threads are blocked meanwhile
 
 
 def printable(data: bytes) -> str:
     """Decode UTF-8, writing invalid bytes as \\xNN."""
     if len(data) <= _PIECE_BYTES:
         return data.decode("utf-8", "backslashreplace")
-    pieces = (data[at:at + _PIECE_BYTES] for at in range(0, len(data), _PIECE_BYTES))
+    pieces = (data[at : at + _PIECE_BYTES] for at in range(0, len(data), _PIECE_BYTES))
     return "".join(codecs.iterdecode(pieces, "utf-8", "backslashreplace"))
 
 
@@ -75,10 +77,15 @@ def message_object(message: Message) -> Object:
 
 def leased_object(message: Leased) -> Object:
     """Convert a leased message."""
-    return message_object(message) | {
-        "receipt": message.receipt, "deliveries": message.deliveries,
-        "sent": None if message.sent is None else round(message.sent, 3)
-    } | group_object(message.group)
+    return (
+        message_object(message)
+        | {
+            "receipt": message.receipt,
+            "deliveries": message.deliveries,
+            "sent": None if message.sent is None else round(message.sent, 3),
+        }
+        | group_object(message.group)
+    )
 
 
 def subscription_object(pair: tuple[str, str]) -> Object:
@@ -91,8 +98,16 @@ def schedule_object(found: Schedule) -> Object:
     texts: Object = {}
     for field in ("queue", "name", "rule", "zone"):
         texts |= text_object(field, to_bytes(getattr(found, field)))
-    return texts | {"next": found.next, "last": found.last, "priority": found.priority,
-                    "ttl_ms": round(found.ttl_s * 1000)} | group_object(found.group)
+    return (
+        texts
+        | {
+            "next": found.next,
+            "last": found.last,
+            "priority": found.priority,
+            "ttl_ms": round(found.ttl_s * 1000),
+        }
+        | group_object(found.group)
+    )
 
 
 def group_object(group: str | bytes | None) -> Object:
@@ -108,8 +123,10 @@ def enqueued_object(ids: list[int], duplicates: list[int]) -> Object:
 
 def receipt_objects(receipts: Iterable[str], outcomes: Iterable[Outcome]) -> list[Object]:
     """Return the outcome for each receipt."""
-    return [{"receipt": receipt, "outcome": outcome.name.lower()}
-            for receipt, outcome in zip(receipts, outcomes, strict=True)]
+    return [
+        {"receipt": receipt, "outcome": outcome.name.lower()}
+        for receipt, outcome in zip(receipts, outcomes, strict=True)
+    ]
 
 
 # --- queues
@@ -124,10 +141,17 @@ def description_object(name: str, found: Description) -> Object:
     """Convert a queue's counts and settings."""
     numbers = found._asdict()
     settings = numbers.pop("settings")
-    return {"queue": printable(to_bytes(name))} | numbers | {
-        "behind": found.behind, "groups": found.groups, "subscribers": found.subscribers,
-        "bound": describe_number(Bound, found.bound) if found.bound else None,
-        "settings": settings_object(settings, name)}
+    return (
+        {"queue": printable(to_bytes(name))}
+        | numbers
+        | {
+            "behind": found.behind,
+            "groups": found.groups,
+            "subscribers": found.subscribers,
+            "bound": describe_number(Bound, found.bound) if found.bound else None,
+            "settings": settings_object(settings, name),
+        }
+    )
 
 
 def settings_object(settings: dict[int, int | bytes], queue: str) -> Object:
@@ -135,7 +159,7 @@ def settings_object(settings: dict[int, int | bytes], queue: str) -> Object:
     found: Object = {}
     for setting, value in sorted(settings.items()):
         told: object = value
-        if isinstance(value, bytes):        # only DEAD_LETTER is bytes
+        if isinstance(value, bytes):  # only DEAD_LETTER is bytes
             name = value or default_dead_letter(to_bytes(queue))
             told = printable(name) if name else None
         elif setting in _NAMED:
@@ -156,31 +180,49 @@ def default_dead_letter(queue: bytes) -> bytes:
 
 def lease_object(lease: LeaseUnderWay, now_ms: int) -> Object:
     """Convert an active lease."""
-    return {"receipt": format_receipt(lease.id, lease.delivery),
-            "ends_in_ms": max(lease.deadline_ms - now_ms, 0),
-            "taken_ms_ago": now_ms - lease.taken_ms,
-            "deliveries": lease.deliveries} | text_object("consumer", lease.consumer)
+    return {
+        "receipt": format_receipt(lease.id, lease.delivery),
+        "ends_in_ms": max(lease.deadline_ms - now_ms, 0),
+        "taken_ms_ago": now_ms - lease.taken_ms,
+        "deliveries": lease.deliveries,
+    } | text_object("consumer", lease.consumer)
 
 
 def inspected_object(message: Inspected, now_ms: int) -> Object:
     """Convert a message with its metadata and history."""
     from raftnet.report.tasknames import task_object  # most commands do not need it
-    return {"id": message.id, "priority": message.priority, "deliveries": message.deliveries,
-            "expires_in_ms": max(message.expires_ms - now_ms, 0) if message.expires_ms else None,
-            "sent_ms_ago": now_ms - message.sent_ms if message.sent_ms else None,
-            **history_object(message, now_ms), **_state_object(message, now_ms),
-            **group_object(message.group), **task_object(message.message),
-            **text_object("text", message.message)}
+
+    return {
+        "id": message.id,
+        "priority": message.priority,
+        "deliveries": message.deliveries,
+        "expires_in_ms": max(message.expires_ms - now_ms, 0) if message.expires_ms else None,
+        "sent_ms_ago": now_ms - message.sent_ms if message.sent_ms else None,
+        **history_object(message, now_ms),
+        **_state_object(message, now_ms),
+        **group_object(message.group),
+        **task_object(message.message),
+        **text_object("text", message.message),
+    }
 
 
 def history_object(message: Inspected, now_ms: int) -> Object:
     """Return the fields `origin`, which is None unless it is a dead letter, and `history`."""
-    return {"origin": printable(message.origin) if message.origin else None,
-            "history": [{"reason": reason_name(event), "ms_ago": now_ms - event.ended_ms,
-                         "taken_ms_ago": now_ms - event.taken_ms if event.taken_ms else None,
-                         "index": event.index, "deliveries": event.deliveries,
-                         "consumer": printable(event.consumer), "text": printable(event.text)}
-                        for event in message.history]}
+    return {
+        "origin": printable(message.origin) if message.origin else None,
+        "history": [
+            {
+                "reason": reason_name(event),
+                "ms_ago": now_ms - event.ended_ms,
+                "taken_ms_ago": now_ms - event.taken_ms if event.taken_ms else None,
+                "index": event.index,
+                "deliveries": event.deliveries,
+                "consumer": printable(event.consumer),
+                "text": printable(event.text),
+            }
+            for event in message.history
+        ],
+    }
 
 
 def _state_object(message: Inspected, now_ms: int) -> Object:
@@ -189,12 +231,24 @@ def _state_object(message: Inspected, now_ms: int) -> Object:
         return {}
     lease = None
     if message.delivery:
-        lease = lease_object(LeaseUnderWay(message.id, message.delivery, message.due_ms,
-                                           message.taken_ms, message.deliveries, message.consumer),
-                             now_ms)
-    return {"state": message.state, "retrying": message.retrying, "waiting": message.waiting,
-            "lease": lease,
-            "due_in_ms": max(message.due_ms - now_ms, 0) if message.state == "delayed" else None}
+        lease = lease_object(
+            LeaseUnderWay(
+                message.id,
+                message.delivery,
+                message.due_ms,
+                message.taken_ms,
+                message.deliveries,
+                message.consumer,
+            ),
+            now_ms,
+        )
+    return {
+        "state": message.state,
+        "retrying": message.retrying,
+        "waiting": message.waiting,
+        "lease": lease,
+        "due_in_ms": max(message.due_ms - now_ms, 0) if message.state == "delayed" else None,
+    }
 
 
 def id_outcome_objects(outcomes: IdOutcomes) -> list[Object]:
@@ -222,9 +276,15 @@ def item_object(key: bytes, found: KvItem | None, left_ms: int | None, index: in
     """Convert a key with its expiry, as of log entry `index`. `found` is None if the key is absent.
     `left_ms` is its remaining time to live, if known."""
     item = found or _ABSENT
-    return key_object(key, item.version, item.value) | ({} if found else {"value": None}) | {
-        "expires_ms": item.expires_ms or None,
-        "expires_in_s": None if left_ms is None else left_ms / 1000, "index": index}
+    return (
+        key_object(key, item.version, item.value)
+        | ({} if found else {"value": None})
+        | {
+            "expires_ms": item.expires_ms or None,
+            "expires_in_s": None if left_ms is None else left_ms / 1000,
+            "index": index,
+        }
+    )
 
 
 def watched_object(event: watching.Event) -> Object:
@@ -232,8 +292,11 @@ def watched_object(event: watching.Event) -> Object:
     found: Object = {"index": event.index, "type": event.type}
     if event.type == watching.SIZE:
         leased, delayed, size_bytes = event.sizes
-        return found | text_object("queue", event.name) | {
-            "ready": event.version, "leased": leased, "delayed": delayed, "bytes": size_bytes}
+        return (
+            found
+            | text_object("queue", event.name)
+            | {"ready": event.version, "leased": leased, "delayed": delayed, "bytes": size_bytes}
+        )
     found |= text_object("key", event.name)
     if event.type != watching.GONE:
         found["version"] = event.version
@@ -267,5 +330,9 @@ def outcome_object(outcome: Any) -> Object:
         return {"ids": outcome, "duplicates": outcome.duplicates}
     if outcome and isinstance(outcome[0], int):
         return {"ids": outcome}
-    return {"messages": [leased_object(message) if isinstance(message, Leased)
-                         else message_object(message) for message in outcome]}
+    return {
+        "messages": [
+            leased_object(message) if isinstance(message, Leased) else message_object(message)
+            for message in outcome
+        ]
+    }

@@ -2,7 +2,7 @@
 
 from typing import NamedTuple
 
-WELL, SOON, NOW = "well", "soon", "now"       # when somebody should look: green, amber, red
+WELL, SOON, NOW = "well", "soon", "now"  # when somebody should look: green, amber, red
 FAILING = "jobs_failing"
 # The notes that `why` prints before "all_well". Scripts may expect that finding before the others.
 LEADING = (FAILING, "old_messages", "held_calls", "slow_syncs", "losing_messages")
@@ -14,8 +14,8 @@ class Kind(NamedTuple):
     """A kind of finding. The level is NOW if requests are not served, or data is in danger."""
 
     level: str
-    headline: str               # stays the same while nothing changes; {} is the node's address
-    needs_text: bool = False    # only the finding's text says what it is about
+    headline: str  # stays the same while nothing changes; {} is the node's address
+    needs_text: bool = False  # only the finding's text says what it is about
 
 
 KINDS = {
@@ -45,7 +45,8 @@ KINDS = {
     "rewritten": Kind(SOON, "{} has replaced damaged files."),
     "disk_full": Kind(SOON, "The disk of {} is full."),
     "disk_nearly_full": Kind(
-        NOW, "The disk of {} is nearly full: new messages and keys are refused."),
+        NOW, "The disk of {} is nearly full: new messages and keys are refused."
+    ),
     "disk_short": Kind(SOON, "{} is low on disk space.", True),
     "memory_full": Kind(NOW, "Memory is full: new messages and keys are refused."),
     "memory_short": Kind(SOON, "{} is low on memory."),

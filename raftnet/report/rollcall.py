@@ -17,10 +17,10 @@ from raftnet.raft.membership import quorum
 from raftnet.wire.requests import UNKNOWN_AGE, MemberStatus, NodeStatus
 
 NODES_ASKED_AT_ONCE = 32
-_BRIEF_S = 0.05             # for a node that is known to be unreachable
-_ROUND_TRIPS = 6            # on top of that, as the leader measured them
-_AGAIN_S = 0.5              # between two requests to a node that has answered
-Answer = NodeStatus | str   # a text says why there is no status
+_BRIEF_S = 0.05  # for a node that is known to be unreachable
+_ROUND_TRIPS = 6  # on top of that, as the leader measured them
+_AGAIN_S = 0.5  # between two requests to a node that has answered
+Answer = NodeStatus | str  # a text says why there is no status
 
 
 class CutShort(str):
@@ -41,9 +41,12 @@ def hears_a_quorum(leader: NodeStatus) -> bool:
 
 def given_up(answers: Iterable[NodeStatus | str]) -> list[MemberStatus]:
     """Return the members at whose address no leader with a quorum reaches a node."""
-    members = [member for status in answers
-               if isinstance(status, NodeStatus) and status.role == "leader"
-               and hears_a_quorum(status) for member in status.members]
+    members = [
+        member
+        for status in answers
+        if isinstance(status, NodeStatus) and status.role == "leader" and hears_a_quorum(status)
+        for member in status.members
+    ]
     reached = {member.address for member in members if member.reachable}
     return [member for member in members if member.address not in reached]
 
@@ -53,17 +56,22 @@ class RollCall:
     further addresses to ask for an answer. `earlier` has the answers of a moment ago, which count
     for more than a leader's opinion."""
 
-    def __init__(self, ask: Callable[[str, float], Answer], follow: Callable[[Answer], list[str]],
-                 timeout_s: float, earlier: Mapping[str, Answer]) -> None:
+    def __init__(
+        self,
+        ask: Callable[[str, float], Answer],
+        follow: Callable[[Answer], list[str]],
+        timeout_s: float,
+        earlier: Mapping[str, Answer],
+    ) -> None:
         self._ask = ask
         self._follow = follow
         self._timeout_s = timeout_s
         self._earlier = earlier
-        self._wanted: dict[str, None] = {}          # all addresses, in the order of the result
+        self._wanted: dict[str, None] = {}  # all addresses, in the order of the result
         self._found: dict[str, Answer] = {}
-        self._in_flight: dict[str, float] = {}      # when each request was sent
-        self._doubted_at: dict[str, float] = {}     # since when a node is known as unreachable
-        self._slowest_s = 0.0                       # of the first statuses
+        self._in_flight: dict[str, float] = {}  # when each request was sent
+        self._doubted_at: dict[str, float] = {}  # since when a node is known as unreachable
+        self._slowest_s = 0.0  # of the first statuses
         self._replies: queue.SimpleQueue[_Reply] = queue.SimpleQueue()
 
     def run(self, addresses: Iterable[str]) -> dict[str, Answer]:
@@ -82,28 +90,38 @@ class RollCall:
                 if clock() >= again_at:
                     asked_again_at = clock()
                     self._send(self._statuses)
-        return {address: self._found.get(address) or self._reason(address)
-                for address in self._wanted}
+        return {
+            address: self._found.get(address) or self._reason(address) for address in self._wanted
+        }
 
     @property
     def _statuses(self) -> dict[str, NodeStatus]:
-        return {address: answer for address, answer in self._found.items()
-                if isinstance(answer, NodeStatus)}
+        return {
+            address: answer
+            for address, answer in self._found.items()
+            if isinstance(answer, NodeStatus)
+        }
 
     def _send(self, addresses: Iterable[str]) -> None:
         timeout_s = max(self._timeout_s, 2 * self._slowest_s)
         for address in addresses:
             if address not in self._in_flight and len(self._in_flight) < NODES_ASKED_AT_ONCE:
                 self._in_flight[address] = clock()
-                start_thread(threading.Thread(target=self._ask_in_thread, args=(address, timeout_s),
-                                              name="raftnet status", daemon=True))
+                start_thread(
+                    threading.Thread(
+                        target=self._ask_in_thread,
+                        args=(address, timeout_s),
+                        name="raftnet status",
+                        daemon=True,
+                    )
+                )
 
     def _ask_in_thread(self, address: str, timeout_s: float) -> None:
         began = clock()
         answer: Answer | Exception
         try:
             answer = self._ask(address, timeout_s)
-        except Exception as error:      # noqa: BLE001  # `_take` raises it
+        except Exception as error:  # noqa: BLE001  # `_take` raises it
             answer = error
         self._replies.put(_Reply(address, answer, clock() - began))
 
@@ -142,12 +160,18 @@ class RollCall:
         """Return when to stop waiting for a node; infinity if its own timeout decides."""
         if address not in self._doubted_at or address not in self._in_flight:
             return math.inf
-        round_trip_ms = max((member.rtt_ms for status in self._statuses.values()
-                             for member in status.members
-                             if member.address == address and member.rtt_ms != UNKNOWN_AGE),
-                            default=0)
-        near_deadline = max(self._doubted_at[address] + _BRIEF_S,
-                            self._in_flight[address] + 2 * self._slowest_s)
+        round_trip_ms = max(
+            (
+                member.rtt_ms
+                for status in self._statuses.values()
+                for member in status.members
+                if member.address == address and member.rtt_ms != UNKNOWN_AGE
+            ),
+            default=0,
+        )
+        near_deadline = max(
+            self._doubted_at[address] + _BRIEF_S, self._in_flight[address] + 2 * self._slowest_s
+        )
         return near_deadline + _ROUND_TRIPS * round_trip_ms / 1000
 
     def _reason(self, address: str) -> Answer:
@@ -155,5 +179,7 @@ class RollCall:
         if address in self._earlier:
             return self._earlier[address]
         waited_ms = 1000 * (clock() - self._in_flight[address])
-        return CutShort(f"{address}: timed out after {waited_ms:,.0f} ms, and the leader cannot "
-                        f"reach it either (`status {address}` waits longer)")
+        return CutShort(
+            f"{address}: timed out after {waited_ms:,.0f} ms, and the leader cannot "
+            f"reach it either (`status {address}` waits longer)"
+        )

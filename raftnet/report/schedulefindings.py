@@ -32,8 +32,12 @@ def stuck_schedules(now: ClusterView, before: ClusterView | None) -> Iterator[Fi
             if (count := row.get("count") or 0) > named[problem]:
                 cause += f"; {count:,} schedules have this problem"
             kind = "late" if problem in DELAYS else problem.name.lower()
-            yield Finding(f"schedule_{kind}", f"the schedule {title.decode(errors='replace')} "
-                          f"{state}: {cause}", advice, address=now.leader.address)
+            yield Finding(
+                f"schedule_{kind}",
+                f"the schedule {title.decode(errors='replace')} {state}: {cause}",
+                advice,
+                address=now.leader.address,
+            )
 
 
 def skipped_ticks(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
@@ -42,11 +46,13 @@ def skipped_ticks(now: ClusterView, before: ClusterView | None) -> Iterator[Find
         return
     rows = now.look.statistics[now.server].rows(stuckschedules.SKIPPED_TABLE)
     for title, row in rows.items():
-        text = stuckschedules.skipped_text(title.decode(errors="replace"), row.get("ticks") or 0,
-                                           bool(row.get("is_estimate")))
+        text = stuckschedules.skipped_text(
+            title.decode(errors="replace"), row.get("ticks") or 0, bool(row.get("is_estimate"))
+        )
         ago = duration(1000 * (row.get("seconds") or 0))
         text += f" because it was late; it caught up {ago} ago"
         if (count := row.get("count") or 0) > len(rows):
             text += f"; {count:,} schedules have skipped ticks"
-        yield Finding("ticks_skipped", text, stuckschedules.SKIPPED_ADVICE, False,
-                      now.leader.address)
+        yield Finding(
+            "ticks_skipped", text, stuckschedules.SKIPPED_ADVICE, False, now.leader.address
+        )

@@ -9,16 +9,16 @@ from raftnet.report.queuefindings import shown
 from raftnet.report.tasknames import task_object
 from raftnet.wire.envelope import MARK, unwrap
 
-CALL_BYTES = 1024           # the length of a preview that is enough for most calls
-_ARGUMENTS_MAX = 200        # characters
+CALL_BYTES = 1024  # the length of a preview that is enough for most calls
+_ARGUMENTS_MAX = 200  # characters
 _FIRST_ARGUMENT = re.compile(rb'"(?:args|kwargs)"\s*:')
 
 
 class StoredCall(NamedTuple):
     """A call in a message. Unprintable characters are escaped in `arguments`, but not in `task`."""
 
-    task: str           # empty if the message is not a call
-    arguments: str      # such as `"may", pages=2`; the body, if the message is not a call
+    task: str  # empty if the message is not a call
+    arguments: str  # such as `"may", pages=2`; the body, if the message is not a call
 
 
 def stored_call(preview: bytes) -> StoredCall:
@@ -36,7 +36,7 @@ def stored_call(preview: bytes) -> StoredCall:
     task = task_object(preview).get("task", "")
     first_argument = _FIRST_ARGUMENT.search(preview)
     if task and first_argument:
-        preview = preview[first_argument.start():]
+        preview = preview[first_argument.start() :]
     return StoredCall(task, shown(preview, _ARGUMENTS_MAX))
 
 

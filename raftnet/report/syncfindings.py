@@ -16,9 +16,11 @@ from raftnet.wire.statistics import DURATIONS, Statistics
 SLOW_MS = 500
 QUICK_PERCENT_MIN = 99
 WINDOW_S = 300
-_SLOW_SYNCS_MIN = 3     # like the alert's `for`, this ignores a single stall
-_ADVICE = ("Writes wait for the syncs of a quorum. Check whether the disk is overloaded, throttled "
-           "or failing, or move the node's data directory to a faster disk")
+_SLOW_SYNCS_MIN = 3  # like the alert's `for`, this ignores a single stall
+_ADVICE = (
+    "Writes wait for the syncs of a quorum. Check whether the disk is overloaded, throttled "
+    "or failing, or move the node's data directory to a faster disk"
+)
 
 
 class _Syncs(NamedTuple):
@@ -33,15 +35,21 @@ def slow_syncs(now: ClusterView, before: ClusterView | None) -> Iterator[Finding
     """Report each member on which too many syncs have been slow."""
     unchecked = {status.address for status in now.nodes.values()}
     for asked, told in now.look.statistics.items():
-        if told.address not in unchecked:       # no member, or it was asked by two addresses
+        if told.address not in unchecked:  # no member, or it was asked by two addresses
             continue
         unchecked.remove(told.address)
         syncs = _slow_span(asked, now, before)
         if syncs is None:
             continue
-        yield Finding("slow_syncs", f"the disk of {told.address} is slow: {syncs.slow:,} of "
-                      f"{syncs.total:,} syncs in the last {duration(syncs.span_ms)} took longer "
-                      f"than {SLOW_MS / 1000:g} s", _ADVICE, False, told.address)
+        yield Finding(
+            "slow_syncs",
+            f"the disk of {told.address} is slow: {syncs.slow:,} of "
+            f"{syncs.total:,} syncs in the last {duration(syncs.span_ms)} took longer "
+            f"than {SLOW_MS / 1000:g} s",
+            _ADVICE,
+            False,
+            told.address,
+        )
 
 
 def _slow_span(asked: str, now: ClusterView, before: ClusterView | None) -> _Syncs | None:
@@ -65,8 +73,9 @@ def _syncs_since(baseline: Statistics | None, told: Statistics) -> _Syncs:
     if baseline is None or baseline.numbers.get("starts") != told.numbers.get("starts"):
         return syncs
     earlier = _syncs_since_start(baseline)
-    return _Syncs(syncs.total - earlier.total, syncs.slow - earlier.slow,
-                  syncs.span_ms - earlier.span_ms)
+    return _Syncs(
+        syncs.total - earlier.total, syncs.slow - earlier.slow, syncs.span_ms - earlier.span_ms
+    )
 
 
 def _syncs_since_start(told: Statistics) -> _Syncs:

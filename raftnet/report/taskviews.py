@@ -31,30 +31,49 @@ from raftnet.wire.listings import Listed
 from raftnet.wire.reservedkeys import JobKeys
 
 _NAMED_MAX = 5
-_PREFETCHED = 100       # leased messages to list in each queue, beyond the number of running jobs
-_PAGES_MAX = 5          # requests for the leased messages of one queue
-_LOOKUPS_MAX = 20       # requests for single messages that these listings have missed
+_PREFETCHED = 100  # leased messages to list in each queue, beyond the number of running jobs
+_PAGES_MAX = 5  # requests for the leased messages of one queue
+_LOOKUPS_MAX = 20  # requests for single messages that these listings have missed
 
 
 def task_rows(figures: Figures) -> list[Object]:
     """Return a row for each task, in the order of queue and name."""
-    running = Counter((job.queue, job.task) for each in figures.records
-                      for job in each.pool.running)
+    running = Counter(
+        (job.queue, job.task) for each in figures.records for job in each.pool.running
+    )
     tasks = {key: TaskFigures() for key in running} | figures.tasks()
-    return [{"queue": queue, "task": task, "running": running[queue, task],
-             "per_minute": sum(period.attempts for period in each.periods if period.age_s <= 60),
-             **{name: each.outcomes[name] for name in OUTCOMES},
-             "median_s": each.quantile_s(0.5), "p95_s": each.quantile_s(0.95),
-             "failing": bool(failing(each.periods)), "reason": each.reason}
-            for (queue, task), each in sorted(tasks.items())]
+    return [
+        {
+            "queue": queue,
+            "task": task,
+            "running": running[queue, task],
+            "per_minute": sum(period.attempts for period in each.periods if period.age_s <= 60),
+            **{name: each.outcomes[name] for name in OUTCOMES},
+            "median_s": each.quantile_s(0.5),
+            "p95_s": each.quantile_s(0.95),
+            "failing": bool(failing(each.periods)),
+            "reason": each.reason,
+        }
+        for (queue, task), each in sorted(tasks.items())
+    ]
 
 
 def running_rows(figures: Figures) -> list[Object]:
     """Return a row for each running job, the longest running first."""
-    return sorted((vars(job) | {"pool": each.pool.name, "celery": each.pool.celery,
-                                "progress": None, "arguments": None}
-                   for each in figures.records for job in each.pool.running),
-                  key=lambda row: (-row["seconds"], row["id"]))
+    return sorted(
+        (
+            vars(job)
+            | {
+                "pool": each.pool.name,
+                "celery": each.pool.celery,
+                "progress": None,
+                "arguments": None,
+            }
+            for each in figures.records
+            for job in each.pool.running
+        ),
+        key=lambda row: (-row["seconds"], row["id"]),
+    )
 
 
 def add_progress(rows: list[Object]) -> Steps[None]:
@@ -68,6 +87,7 @@ def add_progress(rows: list[Object]) -> Steps[None]:
 def add_arguments(rows: list[Object]) -> Steps[None]:
     """Fill in the arguments of each running job from its message. They stay None if the message is
     gone, or is not found within the limits on requests."""
+
     def fill_in(queue: str, found: list[Listed]) -> None:
         previews = {message.id: message.message for message in found}
         for row in rows:
@@ -85,8 +105,16 @@ def _leased(queue: str, limit: int, id: int | None = None) -> Steps[list[Listed]
     """Return previews of a queue's leased messages, or none if the nodes cannot list them."""
     with contextlib.suppress(RefusedError):
         _, page = yield from messages.listing(
-            to_bytes(queue), limit, local=None, state="leased", id=id, find=None, after=None,
-            preview=CALL_BYTES, requests_max=_PAGES_MAX)
+            to_bytes(queue),
+            limit,
+            local=None,
+            state="leased",
+            id=id,
+            find=None,
+            after=None,
+            preview=CALL_BYTES,
+            requests_max=_PAGES_MAX,
+        )
         return list(page)
     return []
 
@@ -95,12 +123,16 @@ def missing(figures: Figures) -> list[str]:
     """Return a sentence for each reason why the figures may be incomplete."""
     pools, texts = figures.pools(), list(figures.gaps)
     if silent := [pool.name for pool in pools if pool.state == "silent"]:
-        texts.append(f"the latest figures of {_named(silent, 'pool')} are missing: a pool stops "
-                     "reporting if it is killed, or cannot write to the cluster")
+        texts.append(
+            f"the latest figures of {_named(silent, 'pool')} are missing: a pool stops "
+            "reporting if it is killed, or cannot write to the cluster"
+        )
     if others := sorted(figures.consumers - {pool.name for pool in pools}):
-        texts.append(f"there are no figures for {_named(others, 'consumer')}: they come only from "
-                     "pools that run an app with raftnet 0.2.0 or later, and from Celery workers "
-                     "with 0.4.0 or later")
+        texts.append(
+            f"there are no figures for {_named(others, 'consumer')}: they come only from "
+            "pools that run an app with raftnet 0.2.0 or later, and from Celery workers "
+            "with 0.4.0 or later"
+        )
     return texts
 
 
@@ -124,11 +156,13 @@ class Failure(NamedTuple):
     @property
     def facts(self) -> str:
         span_s, attempts, failed = self.period
-        return (f"{failed:,} of {attempts:,} attempts failed in the last "
-                f"{duration(1000 * round(max(span_s, WINDOW_S)))}, most often with "
-                f'"{shown(to_bytes(self.figures.reason), 255)}"'
-                + "; the later ticks of a schedule wait for a failing job"
-                * bool(self.figures.blocks_ticks))
+        return (
+            f"{failed:,} of {attempts:,} attempts failed in the last "
+            f"{duration(1000 * round(max(span_s, WINDOW_S)))}, most often with "
+            f'"{shown(to_bytes(self.figures.reason), 255)}"'
+            + "; the later ticks of a schedule wait for a failing job"
+            * bool(self.figures.blocks_ticks)
+        )
 
 
 def failures(figures: Figures | None) -> list[Failure]:
@@ -144,15 +178,22 @@ def failures(figures: Figures | None) -> list[Failure]:
     for queue, each in queues.items():
         own = found.get(queue, [])
         if (len(own) != 1 or own[0].task in (FUNCTION, UNKNOWN)) and (
-                period := failing(each.periods)):
+            period := failing(each.periods)
+        ):
             found[queue] = [Failure(queue, "", period, each)]
-    return sorted((each for some in found.values() for each in some),
-                  key=lambda each: (-each.period.failed, each[:2]))[:_NAMED_MAX]
+    return sorted(
+        (each for some in found.values() for each in some),
+        key=lambda each: (-each.period.failed, each[:2]),
+    )[:_NAMED_MAX]
 
 
 def failing_jobs(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
     """Report the failures as notes, because the cluster itself works."""
     figures = now.look.figures or Figures()
     for each in failures(figures):
-        yield Finding(FAILING, f"{each.subject()} is failing: {each.facts}",
-                      failure_advice(figures, each.queue), wrong=False)
+        yield Finding(
+            FAILING,
+            f"{each.subject()} is failing: {each.facts}",
+            failure_advice(figures, each.queue),
+            wrong=False,
+        )

@@ -14,10 +14,12 @@ from raftnet.wire.text.describevalues import (
 )
 
 Row = tuple[str, str | bytes]
-_OPTIONS = [name.replace("_", "-") for name in NAMES]       # ordered by setting number, from 1
-_MEANINGS = {"behind": "waiting for their turn in a group",
-             "subscribers": "messages enqueued here go to these queues",
-             "bound": "this limit holds back ready messages now"}
+_OPTIONS = [name.replace("_", "-") for name in NAMES]  # ordered by setting number, from 1
+_MEANINGS = {
+    "behind": "waiting for their turn in a group",
+    "subscribers": "messages enqueued here go to these queues",
+    "bound": "this limit holds back ready messages now",
+}
 
 
 def description_rows(name: str, found: Description, readable: bool = False) -> list[Row]:
@@ -30,8 +32,11 @@ def description_rows(name: str, found: Description, readable: bool = False) -> l
     counts = [(name.replace("_", "-"), str(value)) for name, value in numbers.items()]
     if readable:
         return [*counts, *_added_rows(found, True), *setting_rows(settings, name, True)]
-    return [*counts, *setting_rows(settings_for_scripts(settings), name),
-            *_added_rows(found, False)]
+    return [
+        *counts,
+        *setting_rows(settings_for_scripts(settings), name),
+        *_added_rows(found, False),
+    ]
 
 
 def _added_rows(found: Description, readable: bool) -> list[Row]:
@@ -43,8 +48,15 @@ def _added_rows(found: Description, readable: bool) -> list[Row]:
         rows.append(("subscribers", str(found.subscribers)))
     if found.bound:
         rows.append(("bound", bound_option(found.bound)))
-    return [(name, f"{value!s} ({_MEANINGS[name]})" if readable and name in _MEANINGS
-             and value != "0" else value) for name, value in rows]
+    return [
+        (
+            name,
+            f"{value!s} ({_MEANINGS[name]})"
+            if readable and name in _MEANINGS and value != "0"
+            else value,
+        )
+        for name, value in rows
+    ]
 
 
 def bound_option(bound: int) -> str:
@@ -55,12 +67,14 @@ def bound_option(bound: int) -> str:
 def settings_for_scripts(settings: dict[int, int | bytes]) -> dict[int, int | bytes]:
     """Drop the settings of groups and limits that have their defaults. Otherwise a script that
     runs `grep leased` on the rows of any queue would also find max-leased."""
-    return {setting: value for setting, value in settings.items()
-            if setting < Setting.GROUP_LIMIT or value != SETTING_DEFAULTS[setting]}
+    return {
+        setting: value
+        for setting, value in settings.items()
+        if setting < Setting.GROUP_LIMIT or value != SETTING_DEFAULTS[setting]
+    }
 
 
-def setting_rows(settings: dict[int, int | bytes], queue: str,
-                 readable: bool = False) -> list[Row]:
+def setting_rows(settings: dict[int, int | bytes], queue: str, readable: bool = False) -> list[Row]:
     """Return the settings in the form of the options of `configure`.
 
     Times are in seconds and sizes in bytes, unless `readable` adds units.
@@ -68,12 +82,13 @@ def setting_rows(settings: dict[int, int | bytes], queue: str,
     rows: list[Row] = []
     for setting, value in sorted(settings.items()):
         option = _OPTIONS[setting - 1]
-        if isinstance(value, bytes):        # only DEAD_LETTER is bytes
+        if isinstance(value, bytes):  # only DEAD_LETTER is bytes
             default = default_dead_letter(to_bytes(queue))
             rows.append((option, value or (default + b" (default)" if default else b"none")))
         elif option in WORDS:
-            rows.append((option, next(word for word, number in WORDS[option].items()
-                                      if number == value)))
+            rows.append(
+                (option, next(word for word, number in WORDS[option].items() if number == value))
+            )
         elif setting in TIMES:
             rows.append((option, readable_duration(value) if readable else seconds_text(value)))
         elif setting == Setting.RATE_PER_DAY:

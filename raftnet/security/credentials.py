@@ -12,7 +12,7 @@ from raftnet.input.addresses import AROUND, read_addresses
 from raftnet.wire.address import parse_address
 
 ROOT_NAME, ROOT_ID = "root", 0
-AWS_REGION = "local"        # AWS SDKs need a region; the web process accepts any
+AWS_REGION = "local"  # AWS SDKs need a region; the web process accepts any
 _SCHEME = "raftnet://"
 _KEY_ID = re.compile(r"([a-z0-9][a-z0-9_-]{0,62})\.([0-9a-f]{16})")
 _MAC_DIGITS = 32
@@ -59,16 +59,18 @@ def is_url(text: str) -> bool:
 def read_url(text: str) -> tuple[list[str], Credential]:
     """Return the addresses and the credential of a URL. Raises MalformedError."""
     if "://" in text and not text.strip(AROUND).lower().startswith(_SCHEME):
-        parse_address(text.strip(AROUND))       # its error names the scheme
-    token, at, rest = text.strip(AROUND)[len(_SCHEME):].partition("@")
+        parse_address(text.strip(AROUND))  # its error names the scheme
+    token, at, rest = text.strip(AROUND)[len(_SCHEME) :].partition("@")
     if not is_url(text) or not at:
-        raise MalformedError(f"a URL must have the form {_SCHEME}TOKEN@HOST:PORT,.../PIN: "
-                             f"{_ADVICE}")
+        raise MalformedError(
+            f"a URL must have the form {_SCHEME}TOKEN@HOST:PORT,.../PIN: {_ADVICE}"
+        )
     read_token(token)
     addresses, _, pin = rest.rstrip("/").partition("/")
     if not _PIN.fullmatch(pin):
-        raise MalformedError("a URL must end with a slash and a certificate pin of 32 hex digits: "
-                             f"{_ADVICE}")
+        raise MalformedError(
+            f"a URL must end with a slash and a certificate pin of 32 hex digits: {_ADVICE}"
+        )
     return read_addresses(addresses), Credential(pin, token)
 
 

@@ -10,7 +10,7 @@ from raftnet.errors import RaftnetError, os_error_text
 from raftnet.security.secret import SECRET_BYTES, SECRET_LABEL, read_secret
 from raftnet.security.tls import Certificates, Tls
 
-_CENTURY_DAYS = 36_500      # a pin ignores the dates, but a certificate must have some
+_CENTURY_DAYS = 36_500  # a pin ignores the dates, but a certificate must have some
 _OPENSSL_S_MAX = 60
 _CONFIG = """\
 [req]
@@ -32,25 +32,47 @@ def make_key_pair(extensions: str = "", days: int = _CENTURY_DAYS) -> tuple[byte
         key = _openssl(folder, "ecparam", "-name", "prime256v1", "-genkey", "-noout")
         write_private(os.path.join(folder, "key"), key)
         write_private(os.path.join(folder, "config"), (_CONFIG + extensions).encode())
-        return key, _openssl(folder, "req", "-new", "-x509", "-sha256", "-key", "key",
-                             "-config", "config", "-days", str(days))
+        return key, _openssl(
+            folder,
+            "req",
+            "-new",
+            "-x509",
+            "-sha256",
+            "-key",
+            "key",
+            "-config",
+            "config",
+            "-days",
+            str(days),
+        )
 
 
 def _openssl(folder: str, *arguments: str) -> bytes:
     try:
-        done = subprocess.run(["openssl", *arguments], cwd=folder, stdin=subprocess.DEVNULL,
-                              capture_output=True, timeout=_OPENSSL_S_MAX, check=False)
+        done = subprocess.run(
+            ["openssl", *arguments],
+            cwd=folder,
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            timeout=_OPENSSL_S_MAX,
+            check=False,
+        )
     except FileNotFoundError as error:
-        raise RaftnetError("creating a certificate requires the program `openssl`: install it, or "
-                           "create the file on another machine") from error
+        raise RaftnetError(
+            "creating a certificate requires the program `openssl`: install it, or "
+            "create the file on another machine"
+        ) from error
     except subprocess.TimeoutExpired as error:
-        raise RaftnetError(f"`openssl {arguments[0]}` timed out: check your openssl installation"
-                           ) from error
+        raise RaftnetError(
+            f"`openssl {arguments[0]}` timed out: check your openssl installation"
+        ) from error
     if done.returncode or not done.stdout:
         said = " ".join(done.stderr.decode(errors="replace").split())[:200]
-        raise RaftnetError(f"`openssl {arguments[0]}` failed ({said}): install a current openssl, "
-                           "or create the file on another machine")
-    return done.stdout.replace(b"\r\n", b"\n")      # as written on Windows
+        raise RaftnetError(
+            f"`openssl {arguments[0]}` failed ({said}): install a current openssl, "
+            "or create the file on another machine"
+        )
+    return done.stdout.replace(b"\r\n", b"\n")  # as written on Windows
 
 
 def write_private(path: str, data: bytes) -> None:
@@ -70,18 +92,23 @@ def write_private(path: str, data: bytes) -> None:
 def create_secret(path: str) -> None:
     """Write a new secret file. Raises RaftnetError, also if the file exists."""
     try:
-        block = (f"-----BEGIN {SECRET_LABEL}-----\n"
-                 f"{base64.b64encode(os.urandom(SECRET_BYTES)).decode()}\n"
-                 f"-----END {SECRET_LABEL}-----\n")
+        block = (
+            f"-----BEGIN {SECRET_LABEL}-----\n"
+            f"{base64.b64encode(os.urandom(SECRET_BYTES)).decode()}\n"
+            f"-----END {SECRET_LABEL}-----\n"
+        )
         data = b"".join(make_key_pair()) + block.encode()
         _try_handshake(data)
         write_private(path, data)
     except FileExistsError as error:
-        raise RaftnetError(f"{path!r} already exists, and a secret file is never overwritten: "
-                           "choose another name") from error
+        raise RaftnetError(
+            f"{path!r} already exists, and a secret file is never overwritten: choose another name"
+        ) from error
     except OSError as error:
-        raise RaftnetError(f"cannot write the secret file {path!r}: {os_error_text(error)}; check "
-                           "the directory and its free space") from error
+        raise RaftnetError(
+            f"cannot write the secret file {path!r}: {os_error_text(error)}; check "
+            "the directory and its free space"
+        ) from error
 
 
 def _try_handshake(data: bytes) -> None:
@@ -94,6 +121,8 @@ def _try_handshake(data: bytes) -> None:
             server, client = Certificates([secret]).accept(), Tls.client([secret.credential()])
             server.handshake(client.handshake(server.handshake(client.handshake())))
         except RaftnetError as error:
-            raise RaftnetError("the installed `openssl` creates keys that Python cannot use: "
-                               "install a current version, or create the file on another "
-                               "machine") from error
+            raise RaftnetError(
+                "the installed `openssl` creates keys that Python cannot use: "
+                "install a current version, or create the file on another "
+                "machine"
+            ) from error

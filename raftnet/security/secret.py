@@ -17,8 +17,8 @@ from raftnet.security.credentials import ROOT_ID, ROOT_NAME, Credential, read_to
 
 SECRET_LABEL, SECRET_BYTES = "RAFTNET SECRET", 32
 _FILE_BYTES_MAX = 64 * 1024
-DESCRIPTORS = "/dev/fd/", "/dev/stdin", "/proc/self/"      # child processes have other ones
-_piped: dict[object, bytes] = {}        # by device and inode: a pipe can be read only once
+DESCRIPTORS = "/dev/fd/", "/dev/stdin", "/proc/self/"  # child processes have other ones
+_piped: dict[object, bytes] = {}  # by device and inode: a pipe can be read only once
 
 
 @dataclass(frozen=True)
@@ -28,8 +28,8 @@ class Secret:
     path: str
     pin: str
     key: bytes = field(repr=False)
-    warning: str = ""       # a line about the file's permissions, if all users may read it
-    pem: bytes = field(default=b"", repr=False)     # empty if the file itself has just these bytes
+    warning: str = ""  # a line about the file's permissions, if all users may read it
+    pem: bytes = field(default=b"", repr=False)  # empty if the file itself has just these bytes
 
     @contextlib.contextmanager
     def plain_file(self) -> Iterator[str]:
@@ -43,7 +43,7 @@ class Secret:
                 os.write(copy.fileno(), self.pem)
                 yield f"{os.path.realpath('/proc/self')}/fd/{copy.fileno()}"
         else:
-            descriptor, path = mkstemp()    # Windows cannot open a NamedTemporaryFile again
+            descriptor, path = mkstemp()  # Windows cannot open a NamedTemporaryFile again
             try:
                 with open(descriptor, "wb") as copy:
                     copy.write(self.pem)
@@ -83,26 +83,37 @@ def read_secret(path: str | os.PathLike[str]) -> Secret:
                 data = file.read(_FILE_BYTES_MAX)
     except (OSError, ValueError) as error:
         why = os_error_text(error) if isinstance(error, OSError) else error
-        raise MalformedError(f"cannot read the secret file {path!r}: {why}; pass the path of the "
-                             "file created by `raftnet secret new`") from error
-    text = data if b"-----BEGIN" in data else data.translate(None, b"\0\xfe\xff")    # from UTF-16
+        raise MalformedError(
+            f"cannot read the secret file {path!r}: {why}; pass the path of the "
+            "file created by `raftnet secret new`"
+        ) from error
+    text = data if b"-----BEGIN" in data else data.translate(None, b"\0\xfe\xff")  # from UTF-16
     pem = b"\n".join([*text.splitlines(), b""])
-    _, certificate, key = (_read_block(path, pem, label)
-                           for label in ("EC PRIVATE KEY", "CERTIFICATE", SECRET_LABEL))
+    _, certificate, key = (
+        _read_block(path, pem, label) for label in ("EC PRIVATE KEY", "CERTIFICATE", SECRET_LABEL)
+    )
     if len(key) != SECRET_BYTES:
         raise damaged(path, f"its {SECRET_LABEL} has {len(key)} bytes, not {SECRET_BYTES}")
     if pipe:
         _piped[pipe] = data
     is_public = os.name == "posix" and status.st_mode & stat.S_IROTH
-    return Secret(os.path.abspath(path), pin_of(certificate), key, "all users can read the secret "
-                  f"file {path!r}: restrict it with chmod 600" if is_public else "",
-                  pem if pem != data or pipe or path.startswith(DESCRIPTORS) else b"")
+    return Secret(
+        os.path.abspath(path),
+        pin_of(certificate),
+        key,
+        f"all users can read the secret file {path!r}: restrict it with chmod 600"
+        if is_public
+        else "",
+        pem if pem != data or pipe or path.startswith(DESCRIPTORS) else b"",
+    )
 
 
 def damaged(path: str, reason: str) -> MalformedError:
     """Return the error for a secret file that cannot be used."""
-    return MalformedError(f"{path!r} is not a complete secret file ({reason}): copy it again from "
-                          "another node, or from the machine where you ran `raftnet secret new`")
+    return MalformedError(
+        f"{path!r} is not a complete secret file ({reason}): copy it again from "
+        "another node, or from the machine where you ran `raftnet secret new`"
+    )
 
 
 def _read_block(path: str, data: bytes, label: str) -> bytes:

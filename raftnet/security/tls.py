@@ -14,7 +14,7 @@ from raftnet.errors import FrameError, PinError
 from raftnet.security.credentials import Credential
 from raftnet.security.secret import Secret, damaged, pin_of
 
-FIRST_BYTE = 0x16           # of a handshake; a frame begins with 0
+FIRST_BYTE = 0x16  # of a handshake; a frame begins with 0
 # The largest record. A MemoryBIO never shrinks, so it is never given more at once.
 RECORD_BYTES = 16 * 1024
 _NAME_SUFFIX = ".raftnet"
@@ -23,14 +23,22 @@ _NAME_SUFFIX = ".raftnet"
 class Tls:
     """One end of a connection. Its methods raise FrameError, after which it is of no use."""
 
-    __slots__ = ("_credentials", "_incoming", "_is_fresh", "_outgoing", "_ssl", "credential",
-                 "has_ended", "is_established")
+    __slots__ = (
+        "_credentials",
+        "_incoming",
+        "_is_fresh",
+        "_outgoing",
+        "_ssl",
+        "credential",
+        "has_ended",
+        "is_established",
+    )
 
     def __init__(self, context: ssl.SSLContext, credentials: Sequence[Credential] = ()) -> None:
         """Make the server's end. Clients use `client`."""
         self.is_established = False
-        self.has_ended = False                      # the other end has sent close_notify
-        self.credential: Credential | None = None   # of a client: the one whose pin matched
+        self.has_ended = False  # the other end has sent close_notify
+        self.credential: Credential | None = None  # of a client: the one whose pin matched
         self._credentials = credentials
         self._is_fresh = True
         self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
@@ -76,8 +84,12 @@ class Tls:
         """Return the records for this data. They must all be sent, in order."""
         if len(data) > RECORD_BYTES:
             view = memoryview(data)
-            return b"".join([self.encrypt(view[start:start + RECORD_BYTES])
-                             for start in range(0, len(view), RECORD_BYTES)])
+            return b"".join(
+                [
+                    self.encrypt(view[start : start + RECORD_BYTES])
+                    for start in range(0, len(view), RECORD_BYTES)
+                ]
+            )
         try:
             self._ssl.write(data)
         except ssl.SSLError as error:
@@ -88,14 +100,18 @@ class Tls:
         """Return the contents of the records that are now complete; this may be nothing."""
         if len(data) > RECORD_BYTES:
             view = memoryview(data)
-            return b"".join([self.decrypt(view[start:start + RECORD_BYTES])
-                             for start in range(0, len(view), RECORD_BYTES)])
+            return b"".join(
+                [
+                    self.decrypt(view[start : start + RECORD_BYTES])
+                    for start in range(0, len(view), RECORD_BYTES)
+                ]
+            )
         if self.has_ended:
             return b""
         incoming, plain = self._incoming, []
         incoming.write(data)
         try:
-            while incoming.pending:             # each read returns one record
+            while incoming.pending:  # each read returns one record
                 if not (record := self._ssl.read(RECORD_BYTES)):
                     self.has_ended = True
                     break
@@ -110,7 +126,7 @@ class Tls:
 
     def close(self) -> bytes:
         """Return the last bytes to send: close_notify, or after a FrameError the alert."""
-        with contextlib.suppress(ssl.SSLError):     # the other end's close_notify is not awaited
+        with contextlib.suppress(ssl.SSLError):  # the other end's close_notify is not awaited
             self._ssl.unwrap()
         return self._outgoing.read()
 
@@ -122,14 +138,14 @@ def _reason(error: ssl.SSLError) -> str:
 def _new_context(protocol: int) -> ssl.SSLContext:
     context = ssl.SSLContext(protocol)
     context.minimum_version = ssl.TLSVersion.TLSv1_3
-    context.set_ecdh_curve("prime256v1")        # the default is seven times slower in OpenSSL 3.0
+    context.set_ecdh_curve("prime256v1")  # the default is seven times slower in OpenSSL 3.0
     return context
 
 
 @functools.cache
 def _client_context() -> ssl.SSLContext:
     context = _new_context(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE      # the pin replaces both
+    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE  # the pin replaces both
     return context
 
 
@@ -137,7 +153,7 @@ def server_context(certificate_path: str, key_path: str | None = None) -> ssl.SS
     """Return a server's context. Raises OSError, of which ssl.SSLError is a subclass."""
     context = _new_context(ssl.PROTOCOL_TLS_SERVER)
     context.num_tickets = 0
-    context.load_cert_chain(certificate_path, key_path, password="")    # never prompt for one
+    context.load_cert_chain(certificate_path, key_path, password="")  # never prompt for one
     return context
 
 

@@ -6,9 +6,11 @@ import sys
 _ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 # Only the package itself is looked up in _ROOT. First on sys.path, that folder could shadow the
 # standard library with backports in site-packages; last, it could lose to another raftnet.
-_LAUNCHER = ("import runpy, sys; path, sys.path = sys.path, [sys.argv.pop(1)]; import raftnet; "
-             "sys.path = path; "
-             "runpy.run_module(sys.argv.pop(1), run_name='__main__', alter_sys=True)")
+_LAUNCHER = (
+    "import runpy, sys; path, sys.path = sys.path, [sys.argv.pop(1)]; import raftnet; "
+    "sys.path = path; "
+    "runpy.run_module(sys.argv.pop(1), run_name='__main__', alter_sys=True)"
+)
 
 
 def python_command(module: str, *arguments: str) -> list[str]:
@@ -22,5 +24,7 @@ def module_command(module: str, *arguments: str) -> tuple[list[str], dict[str, s
     """Return the command and the environment for a helper process of a node."""
     # PYTHONPATH could shadow a standard module that only the helper imports, such as asyncio.
     # One arena: `ulimit -v` counts what the C library reserves for each thread.
-    return (python_command(module, *arguments),
-            dict(os.environ, PYTHONPATH="", MALLOC_ARENA_MAX="1"))
+    return (
+        python_command(module, *arguments),
+        dict(os.environ, PYTHONPATH="", MALLOC_ARENA_MAX="1"),
+    )

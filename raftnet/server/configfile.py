@@ -18,13 +18,19 @@ from raftnet.input.quoting import shortened, shown
 from raftnet.wire.address import format_address
 
 _PATHS = ("data", "restore")
-_TYPED = (str, int, float)          # what other values may be: 2 is typed "2"
-_FOUNDERS = ('"cluster" must list the initial members as "127.0.0.1:5001,127.0.0.1:5002" or as '
-             '{"0": ["127.0.0.1", 5001], "1": ["127.0.0.1", 5002]}')
+_TYPED = (str, int, float)  # what other values may be: 2 is typed "2"
+_FOUNDERS = (
+    '"cluster" must list the initial members as "127.0.0.1:5001,127.0.0.1:5002" or as '
+    '{"0": ["127.0.0.1", 5001], "1": ["127.0.0.1", 5002]}'
+)
 
 
-def read_settings(path: str, kinds: Mapping[str, Callable[[str], object]], flags: Container[str],
-                  say: Callable[[str], None]) -> dict[str, object]:
+def read_settings(
+    path: str,
+    kinds: Mapping[str, Callable[[str], object]],
+    flags: Container[str],
+    say: Callable[[str], None],
+) -> dict[str, object]:
     """The values by the options' names. `kinds`: what reads the text of each that is no flag.
     Raises OSError too."""
     with open(path, "rb") as file:
@@ -38,11 +44,12 @@ def read_settings(path: str, kinds: Mapping[str, Callable[[str], object]], flags
             raise MalformedError(f"{shown(given)} is set twice")
         if name == "cluster":
             found[name] = _founders(value)
-        elif name == "secret":      # a path, or several
+        elif name == "secret":  # a path, or several
             paths = value if isinstance(value, list) and value else [value]
             if not all(isinstance(path, str) for path in paths):
-                raise MalformedError("'secret' must be the path of a file, not "
-                                     f"{shown_json(value)}")
+                raise MalformedError(
+                    f"'secret' must be the path of a file, not {shown_json(value)}"
+                )
             found[name] = list(map(kinds[name], paths))
         elif name in flags:
             if not isinstance(value, bool):
@@ -50,8 +57,10 @@ def read_settings(path: str, kinds: Mapping[str, Callable[[str], object]], flags
             found[name] = value
         elif name not in kinds:
             close = difflib.get_close_matches(name, [*kinds, "cluster"], 1)
-            raise MalformedError(f"unknown setting {shown(given)}"
-                                 + (f": did you mean {close[0]!r}?" if close else ""))
+            raise MalformedError(
+                f"unknown setting {shown(given)}"
+                + (f": did you mean {close[0]!r}?" if close else "")
+            )
         elif isinstance(value, bool) or not isinstance(value, str if name in _PATHS else _TYPED):
             raise MalformedError(f"invalid value for {name!r}: {shown_json(value)}")
         else:

@@ -18,7 +18,7 @@ from raftnet.server.childprocess import module_command
 from raftnet.server.network.loop import READ, Loop
 
 _MODULE = "raftnet.client.admin.mover"
-_RESTART_MS = 200           # between two starts
+_RESTART_MS = 200  # between two starts
 _READ_BYTES = 65_536
 _ERROR_CHARACTERS_MAX = 500
 
@@ -26,14 +26,15 @@ _ERROR_CHARACTERS_MAX = 500
 class MoverProcess:
     """The mover of one node. `address` returns where this machine reaches the node."""
 
-    def __init__(self, loop: Loop, actions: ActionLog, address: Callable[[], str],
-                 credentials: Sequence[Any]) -> None:
+    def __init__(
+        self, loop: Loop, actions: ActionLog, address: Callable[[], str], credentials: Sequence[Any]
+    ) -> None:
         self._loop = loop
         self._actions = actions
         self._address = address
         self._credentials = credentials
         self._child: Any = None
-        self._start_ms = 0          # no start before this, by the node's clock
+        self._start_ms = 0  # no start before this, by the node's clock
         self._error = ""
 
     def follow(self, state: NodeState) -> None:
@@ -48,13 +49,20 @@ class MoverProcess:
 
     def _start(self) -> None:
         command, environment = module_command(_MODULE)
-        order = {"address": self._address(),
-                 "credentials": [[each.pin, each.token] for each in self._credentials]}
+        order = {
+            "address": self._address(),
+            "credentials": [[each.pin, each.token] for each in self._credentials],
+        }
         try:
             self._child = subprocess.Popen(
-                command, env=environment, bufsize=0, stdin=subprocess.PIPE, stdout=subprocess.PIPE,
-                stderr=subprocess.STDOUT)
-            self._child.stdin.write(json.dumps(order).encode() + b"\n")     # fits into the pipe
+                command,
+                env=environment,
+                bufsize=0,
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                stderr=subprocess.STDOUT,
+            )
+            self._child.stdin.write(json.dumps(order).encode() + b"\n")  # fits into the pipe
         except OSError as error:
             self.close()
             self._note(f"cannot start the process: {error.strerror}")

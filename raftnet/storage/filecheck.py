@@ -31,16 +31,18 @@ from raftnet.storage.store import Store
 # _SETTLED_S old. Some file systems record none, so they are also verified every _TRUSTED_S.
 _SETTLED_S = 2.0
 _TRUSTED_S = 10.0
-_RECHECK_S = 0.1            # long enough for a directory that is being deleted to disappear
-_NO_RESOURCES = (errno.EMFILE, errno.ENFILE, errno.ENOMEM)       # say nothing about the file
+_RECHECK_S = 0.1  # long enough for a directory that is being deleted to disappear
+_NO_RESOURCES = (errno.EMFILE, errno.ENFILE, errno.ENOMEM)  # say nothing about the file
 _DIRECTORY_ADVICE = (
     "this node cannot store data and is stopping. Put the directory back or mount it again, then "
     "restart the node. If the data is lost, start a cluster member with a new data directory, or a "
-    "single node with --restore BACKUP")
+    "single node with --restore BACKUP"
+)
 _FILE_ADVICE = (
     "this node cannot store data and is stopping. Put the original files back if you have them, "
     "then restart the node. Without them, the node recovers its data from the other members or "
-    "prints what to do")
+    "prints what to do"
+)
 
 
 class FileCheck:
@@ -51,17 +53,19 @@ class FileCheck:
         self._store = store
         self._pages = pages
         self._directory: str = store.disk.directory
-        self._stamp: tuple[int, int, int] | None = None     # of the directory, at the last check
-        self._changed_s = 0.0       # when that stamp was first seen
-        self._verified_s = 0.0      # when all names were last verified
+        self._stamp: tuple[int, int, int] | None = None  # of the directory, at the last check
+        self._changed_s = 0.0  # when that stamp was first seen
+        self._verified_s = 0.0  # when all names were last verified
 
     def check(self) -> None:
         """Verify that all files still have their names."""
         stamp, now_s = self._stat_directory(), time.monotonic()
         if stamp != self._stamp:
             self._stamp, self._changed_s = stamp, now_s
-        elif (self._verified_s - self._changed_s > _SETTLED_S
-              and now_s - self._verified_s < _TRUSTED_S):
+        elif (
+            self._verified_s - self._changed_s > _SETTLED_S
+            and now_s - self._verified_s < _TRUSTED_S
+        ):
             return
         with self._store.exchanging:
             if self._missing():
@@ -81,7 +85,7 @@ class FileCheck:
             found = os.statvfs(self._directory)
         except OSError:
             return None, None
-        if not found.f_blocks:      # ramfs and some FUSE file systems report no size
+        if not found.f_blocks:  # ramfs and some FUSE file systems report no size
             return None, None
         return found.f_bavail * found.f_frsize, found.f_blocks * found.f_frsize
 
@@ -105,15 +109,18 @@ class FileCheck:
         except OSError as error:
             if error.errno in _NO_RESOURCES:
                 return self._stamp
-            raise FilesLostError(f"{self._directory}: the data directory is no longer accessible "
-                                 f"({error.strerror}): {_DIRECTORY_ADVICE}") from error
+            raise FilesLostError(
+                f"{self._directory}: the data directory is no longer accessible "
+                f"({error.strerror}): {_DIRECTORY_ADVICE}"
+            ) from error
         return found.st_dev, found.st_ino, found.st_mtime_ns
 
     def _is_replaced(self) -> bool:
         """Return whether the directory has neither this node's lock nor its meta."""
         disk, (meta, _, _) = self._store.disk, self._store.files
-        return not (disk.is_named(disk.lock_handle, LOCK_NAME)
-                    or disk.is_named(meta.handle, META_NAME))
+        return not (
+            disk.is_named(disk.lock_handle, LOCK_NAME) or disk.is_named(meta.handle, META_NAME)
+        )
 
     def _missing(self) -> list[str]:
         """Return the names that no longer refer to this node's files."""
@@ -125,14 +132,16 @@ class FileCheck:
         if self._pages is not None:
             missing += self._pages.missing()
         if self._store.cluster_id is not None and not disk.exists(IDENTITY_NAME):
-            missing.append(IDENTITY_NAME)       # the only file that is not kept open
+            missing.append(IDENTITY_NAME)  # the only file that is not kept open
         return missing
 
     def _raise_lost(self, names: list[str]) -> None:
         """Raise FilesLostError for these missing or replaced files, if there are any."""
         if LOCK_NAME in names and META_NAME in names:
-            raise FilesLostError(f"{self._directory}: the data directory was emptied or replaced: "
-                                 f"{_DIRECTORY_ADVICE}")
+            raise FilesLostError(
+                f"{self._directory}: the data directory was emptied or replaced: "
+                f"{_DIRECTORY_ADVICE}"
+            )
         if names:
             disk = self._store.disk
             paths = ", ".join(disk.path(name) for name in names)

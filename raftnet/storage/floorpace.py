@@ -4,10 +4,10 @@ On a healthy disk it does so once a second. On a slow disk it waits longer, so t
 least nine tenths of the disk's time. This widens a window (files.md, Torn tail or damage).
 """
 
-_QUICK_FLOOR_S = 0.1    # a floor that takes no longer may be raised again in the next second
-_PAUSE_FACTOR = 20      # a slower one is followed by a pause that is so many times as long
-_PAUSE_S_MAX = 60.0     # a single long stall must not suspend the floor for hours
-_SLOW_JOB_S = 0.5       # the floor waits for a pause between jobs that take so long
+_QUICK_FLOOR_S = 0.1  # a floor that takes no longer may be raised again in the next second
+_PAUSE_FACTOR = 20  # a slower one is followed by a pause that is so many times as long
+_PAUSE_S_MAX = 60.0  # a single long stall must not suspend the floor for hours
+_SLOW_JOB_S = 0.5  # the floor waits for a pause between jobs that take so long
 
 
 class FloorPace:

@@ -15,7 +15,7 @@ from raftnet.storage.records import (
 )
 
 _SECTOR_BYTES = 4096
-_FILLER = b"\xff"       # stands for unreadable bytes; zeros would look like the end of the log
+_FILLER = b"\xff"  # stands for unreadable bytes; zeros would look like the end of the log
 
 
 class Record(NamedTuple):
@@ -40,7 +40,7 @@ class LogScan:
         self._handle = handle
         self._path = path
         self._size = disk.size(handle)
-        self._read_errors: dict[int, str] = {}      # by the offset of the sector
+        self._read_errors: dict[int, str] = {}  # by the offset of the sector
 
     def header(self) -> LogHeader | None:
         """Return None if the header is damaged. Raises StorageError for another format."""
@@ -84,10 +84,10 @@ class LogScan:
         except ReadError:
             skipped = offset % _SECTOR_BYTES
             sectors = range(offset - skipped, offset + count, _SECTOR_BYTES)
-            return b"".join(map(self._read_sector, sectors))[skipped:skipped + count]
+            return b"".join(map(self._read_sector, sectors))[skipped : skipped + count]
 
     def _read_sector(self, offset: int) -> bytes:
-        if offset not in self._read_errors:         # a failing disk takes long for each try
+        if offset not in self._read_errors:  # a failing disk takes long for each try
             try:
                 return self._disk.read_at(self._handle, offset, _SECTOR_BYTES)
             except ReadError as error:

@@ -11,7 +11,7 @@ from typing import NamedTuple
 from raftnet.errors import StorageError
 from raftnet.wire import counters
 
-_NUMBERS_PER_INDEX = 8          # so log indexes stay below 2^45 while numbers stay below 2^48
+_NUMBERS_PER_INDEX = 8  # so log indexes stay below 2^45 while numbers stay below 2^48
 _DAY_S = 86_400
 _PLAUSIBLE_AGE_S = (-_DAY_S, 365 * _DAY_S)  # a copied file's date may be off by a time zone
 _RESTORE_AGAIN = "stop this node, set the clock, and restore again into a new data directory"
@@ -20,9 +20,9 @@ _RESTORE_AGAIN = "stop this node, set the clock, and restore again into a new da
 class Numbering(NamedTuple):
     """The point at which a restored cluster continues counting."""
 
-    number: int         # the first message id, delivery and key version
-    log_index: int      # the index of the restored snapshot
-    warning: str        # why numbers may repeat all the same; empty if nothing suggests that
+    number: int  # the first message id, delivery and key version
+    log_index: int  # the index of the restored snapshot
+    warning: str  # why numbers may repeat all the same; empty if nothing suggests that
 
 
 def choose_numbering(path: str, highest_number: int, last_index: int) -> Numbering:
@@ -34,8 +34,10 @@ def choose_numbering(path: str, highest_number: int, last_index: int) -> Numberi
     clock = f"this machine's clock shows {_date(now_s)}"
     number = counters.number_at(now_s)
     if number is None:
-        raise StorageError(f"{clock}, but --restore needs {counters.DATES} to choose unused ids "
-                           "and fencing tokens: set the clock and restore again")
+        raise StorageError(
+            f"{clock}, but --restore needs {counters.DATES} to choose unused ids "
+            "and fencing tokens: set the clock and restore again"
+        )
     used = max(highest_number, (last_index + 1) * _NUMBERS_PER_INDEX)
     written_s = os.path.getmtime(path)
     warning = ""
@@ -43,13 +45,19 @@ def choose_numbering(path: str, highest_number: int, last_index: int) -> Numberi
         # The clock of an earlier restore may have been the wrong one, which nobody can fix now.
         number = used + counters.NUMBERS_PER_DAY
         if number >= counters.NUMBER_LIMIT:
-            raise StorageError(f"{path}: its counters have reached {used}, too close to the limit "
-                               "of 2^48: restore an older backup")
-        warning = (f"ids and fencing tokens may repeat: {clock}, but the counters in {path} are "
-                   f"ahead of that date; if the clock is wrong, {_RESTORE_AGAIN}")
+            raise StorageError(
+                f"{path}: its counters have reached {used}, too close to the limit "
+                "of 2^48: restore an older backup"
+            )
+        warning = (
+            f"ids and fencing tokens may repeat: {clock}, but the counters in {path} are "
+            f"ahead of that date; if the clock is wrong, {_RESTORE_AGAIN}"
+        )
     elif not _PLAUSIBLE_AGE_S[0] <= now_s - written_s <= _PLAUSIBLE_AGE_S[1]:
-        warning = (f"{clock}, but {path} was written {_date(written_s)}. A wrong clock can make "
-                   f"ids and fencing tokens repeat; if the clock is wrong, {_RESTORE_AGAIN}")
+        warning = (
+            f"{clock}, but {path} was written {_date(written_s)}. A wrong clock can make "
+            f"ids and fencing tokens repeat; if the clock is wrong, {_RESTORE_AGAIN}"
+        )
     return Numbering(number, number // _NUMBERS_PER_INDEX, warning)
 
 

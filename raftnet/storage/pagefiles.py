@@ -34,9 +34,11 @@ from raftnet.storage.pagetable import (
 from raftnet.storage.pagethread import PageThread
 from raftnet.storage.snapshot import MADE_PREFIX
 
-RESTART_ADVICE = ("check the disk, then restart the node, which recovers the data from its log or "
-                  "from the other members")
-_Life = tuple[int, int, int, int, int, int]     # file, offset, size, end, first and last epoch
+RESTART_ADVICE = (
+    "check the disk, then restart the node, which recovers the data from its log or "
+    "from the other members"
+)
+_Life = tuple[int, int, int, int, int, int]  # file, offset, size, end, first and last epoch
 
 
 @dataclass(slots=True)
@@ -51,12 +53,12 @@ class _Lives:
 @dataclass(slots=True)
 class _File:
     number: int
-    name: str           # "" if it is temporary
+    name: str  # "" if it is temporary
     handle: int
     size: int = 0
-    pages: dict[int, Place] = field(default_factory=dict)       # not freed yet, by offset
-    added: int = 0      # bytes of all its pages so far
-    dead: int = 0       # and of those that have died
+    pages: dict[int, Place] = field(default_factory=dict)  # not freed yet, by offset
+    added: int = 0  # bytes of all its pages so far
+    dead: int = 0  # and of those that have died
 
 
 class Usage(NamedTuple):
@@ -90,7 +92,7 @@ class PageFiles:
     """The page files of one process. With `is_temporary`, new files have no name, and the caller
     does the background work at once. Otherwise a thread starts with the first such work."""
 
-    BLOCK_BYTES = 4_096     # each page takes whole blocks, so that it can be freed alone
+    BLOCK_BYTES = 4_096  # each page takes whole blocks, so that it can be freed alone
     # A file takes no more pages from this size on. The size doubles with each older file, so that
     # even a backlog of terabytes fits into the descriptors that a node reserves.
     FILE_BYTES = 256 << 20
@@ -98,20 +100,20 @@ class PageFiles:
     RECEIVED_SHARE_MIN = 0.5
 
     def __init__(self, disk: Disk, is_temporary: bool = False) -> None:
-        self.live_bytes = 0                 # of the pages that are not known to be dead
-        self.failures: deque[tuple[Place, str]] = deque()       # failed reads, for the repair
+        self.live_bytes = 0  # of the pages that are not known to be dead
+        self.failures: deque[tuple[Place, str]] = deque()  # failed reads, for the repair
         self._disk = disk
-        self._skipped = 0                   # new files get higher numbers
+        self._skipped = 0  # new files get higher numbers
         self._is_temporary = is_temporary
         self._is_kept = self._is_forked = False
         self._files: dict[int, _File] = {}
-        self._last: _File | None = None     # takes new pages
-        self._naming = threading.Lock()     # held while a file loses its name
+        self._last: _File | None = None  # takes new pages
+        self._naming = threading.Lock()  # held while a file loses its name
         self._lives = _Lives()
         self._indexes: dict[int, int] = {}  # of the pinned snapshots, by epoch
         # Those epochs, until the background releases them, and the only file they pin (0: all).
         self._pins: dict[int, int] = {}
-        self._pinned: list[_Life] = []      # dead, but not freed
+        self._pinned: list[_Life] = []  # dead, but not freed
         self._thread: PageThread | None = None
 
     # --- pages that are on the disk already
@@ -123,14 +125,18 @@ class PageFiles:
     def _adopt(self, index: int, places: list[Place], only_file: int = 0) -> list[Extent]:
         for place in places:
             if place.file not in self._files:
-                self._add(_File(place.file, file_name(place.file),
-                                open_file(self._disk, place.file)))
+                self._add(
+                    _File(place.file, file_name(place.file), open_file(self._disk, place.file))
+                )
             self._files[place.file].pages[place.offset] = place
             self._files[place.file].added += place.size
             self.live_bytes += place.size
         ends = {place: self._whole_blocks(place.offset + place.size) for place in places}
-        ends |= {place: following.offset for place, following in pairwise(sorted(places))
-                 if following.file == place.file}
+        ends |= {
+            place: following.offset
+            for place, following in pairwise(sorted(places))
+            if following.file == place.file
+        }
         with self.pinning(index, only_file):
             return [Extent(place, ends[place], self._lives) for place in places]
 
@@ -148,8 +154,9 @@ class PageFiles:
             except DiskFullError as error:
                 refusals.append(str(error))
                 return
-            extents.extend(self._adopt(
-                index, [place._replace(file=number) for place in places], number))
+            extents.extend(
+                self._adopt(index, [place._replace(file=number) for place in places], number)
+            )
             self._files[number].size = places[-1].offset + places[-1].size
 
         self.run(work)
@@ -194,9 +201,15 @@ class PageFiles:
         if file is None or file.size >= self.FILE_BYTES << len(self._files) - 1:
             file = self._last = self._create()
         try:
-            self._disk.write_at(file.handle, file.size, b"".join(
-                part for piece in pieces
-                for part in (piece, bytes(-len(piece) % self.BLOCK_BYTES))))
+            self._disk.write_at(
+                file.handle,
+                file.size,
+                b"".join(
+                    part
+                    for piece in pieces
+                    for part in (piece, bytes(-len(piece) % self.BLOCK_BYTES))
+                ),
+            )
         except StorageError:
             with contextlib.suppress(StorageError):
                 self._disk.truncate(file.handle, file.size)
@@ -222,7 +235,7 @@ class PageFiles:
 
     def _add(self, file: _File) -> None:
         self._files[file.number] = file
-        self._disk.punch_hole(file.handle, 0, 0)    # loads a library while descriptors are left
+        self._disk.punch_hole(file.handle, 0, 0)  # loads a library while descriptors are left
 
     def _whole_blocks(self, size: int) -> int:
         return size + -size % self.BLOCK_BYTES
@@ -235,10 +248,11 @@ class PageFiles:
         """Return a page that is alive or pinned. Raises DamagedError, and notes the failure."""
         disk, file = self._disk, self._files[place.file]
         try:
-            return verified(disk.read_at(file.handle, place.offset, place.size), place,
-                            disk.path(file.name))
+            return verified(
+                disk.read_at(file.handle, place.offset, place.size), place, disk.path(file.name)
+            )
         except StorageError as error:
-            with contextlib.suppress(StorageError):     # else the next failed read tries again
+            with contextlib.suppress(StorageError):  # else the next failed read tries again
                 if file.name:
                     disk.close(disk.open(SUSPECT_NAME))
             self.failures.append((place, str(error)))
@@ -287,14 +301,18 @@ class PageFiles:
 
     def usage(self) -> dict[int, Usage]:
         """Return the sizes of each file, by its number."""
-        return {file.number: Usage(file.size, file.added - file.dead, file.dead)
-                for file in list(self._files.values())}
+        return {
+            file.number: Usage(file.size, file.added - file.dead, file.dead)
+            for file in list(self._files.values())
+        }
 
     def retire(self, numbers: Collection[int]) -> None:
         """Append no more pages to these files."""
+
         def work() -> None:
             if self._last is not None and self._last.number in numbers:
                 self._last = None
+
         self.run(work)
 
     # --- snapshots
@@ -339,7 +357,7 @@ class PageFiles:
     def supersede(self, index: int) -> None:
         """A snapshot has replaced one at the same index, so only its own pin is still needed."""
         for epoch in [epoch for epoch, each in self._indexes.items() if each == index][:-1]:
-            self._indexes[epoch] = -1       # the next `release_except` releases it
+            self._indexes[epoch] = -1  # the next `release_except` releases it
 
     def _release(self, epoch: int) -> None:
         del self._pins[epoch]
@@ -357,7 +375,7 @@ class PageFiles:
         return bool(self._files)
 
     def _free(self, lives: Iterable[_Life]) -> None:
-        pins = self._pins.copy()    # after these pages died, so no later pin includes them
+        pins = self._pins.copy()  # after these pages died, so no later pin includes them
         holes: list[list[int]] = []
         for life in sorted(lives):
             number, offset, _, end, first, last = life
@@ -386,8 +404,11 @@ class PageFiles:
     def missing(self) -> list[str]:
         """Return the names that no longer refer to these files. Any thread may call this."""
         with self._naming:
-            return [file.name for file in list(self._files.values())
-                    if not self._disk.is_named(file.handle, file.name)]
+            return [
+                file.name
+                for file in list(self._files.values())
+                if not self._disk.is_named(file.handle, file.name)
+            ]
 
     def forked(self) -> list[int]:
         """Prepare a forked child, which has no thread, and return the descriptors that it needs."""
@@ -398,7 +419,7 @@ class PageFiles:
 
     def run(self, work: Callable[[], object]) -> None:
         """Do this in the background, after all earlier work."""
-        if self._is_forked:         # it only reads, and must not free the node's pages
+        if self._is_forked:  # it only reads, and must not free the node's pages
             work()
         elif self._is_temporary:
             work()

@@ -16,10 +16,10 @@ from raftnet.errors import CorruptFileError, DamagedError, StorageError
 if TYPE_CHECKING:
     from raftnet.storage.disk import Disk
 
-SUSPECT_NAME = "pages-suspect"      # an empty file: the next start verifies every page
+SUSPECT_NAME = "pages-suspect"  # an empty file: the next start verifies every page
 ROW = struct.Struct(">IQII")
 _NAME = re.compile(r"pages-([1-9][0-9]*)")
-_POLYNOMIAL, _ONE = 0xEDB88320, 1 << 31     # of CRC-32, whose bits are in reverse order
+_POLYNOMIAL, _ONE = 0xEDB88320, 1 << 31  # of CRC-32, whose bits are in reverse order
 _STEP_BYTES = 1_024
 
 
@@ -45,16 +45,19 @@ def file_number(name: str) -> int:
 def refuse_page_file(path: str) -> None:
     """Raise StorageError if a path that a user gave, and that could not be read, is a page file."""
     if re.search(rf"\b{_NAME.pattern}$", path) and os.path.isfile(path):
-        raise StorageError(f"{path}: a page file holds only message bodies, and cannot be read "
-                           "alone: use the whole data directory, or a backup")
+        raise StorageError(
+            f"{path}: a page file holds only message bodies, and cannot be read "
+            "alone: use the whole data directory, or a backup"
+        )
 
 
 def open_file(disk: "Disk", number: int, prefix: str = "", advice: str = "") -> int:
     """Open a page file that a snapshot refers to. Raises DamagedError if it is missing."""
     name = prefix + file_name(number)
     if not disk.exists(name):
-        raise DamagedError(f"{disk.path(name)}: the file is missing, but the snapshot needs it"
-                           + advice)
+        raise DamagedError(
+            f"{disk.path(name)}: the file is missing, but the snapshot needs it" + advice
+        )
     return disk.open(name, make=False)
 
 
@@ -69,7 +72,7 @@ def extend_checksum(checksum: int, size: int, own_checksum: int) -> int:
     """Return `crc32(data, checksum)`, given only the size of the data and `crc32(data)`."""
     steps, rest = divmod(size, _STEP_BYTES)
     checksum, factor, product = _shift(checksum, rest), _factor(steps), 0
-    while checksum:         # multiplies the two polynomials
+    while checksum:  # multiplies the two polynomials
         if checksum & _ONE:
             product ^= factor
         checksum = checksum << 1 & 0xFFFFFFFF

@@ -14,7 +14,7 @@ class PageThread:
 
     def __init__(self, tidy: Callable[[], bool]) -> None:
         self._tidy = tidy
-        self._tasks: queue.Queue[Callable[[], object] | None] = queue.Queue()       # None: stop
+        self._tasks: queue.Queue[Callable[[], object] | None] = queue.Queue()  # None: stop
         self._error: Exception | None = None
         self._thread = threading.Thread(target=self._work, name="pages", daemon=True)
         # Python handles signals in the main thread, so the system must not pick this one.
@@ -55,7 +55,7 @@ class PageThread:
                 return
             try:
                 work()
-                del work        # it may hold extents
+                del work  # it may hold extents
                 may_tidy = self._tidy()
             except Exception as error:  # noqa: BLE001  # the next caller raises it
                 self._error = self._error or error

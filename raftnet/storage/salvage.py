@@ -19,7 +19,8 @@ from raftnet.storage.snapshot import SNAPSHOT_NAME, SnapshotFile
 BACKUP_ADVICE = (
     "start with a new data directory and --restore BACKUP. To save the writes since that backup "
     "too, copy this directory, put the backup in place of the copy's snapshot file, and restore "
-    "from the copy")
+    "from the copy"
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,9 +28,9 @@ class Salvage:
     """The usable part of a data directory."""
 
     snapshot: SnapshotFile | None
-    log: LogFile            # the usable entries after the snapshot, only for reading
-    error: str              # why later entries are lost; "" if none are
-    known_index: int        # the log is known to have reached this entry
+    log: LogFile  # the usable entries after the snapshot, only for reading
+    error: str  # why later entries are lost; "" if none are
+    known_index: int  # the log is known to have reached this entry
 
     @property
     def loss(self) -> str:
@@ -76,7 +77,7 @@ def salvage_after(disk: Disk, snapshot: SnapshotFile | None) -> Salvage:
     if snapshot is not None:
         base = LogHeader(snapshot.meta.index, snapshot.meta.term, node_id=0)
     chain = _Chain(disk, LOG_NAME, base)
-    if not chain.has_base:      # as between the two renames of a snapshot installation
+    if not chain.has_base:  # as between the two renames of a snapshot installation
         installed = _Chain(disk, NEW_LOG_NAME, base)
         if installed.begins_at_base:
             chain = installed
@@ -92,8 +93,10 @@ def _why_too_short(chain: "_Chain", floor: tuple[int, int]) -> str:
     if log.last < floor:
         return f"{log.path}: entry {log.last_index + 1} had been synced, but is damaged or missing"
     if not chain.has_base and log.last != floor:
-        return (f"{log.path}: the log does not contain the snapshot's last entry "
-                f"({log.base_index}, term {log.base_term})")
+        return (
+            f"{log.path}: the log does not contain the snapshot's last entry "
+            f"({log.base_index}, term {log.base_term})"
+        )
     return ""
 
 
@@ -105,12 +108,12 @@ class _Chain:
         self._offsets = array("Q")
         self._sizes = array("Q")
         self._terms = array("Q")
-        self._gap: Gap | None = None    # the first one after the chain's last record
-        self._is_current = True         # no lost record can have replaced an entry of the chain
-        self._has_other_base = False    # the file has an entry of another term at the base's index
+        self._gap: Gap | None = None  # the first one after the chain's last record
+        self._is_current = True  # no lost record can have replaced an entry of the chain
+        self._has_other_base = False  # the file has an entry of another term at the base's index
         self.begins_at_base = False
-        self.has_base = False           # the file reaches the base entry
-        self.seen_index = 0             # of the file's last valid record
+        self.has_base = False  # the file reaches the base entry
+        self.seen_index = 0  # of the file's last valid record
         if not disk.exists(name):
             self.log = LogFile(disk, -1, base, name)
             self.error = f"{self.log.path}: the file is missing"
@@ -145,8 +148,10 @@ class _Chain:
         if self._gap is not None:
             return scan.damage_at(self._gap)
         if self.seen_index > self._last_index:
-            return (f"{self.log.path}: the log does not continue with entry "
-                    f"{self._last_index + 1}: the snapshot is missing, or a file was replaced")
+            return (
+                f"{self.log.path}: the log does not continue with entry "
+                f"{self._last_index + 1}: the snapshot is missing, or a file was replaced"
+            )
         return ""
 
     def _restart(self, index: int, term: int) -> None:

@@ -33,19 +33,24 @@ def spot_check(store: Store) -> None:
         _keep_intact(store, META_NAME, meta.is_unchanged, meta.rewrite)
         if store.cluster_id is not None:
             identity = Identity(store.cluster_id, store.node_id)
-            _keep_intact(store, IDENTITY_NAME, partial(_has_identity, store.disk, identity),
-                         partial(write_identity, store.disk, identity))
+            _keep_intact(
+                store,
+                IDENTITY_NAME,
+                partial(_has_identity, store.disk, identity),
+                partial(write_identity, store.disk, identity),
+            )
 
 
-def _keep_intact(store: Store, name: str, is_unchanged: Callable[[], bool],
-                 rewrite: Callable[[], None]) -> None:
+def _keep_intact(
+    store: Store, name: str, is_unchanged: Callable[[], bool], rewrite: Callable[[], None]
+) -> None:
     error = _error_of(store.disk.path(name), is_unchanged)
     if not error:
         return
     try:
         rewrite()
     except DiskFullError:
-        return      # the next check tries again
+        return  # the next check tries again
     store.found_damage.append(error)
 
 
@@ -61,6 +66,6 @@ def _error_of(path: str, is_unchanged: Callable[[], bool]) -> str:
 
 def _has_identity(disk: Disk, identity: Identity) -> bool:
     data = disk.read_file(IDENTITY_NAME, IDENTITY_BYTES + 1)
-    if data is None:        # no descriptor is free; filecheck.py notices a deleted file
+    if data is None:  # no descriptor is free; filecheck.py notices a deleted file
         return True
     return data == encode_identity(identity)

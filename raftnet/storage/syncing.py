@@ -10,14 +10,14 @@ import os
 
 try:
     import fcntl
-except ImportError:                         # Windows
-    fcntl = None                            # type: ignore[assignment]
+except ImportError:  # Windows
+    fcntl = None  # type: ignore[assignment]
 
 # macOS: fsync leaves the bytes in the drive's volatile cache, this command does not.
 _FULL_SYNC: int | None = getattr(fcntl, "F_FULLFSYNC", None)
-_DSYNC: int = getattr(os, "RWF_DSYNC", 0)      # Linux
+_DSYNC: int = getattr(os, "RWF_DSYNC", 0)  # Linux
 _UNKNOWN = (errno.EINVAL, errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOTTY)
-_UNKNOWN_OF_DIRECTORIES = (*_UNKNOWN, errno.ENOENT)     # so some SMB servers say it
+_UNKNOWN_OF_DIRECTORIES = (*_UNKNOWN, errno.ENOENT)  # so some SMB servers say it
 
 
 def sync(handle: int, contents_only: bool = False) -> None:
@@ -27,7 +27,7 @@ def sync(handle: int, contents_only: bool = False) -> None:
             fcntl.fcntl(handle, _FULL_SYNC)
             return
         except OSError as error:
-            if error.errno not in _UNKNOWN:     # shared folders do not know it
+            if error.errno not in _UNKNOWN:  # shared folders do not know it
                 raise
     elif contents_only:
         os.fdatasync(handle)
@@ -61,7 +61,7 @@ def _writes_synced(handle: int, data: bytes, offset: int) -> bool:
 def sync_directory(path: str) -> None:
     """Make creations, renames and removals in a directory durable, where its file system can: some,
     of shared folders above all, know no sync of a directory. Raises OSError."""
-    if fcntl is None:           # Windows opens no directories
+    if fcntl is None:  # Windows opens no directories
         return
     handle = os.open(path, os.O_RDONLY)
     try:

@@ -25,8 +25,31 @@ from raftnet.tasks.waits import agather, areceive, asleep, gather, receive, slee
 from raftnet.tasks.workflows.checkpoints import TaskError
 from raftnet.tasks.workflows.children import ChildError
 
-__all__ = ["App", "AsyncTask", "Call", "Cancelled", "ChildError", "JobError", "Reject", "Retry",
-           "RunningJob", "SoftTimeLimit", "Task", "TaskError", "TaskJob", "agather", "areceive",
-           "asleep", "astep", "current", "gather", "receive", "report", "sleep", "step", "then"]
+__all__ = [
+    "App",
+    "AsyncTask",
+    "Call",
+    "Cancelled",
+    "ChildError",
+    "JobError",
+    "Reject",
+    "Retry",
+    "RunningJob",
+    "SoftTimeLimit",
+    "Task",
+    "TaskError",
+    "TaskJob",
+    "agather",
+    "areceive",
+    "asleep",
+    "astep",
+    "current",
+    "gather",
+    "receive",
+    "report",
+    "sleep",
+    "step",
+    "then",
+]
 
 formerlayout.add_former_names()

@@ -57,11 +57,14 @@ if TYPE_CHECKING:
 
 Parameters = ParamSpec("Parameters")
 Result = TypeVar("Result")
-_KEEP_S = 3600      # how long results are stored by default
+_KEEP_S = 3600  # how long results are stored by default
 # Slow to load, and a program that only enqueues does not need them.
-_FOR_ASYNCIO = ("raftnet.client.workers.asyncoutages", "raftnet.client.workers.loops",
-                "raftnet.tasks.workflows.aio.loops")
-_LIMIT_S_MAX = 1e9      # a message's time limit above this is ignored
+_FOR_ASYNCIO = (
+    "raftnet.client.workers.asyncoutages",
+    "raftnet.client.workers.loops",
+    "raftnet.tasks.workflows.aio.loops",
+)
+_LIMIT_S_MAX = 1e9  # a message's time limit above this is ignored
 
 
 class _Options(PolicyOptions, TaskOptions):
@@ -72,8 +75,9 @@ class _Options(PolicyOptions, TaskOptions):
 
 class _Decorator(Protocol):
     @overload
-    def __call__(self, function: Callable[Parameters, Coroutine[Any, Any, Result]],  # type: ignore
-                 /) -> AsyncTask[Parameters, Result]: ...
+    def __call__(  # type: ignore
+        self, function: Callable[Parameters, Coroutine[Any, Any, Result]], /
+    ) -> AsyncTask[Parameters, Result]: ...
     @overload
     def __call__(self, function: Callable[Parameters, Result], /) -> Task[Parameters, Result]: ...
 
@@ -91,15 +95,26 @@ class App(Application):
     `typed`: if false, annotations are ignored, and values such as UUIDs are sent with their class.
     """
 
-    def __init__(self, name: str = "default", servers: list[str] | str | Endpoint | None = None,
-                 timeout_s: Time | None = None, *, secret: SecretFiles = None,
-                 around: Iterable[Hook] = (), defaults: Mapping[str, Any] | None = None,
-                 headers: Source | None = None, on_commit: bool = False,
-                 qualified_names: bool = False, typed: bool = True) -> None:
+    def __init__(
+        self,
+        name: str = "default",
+        servers: list[str] | str | Endpoint | None = None,
+        timeout_s: Time | None = None,
+        *,
+        secret: SecretFiles = None,
+        around: Iterable[Hook] = (),
+        defaults: Mapping[str, Any] | None = None,
+        headers: Source | None = None,
+        on_commit: bool = False,
+        qualified_names: bool = False,
+        typed: bool = True,
+    ) -> None:
         queue_name(name)
         if headers is not None and (not callable(headers) or is_async(headers)):
-            raise TypeError(f"headers must be a plain function that returns a dict of strings, not "
-                            f"{headers!r:.100}")
+            raise TypeError(
+                f"headers must be a plain function that returns a dict of strings, not "
+                f"{headers!r:.100}"
+            )
         if not isinstance(defaults, Mapping | None):
             raise TypeError(f"defaults must be a dict of task options, not {defaults!r:.100}")
         self.name = name
@@ -125,27 +140,30 @@ class App(Application):
 
         self._has_own_cluster = servers is not None or secret is not None
         self._own = Connection(lambda: Client(servers, timeout_s, secret=secret))
-        self._given: Connection | None = None       # by a worker or a test; it replaces `_own`
+        self._given: Connection | None = None  # by a worker or a test; it replaces `_own`
 
-        self._definitions: dict[str, Definition] = {}       # by the task's name
-        self._origins: dict[str, Origin] = {}               # by the task's name
-        self._task_queues = {"": name}      # by the task's name; "" for the app's own queue
+        self._definitions: dict[str, Definition] = {}  # by the task's name
+        self._origins: dict[str, Origin] = {}  # by the task's name
+        self._task_queues = {"": name}  # by the task's name; "" for the app's own queue
         self._deployment = Deployment(lambda: name)
-        self._to_discover: list[tuple[str, ...]] = []       # the postponed calls of `discover`
+        self._to_discover: list[tuple[str, ...]] = []  # the postponed calls of `discover`
         # `describe` has parsed this message. Its job starts next, and need not parse it again.
         self._described: tuple[LeasedMessage | None, dict[str, Any] | None] = (None, None)
-        apps[self] = None       # `apps` is an ordered set
+        apps[self] = None  # `apps` is an ordered set
 
     def __reduce__(self) -> str:
         """Pickle the app as the name of its variable, so that a worker process imports it."""
         for name, value in vars(sys.modules[self.__module__]).items():
             if value is self:
                 return name
-        raise MalformedError("the app is not a variable of the module that creates it: write "
-                             "`app = App(...)` at the top level of a module")
+        raise MalformedError(
+            "the app is not a variable of the module that creates it: write "
+            "`app = App(...)` at the top level of a module"
+        )
 
     def variable_of(self, task: str) -> Variable:
         """Return the variable by which a pickle refers to a task, or raise TypeError."""
+
         def is_task(value: Any) -> bool:
             # Unlike isinstance, this evaluates no lazy object.
             return issubclass(type(value), BaseTask) and value.app is self and value.name == task
@@ -153,8 +171,10 @@ class App(Application):
         function = self._definitions[task].function
         variable = find_variable(is_task, function, self._origins[task].module)
         if variable is None:
-            raise TypeError(f"cannot pickle the task {task} or its jobs, because it is not a "
-                            "variable of a module: define it at the top level of a module")
+            raise TypeError(
+                f"cannot pickle the task {task} or its jobs, because it is not a "
+                "variable of a module: define it at the top level of a module"
+            )
         return variable
 
     @property
@@ -189,6 +209,7 @@ class App(Application):
         """Return the running pools that serve the app's queues, each with its running jobs. Pools
         report every few seconds, and those of 0.1.0 do not. In a test, there are none."""
         from raftnet.client.calls.surveys import figures  # most programs do not need it
+
         if self.connection.is_testing:
             return []
         client = self.client
@@ -199,8 +220,9 @@ class App(Application):
     # --- declaring
 
     @overload
-    def task(self, function: Callable[Parameters, Coroutine[Any, Any, Result]],  # type: ignore
-             /) -> AsyncTask[Parameters, Result]: ...
+    def task(  # type: ignore
+        self, function: Callable[Parameters, Coroutine[Any, Any, Result]], /
+    ) -> AsyncTask[Parameters, Result]: ...
     @overload
     def task(self, function: Callable[Parameters, Result], /) -> Task[Parameters, Result]: ...
     @overload
@@ -220,7 +242,7 @@ class App(Application):
 
         In a notebook or at a prompt, this replaces a task of the same name, and ends its schedules.
         """
-        if function is None:        # `@app.task(...)`, so return the actual decorator
+        if function is None:  # `@app.task(...)`, so return the actual decorator
             return functools.partial(self.task, name=name, **options)
         name = _checked_name(function, name, self._qualified_names)
         own_options = options
@@ -229,12 +251,15 @@ class App(Application):
         origin = current_origin()
         is_redefinition = name in self._definitions
         if is_redefinition and not origin.may_replace(self._origins[name]):
-            raise MalformedError(f"two tasks are named {name}: give one of them name=, or use "
-                                 "App(qualified_names=True)")
+            raise MalformedError(
+                f"two tasks are named {name}: give one of them name=, or use "
+                "App(qualified_names=True)"
+            )
 
         signature = self._signature_class(function, name)
-        definition = Definition(function, signature, is_async(function), policy,
-                                options.get("on_failure"))
+        definition = Definition(
+            function, signature, is_async(function), policy, options.get("on_failure")
+        )
         task_class: type[BaseTask[..., Any]] = Task
         if definition.is_async:
             task_class = AsyncTask
@@ -253,7 +278,7 @@ class App(Application):
     def _note_retry_conflict(self, own: Mapping[str, Any], policy: Policy, owner: str) -> None:
         conflict = retry_conflict(own, policy, owner)
         if conflict is None:
-            self._retry_conflicts.pop(owner, None)      # that of an earlier definition
+            self._retry_conflicts.pop(owner, None)  # that of an earlier definition
         else:
             self._retry_conflicts[owner] = conflict
 
@@ -268,16 +293,25 @@ class App(Application):
         """Import these packages with all their modules, or else the module `tasks` of each
         installed Django app. During an import, this is put off until a pool or a test starts."""
         if not all(_is_absolute_name(name) for name in packages):
-            raise TypeError('discover takes names of packages, as in app.discover("shop.jobs"), '
-                            f"not {packages!r:.100}")
+            raise TypeError(
+                'discover takes names of packages, as in app.discover("shop.jobs"), '
+                f"not {packages!r:.100}"
+            )
         if discovery.is_too_early():
             self._to_discover.append(packages)
         else:
             discovery.load(packages)
 
-    def schedule(self, call: Call[Any], *, every: Time | None = None, cron: str | None = None,
-                 zone: str | tzinfo | None = None, name: str | None = None,
-                 skip_missed: bool = False) -> None:
+    def schedule(
+        self,
+        call: Call[Any],
+        *,
+        every: Time | None = None,
+        cron: str | None = None,
+        zone: str | tzinfo | None = None,
+        name: str | None = None,
+        skip_missed: bool = False,
+    ) -> None:
         """Declare a periodic call, with a rule as for Queue.schedule. Its runs never overlap. Two
         schedules of one task need a `name`. With `skip_missed`, a tick does not run if a newer one
         is waiting."""
@@ -286,9 +320,16 @@ class App(Application):
         rule = _rule(every, cron, zone, skip_missed)
         self._deployment.schedule(self._call_of(call), name, rule, current_origin())
 
-    def set_schedule(self, name: str, call: Call[Any], *, every: Time | None = None,
-                     cron: str | None = None, zone: str | tzinfo | None = None,
-                     skip_missed: bool = False) -> None:
+    def set_schedule(
+        self,
+        name: str,
+        call: Call[Any],
+        *,
+        every: Time | None = None,
+        cron: str | None = None,
+        zone: str | tzinfo | None = None,
+        skip_missed: bool = False,
+    ) -> None:
         """Create or replace a schedule in the cluster now. It stays until `remove_schedule`."""
         (call,) = sending.with_headers([self._call_of(call)], self.headers)
         rule = _rule(every, cron, zone, skip_missed)
@@ -321,14 +362,17 @@ class App(Application):
         return self._jobs(call_list, ids)
 
     def _jobs(self, calls: list[Call[Any]], ids: list[int]) -> list[TaskJob[Any]]:
-        return [TaskJob(call.options["queue"], id, self, call.signature)
-                for call, id in zip(calls, ids, strict=True)]
+        return [
+            TaskJob(call.options["queue"], id, self, call.signature)
+            for call, id in zip(calls, ids, strict=True)
+        ]
 
     @contextlib.contextmanager
     def testing(self, *, eager: bool = False) -> Iterator["TestCluster"]:
         """Replace the cluster with one in this process, whose time passes only in its `run`. With
         `eager`, each enqueue runs the jobs that are ready."""
         from raftnet.tasks.testing import TestCluster  # loads the nodes' state machine
+
         earlier_connection = self._given
         earlier_event_loop = self.event_loop
         with contextlib.closing(TestCluster(self, flag(eager, "eager"))) as cluster:
@@ -348,6 +392,7 @@ class App(Application):
         if not (self._on_commit and "django.db" in sys.modules):
             return contextlib.nullcontext()
         from raftnet.tasks.integrations import transactions
+
         return transactions.testing()
 
     # --- in a worker process; the base class Application describes these methods
@@ -389,7 +434,8 @@ class App(Application):
                 self.connection.warn_once(
                     f"task {name}: an annotation cannot be resolved ({problem}), so its value must "
                     "be plain JSON: import its types at the top of the module, outside "
-                    "`if TYPE_CHECKING:`")
+                    "`if TYPE_CHECKING:`"
+                )
         self._deployment.apply(self.client, self.queues)
 
     def describe(self, message: LeasedMessage) -> tuple[str, Policy]:
@@ -398,7 +444,7 @@ class App(Application):
             return "", DEFAULT_POLICY
         self._described = (message, body)
         policy = self._policy_of(body)
-        limit_s = body.get(TIME_LIMIT)      # from `using(time_limit=...)`
+        limit_s = body.get(TIME_LIMIT)  # from `using(time_limit=...)`
         if isinstance(limit_s, int | float) and 0 < limit_s < _LIMIT_S_MAX:
             policy = policy._replace(call_limit_s=float(limit_s))
         return body["task"], policy
@@ -412,11 +458,12 @@ class App(Application):
     def __call__(self, message: LeasedMessage) -> object:
         run = self._run_of(message)
         if run.task.is_async:
-            return run.call_async()     # the worker runs this coroutine
+            return run.call_async()  # the worker runs this coroutine
         return run.call(self.event_loop)
 
     async def run_async(self, message: LeasedMessage) -> object:
         from raftnet.client.workers.loops import in_thread
+
         run = self._run_of(message)
         if run.task.is_async:
             return await run.call_async()
@@ -437,8 +484,10 @@ class App(Application):
 def _checked_name(function: Any, name: Any, is_qualified: bool) -> str:
     """Return the name of a new task. Raises TypeError if the function cannot be a task."""
     if not callable(function):
-        raise TypeError(f"a task must be a function, not {function!r:.100}: pass options by name, "
-                        'as in @app.task(name="mail")')
+        raise TypeError(
+            f"a task must be a function, not {function!r:.100}: pass options by name, "
+            'as in @app.task(name="mail")'
+        )
     if name is None:
         name = getattr(function, "__name__", None)
         if name and is_qualified:
@@ -450,8 +499,9 @@ def _checked_name(function: Any, name: Any, is_qualified: bool) -> str:
     return name
 
 
-def _rule(every: Time | None, cron: str | None, zone: str | tzinfo | None,
-          skip_missed: bool) -> Rule:
+def _rule(
+    every: Time | None, cron: str | None, zone: str | tzinfo | None, skip_missed: bool
+) -> Rule:
     return Rule(every, cron, zone, flag(skip_missed, "skip_missed"))
 
 
@@ -460,23 +510,28 @@ def _split_options(options: dict[str, Any], owner: str) -> tuple[Policy, dict[st
     Each error message starts with `owner`, which is the task's name or "defaults"."""
     unknown = options.keys() - _Options.__annotations__.keys()
     if unknown:
-        raise TypeError(f"{owner}: unknown option {min(map(str, unknown))}: besides its name, a "
-                        f"task's options are {', '.join(_Options.__annotations__)}")
+        raise TypeError(
+            f"{owner}: unknown option {min(map(str, unknown))}: besides its name, a "
+            f"task's options are {', '.join(_Options.__annotations__)}"
+        )
     if options.get("on_failure") is not None:
         _check_on_failure(options["on_failure"], owner)
-    call_options = {name: value for name, value in options.items()
-                    if name in TaskOptions.__annotations__}
+    call_options = {
+        name: value for name, value in options.items() if name in TaskOptions.__annotations__
+    }
     return policy_of(options, owner), checked_options(call_options)
 
 
 def _check_on_failure(function: Any, owner: str) -> None:
     """Raise TypeError unless the function can be called as `function(job, reason)`."""
     try:
-        with contextlib.suppress(ValueError):       # a built-in function has no signature
+        with contextlib.suppress(ValueError):  # a built-in function has no signature
             inspect.signature(function, follow_wrapped=False).bind("job", "reason")
     except TypeError:
-        raise TypeError(f"{owner}: on_failure must be a function with the parameters (job, "
-                        f"reason), not {function!r:.100}") from None
+        raise TypeError(
+            f"{owner}: on_failure must be a function with the parameters (job, "
+            f"reason), not {function!r:.100}"
+        ) from None
 
 
 def _is_absolute_name(package: object) -> bool:
@@ -489,6 +544,6 @@ def _module_of(function: Any) -> str:
     if function.__module__ not in ("__main__", "__mp_main__"):
         return function.__module__
     variables = vars(sys.modules[function.__module__])
-    if variables.get("__spec__"):       # it was started with python -m
+    if variables.get("__spec__"):  # it was started with python -m
         return variables["__spec__"].name
     return inspect.getmodulename(variables.get("__file__", "")) or "__main__"

@@ -18,11 +18,11 @@ from raftnet.tasks.serialization.scalars import loads, parse_float
 from raftnet.tasks.serialization.signatures import Signature
 
 Result_co = TypeVar("Result_co", covariant=True)
-Operation = dict[str, Any]      # of Client.execute
-CALLS_MAX = 10_000              # in one transaction
-OPERATIONS_MAX = 990            # leaves room for a job's own operations
-CALLS_LIMIT = "calls_max"       # the `limit` of the RefusedError for too many calls
-TIME_LIMIT = "raftnet_time_limit"       # a field of the message
+Operation = dict[str, Any]  # of Client.execute
+CALLS_MAX = 10_000  # in one transaction
+OPERATIONS_MAX = 990  # leaves room for a job's own operations
+CALLS_LIMIT = "calls_max"  # the `limit` of the RefusedError for too many calls
+TIME_LIMIT = "raftnet_time_limit"  # a field of the message
 
 _NOT_A_TASK = 'the message is not a task: expected JSON such as {"task": "mail", "args": ["ada"]}'
 _DECODER = json.JSONDecoder(parse_float=parse_float)
@@ -84,7 +84,7 @@ class Call(Generic[Result_co]):
             fields[TIME_LIMIT] = self.options["time_limit"]
         if "headers" in self.options:
             fields[headers.FIELD] = headers.strings(self.options["headers"])
-        if "fields" in self.options:        # of another kind of task, such as Django's
+        if "fields" in self.options:  # of another kind of task, such as Django's
             fields |= self.options["fields"]
         if self.notes:
             fields[notes.FIELD] = notes.pack(self.notes)
@@ -103,14 +103,16 @@ class Call(Generic[Result_co]):
         dedup_ids = None
         if options.get("dedup") is not None:
             dedup_ids = [options["dedup"]]
-        return {"enqueue": options["queue"],
-                "messages": [self.body(**extra_fields, **tracing.outgoing())],
-                "priority": options.get("priority", 0),
-                "delay": self.delay(now),
-                "ttl": options.get("ttl", 0),
-                "keep": options.get("keep", 0),
-                "group": options.get("group"),
-                "dedup": dedup_ids}
+        return {
+            "enqueue": options["queue"],
+            "messages": [self.body(**extra_fields, **tracing.outgoing())],
+            "priority": options.get("priority", 0),
+            "delay": self.delay(now),
+            "ttl": options.get("ttl", 0),
+            "keep": options.get("keep", 0),
+            "group": options.get("group"),
+            "dedup": dedup_ids,
+        }
 
 
 def dumps(value: object) -> bytes:
@@ -162,8 +164,8 @@ def _parse_json(data: bytes) -> Any:
     """Parse a message as JSON, with or without a byte order mark. Raises ValueError."""
     try:
         text = data.decode("utf-8", "surrogatepass").strip("\ufeff \t\r\n")
-        value, end = _DECODER.raw_decode(text)      # json.loads takes twice as long in a worker
-    except UnicodeError:        # it may be UTF-16 with a byte order mark
+        value, end = _DECODER.raw_decode(text)  # json.loads takes twice as long in a worker
+    except UnicodeError:  # it may be UTF-16 with a byte order mark
         return loads(data)
     if end < len(text):
         raise ValueError(f"extra text follows character {end}")
@@ -174,15 +176,18 @@ def listed(calls: Iterable[Call[Result_co]]) -> list[Call[Result_co]]:
     """Check that the calls can be enqueued in one transaction, and return them as a list. Raises
     TypeError, or RefusedError if there are too many."""
     if not isinstance(calls, Iterable) or isinstance(calls, str | bytes):
-        raise TypeError(f"expected a list of calls, not {type(calls).__name__}: write "
-                        "[task.bind(...), ...]")
-    call_list = list(itertools.islice(calls, CALLS_MAX + 1))       # the iterable may be endless
+        raise TypeError(
+            f"expected a list of calls, not {type(calls).__name__}: write [task.bind(...), ...]"
+        )
+    call_list = list(itertools.islice(calls, CALLS_MAX + 1))  # the iterable may be endless
     for call in call_list:
         if not isinstance(call, Call):
             raise TypeError(f"expected a call, not {type(call).__name__}: write task.bind(...)")
         if call.is_unique:
-            raise UniqueError(f"a call of {call.task} has the option unique, which works only in "
-                              "task.using(unique=...).enqueue(...): enqueue it that way")
+            raise UniqueError(
+                f"a call of {call.task} has the option unique, which works only in "
+                "task.using(unique=...).enqueue(...): enqueue it that way"
+            )
     _check_count(len(call_list), CALLS_MAX, "calls")
     return call_list
 
@@ -212,6 +217,10 @@ def _shared_options(enqueue: Operation) -> Operation:
 
 def _check_count(count: int, count_max: int, subject: str) -> None:
     if count > count_max:
-        raise RefusedError(ErrorCode.TOO_LARGE, f"at most {count_max} {subject} can be enqueued at "
-                           "once: split them into several lists, or let each call handle several "
-                           "items", limit=CALLS_LIMIT)
+        raise RefusedError(
+            ErrorCode.TOO_LARGE,
+            f"at most {count_max} {subject} can be enqueued at "
+            "once: split them into several lists, or let each call handle several "
+            "items",
+            limit=CALLS_LIMIT,
+        )

@@ -102,12 +102,13 @@ class Connection:
         """Return `await request(client)`, with the running event loop's AsyncClient. `request` is
         annotated for Client, because both classes have the same methods."""
         import asyncio  # slow to load
+
         clients = _clients_of(asyncio.get_running_loop())
         if self not in clients:
             client = self._new_async_client()
             closer = _closing(client)
             clients[self] = _LoopClient(client, closer)
-            await anext(closer)     # once it has started, the loop will close the generator
+            await anext(closer)  # once it has started, the loop will close the generator
         untyped_request: Callable[[Any], Any] = request
         return await untyped_request(clients[self].client)
 
@@ -115,6 +116,7 @@ class Connection:
         """Return an AsyncClient like `client`. In a worker, its requests also wait out outages."""
         from raftnet.client import AsyncClient
         from raftnet.client.workers.asyncoutages import AsyncWorkerClient
+
         if isinstance(self.client, WorkerClient):
             return AsyncWorkerClient(self.client.store_endpoint, self.client.timeout_s)
         return AsyncClient(self.client.store_endpoint, self.client.timeout_s)

@@ -23,6 +23,7 @@ def is_too_early() -> bool:
     """
     if _uses_django():
         from raftnet.tasks.integrations import projects
+
         if not projects.is_ready():
             return True
     stack = traceback.walk_stack(sys._getframe())
@@ -37,13 +38,16 @@ def load(packages: Sequence[str]) -> None:
     """
     if _uses_django():
         from raftnet.tasks.integrations import projects
+
         projects.set_up()
         if not packages:
             for module_name in projects.task_modules():
                 importlib.import_module(module_name)
     elif not packages:
-        raise LookupError("app.discover() finds no Django project: set DJANGO_SETTINGS_MODULE, or "
-                          'name a package, as in app.discover("shop.jobs")')
+        raise LookupError(
+            "app.discover() finds no Django project: set DJANGO_SETTINGS_MODULE, or "
+            'name a package, as in app.discover("shop.jobs")'
+        )
     for package in packages:
         _import_recursively(package)
 

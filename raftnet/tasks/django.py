@@ -63,8 +63,8 @@ _DEFAULTS: dict[str, Any] = {
 }
 # The lowest Django priority in each of raftnet's priorities 1 to 7. Anything lower becomes 0.
 _PRIORITY_THRESHOLDS = (-50, -10, 0, 1, 10, 50, 100)
-_ID_DIGITS_MAX = 19     # any number with this many digits fits into a message's 64-bit id
-_CONNECT_S = 0.1        # how long a forked worker tries to connect before its first job
+_ID_DIGITS_MAX = 19  # any number with this many digits fits into a message's 64-bit id
+_CONNECT_S = 0.1  # how long a forked worker tries to connect before its first job
 
 
 class _SettingError(ImproperlyConfigured, MalformedError):
@@ -84,7 +84,7 @@ class Backend(BaseTaskBackend):
         super().__init__(alias, params)
         options = _DEFAULTS | self.options
         if "RETRIES" not in self.options and options["ATTEMPTS"] is None:
-            options["RETRIES"] = 0      # by default, a task's first exception fails it
+            options["RETRIES"] = 0  # by default, a task's first exception fails it
         self.retries = options["RETRIES"]
         self.modules = options["MODULES"]
         self.on_commit = options["ON_COMMIT"]
@@ -92,9 +92,11 @@ class Backend(BaseTaskBackend):
         error_prefix = f"TASKS[{alias!r}] has invalid OPTIONS {self.options!r}"
         unknown_options = options.keys() - _DEFAULTS.keys()
         if unknown_options or not _are_names(self.modules):
-            raise ImproperlyConfigured(f"{error_prefix}: use only {', '.join(_DEFAULTS)}, with a "
-                                       "list of module names for MODULES")
-        self.first_queue = _first_queue(params.get("QUEUES"))       # see _DjangoApp._owner_name
+            raise ImproperlyConfigured(
+                f"{error_prefix}: use only {', '.join(_DEFAULTS)}, with a "
+                "list of module names for MODULES"
+            )
+        self.first_queue = _first_queue(params.get("QUEUES"))  # see _DjangoApp._owner_name
         if not isinstance(self.on_commit, bool):
             raise ImproperlyConfigured(f"{error_prefix}: ON_COMMIT must be True or False")
         try:
@@ -117,8 +119,10 @@ class Backend(BaseTaskBackend):
         path = task.module_path
         # Look the task up as a worker will, to fail now and not after hours of retries.
         if self.find(path) is None:
-            raise ImproperlyConfigured(f"a worker cannot find the task {path!r:.200}: assign it to "
-                                       "a variable of the module that defines its function")
+            raise ImproperlyConfigured(
+                f"a worker cannot find the task {path!r:.200}: assign it to "
+                "a variable of the module that defines its function"
+            )
         args, kwargs = plain_json([args, kwargs], f"the arguments of {path}")
         options = {
             "queue": task.queue_name,
@@ -141,7 +145,7 @@ class Backend(BaseTaskBackend):
 
         ids: list[int] = []
         if self.on_commit:
-            ids = sending.hold(connection, [call])      # holds nothing outside a transaction
+            ids = sending.hold(connection, [call])  # holds nothing outside a transaction
         if not ids:
             ids = connection.client.execute([call.operation(now)])[0]
         (id,) = ids
@@ -166,7 +170,7 @@ class Backend(BaseTaskBackend):
             return_value = json.loads(job.outcome or "null")
             return result_of(task, int(id), job.record, Status.SUCCESSFUL, return_value)
         if job.state == "failed":
-            if not job.record["ended"]:     # a crash or a cancel has left no error in the record
+            if not job.record["ended"]:  # a crash or a cancel has left no error in the record
                 note_error(job.record, JobError(job.outcome.decode(errors="replace"), job.state))
             return result_of(task, int(id), job.record, Status.FAILED)
         if job.is_running:
@@ -175,7 +179,7 @@ class Backend(BaseTaskBackend):
 
     def _is_valid_id(self, queue_name: str, id: str) -> bool:
         """Return whether these are the two parts of an id that this backend could have returned."""
-        if self.queues and queue_name not in self.queues:       # no QUEUES means any queue
+        if self.queues and queue_name not in self.queues:  # no QUEUES means any queue
             return False
         return id.isdecimal() and len(id) <= _ID_DIGITS_MAX
 
@@ -193,20 +197,28 @@ class Backend(BaseTaskBackend):
         task = self.find(record["task"])
         if task is None:
             raise unknown_task_error(f"{record['task']!r:.200}")
-        return task.using(backend=self.alias, queue_name=queue, priority=record["priority"],
-                          run_after=datetime_of(record["run_after"]))
+        return task.using(
+            backend=self.alias,
+            queue_name=queue,
+            priority=record["priority"],
+            run_after=datetime_of(record["run_after"]),
+        )
 
 
 def _check_params(alias: str, params: dict[str, Any]) -> None:
     """Check the values that Django's base class reads. It would split a string into queues."""
     queues = params.get("QUEUES", ())
     if isinstance(queues, str | bytes) or not isinstance(queues, Iterable):
-        raise ImproperlyConfigured(f"TASKS[{alias!r}] has invalid QUEUES {queues!r:.100}: use a "
-                                   'list of names, such as ["default"]')
+        raise ImproperlyConfigured(
+            f"TASKS[{alias!r}] has invalid QUEUES {queues!r:.100}: use a "
+            'list of names, such as ["default"]'
+        )
     options = params.get("OPTIONS", {})
     if not isinstance(options, Mapping):
-        raise ImproperlyConfigured(f"TASKS[{alias!r}] has invalid OPTIONS {options!r:.100}: use a "
-                                   'dict, such as {"KEEP": "1h"}')
+        raise ImproperlyConfigured(
+            f"TASKS[{alias!r}] has invalid OPTIONS {options!r:.100}: use a "
+            'dict, such as {"KEEP": "1h"}'
+        )
 
 
 def _are_names(modules: object) -> bool:
@@ -225,8 +237,8 @@ def _first_queue(queues: Any) -> str:
 class _StoredJob(NamedTuple):
     """The facts that the cluster has about an enqueued task."""
 
-    state: str          # of the job, such as "done" or "failed"
-    outcome: bytes      # the return value as JSON, or the reason of the failure
+    state: str  # of the job, such as "done" or "failed"
+    outcome: bytes  # the return value as JSON, or the reason of the failure
     record: Record
     is_running: bool
 
@@ -259,8 +271,9 @@ def _backend_of(record: Record) -> Backend:
     alias = record["backend"] or "default"
     backend = task_backends[alias]
     if not isinstance(backend, Backend):
-        raise ImproperlyConfigured(f"TASKS[{alias!r}] has another backend: set its BACKEND to "
-                                   f"{__name__}.Backend")
+        raise ImproperlyConfigured(
+            f"TASKS[{alias!r}] has another backend: set its BACKEND to {__name__}.Backend"
+        )
     return backend
 
 
@@ -304,9 +317,9 @@ class _DjangoApp(App):
 
     def __init__(self) -> None:
         super().__init__(on_commit=True)
-        self._task_queues.clear()       # the queue "default" is served only if something names it
+        self._task_queues.clear()  # the queue "default" is served only if something names it
         self._deployment = Deployment(self._owner_name)
-        self._is_prepared = False       # whether `prepare` has imported the modules `tasks`
+        self._is_prepared = False  # whether `prepare` has imported the modules `tasks`
         self._is_preloaded = False
 
     def _owner_name(self) -> str:
@@ -352,10 +365,12 @@ class _DjangoApp(App):
     def bind(self, task: Any, /, *args: Any, **kwargs: Any) -> Call[Any]:
         """Return the call of a Django task, for `schedule`, `set_schedule`, `then` or `gather`."""
         if not hasattr(task, "get_backend"):
-            raise TypeError(f"expected a task of django.tasks, not {task!r:.100}: write "
-                            "app.bind(task, argument, ...)")
+            raise TypeError(
+                f"expected a task of django.tasks, not {task!r:.100}: write "
+                "app.bind(task, argument, ...)"
+            )
         backend = task.get_backend()
-        if not isinstance(backend, Backend):    # a test's settings may choose another backend
+        if not isinstance(backend, Backend):  # a test's settings may choose another backend
             backend = Backend(backend.alias, {"QUEUES": []})
         return backend.bind(task, args, kwargs)
 
@@ -391,7 +406,7 @@ class _DjangoApp(App):
         for name in projects.task_modules():
             try:
                 importlib.import_module(name)
-            except Exception as error:      # noqa: BLE001  # it may be for another task library
+            except Exception as error:  # noqa: BLE001  # it may be for another task library
                 self._deployment.is_complete = False
                 warn(f"cannot import {name}, so no schedule is removed: {reason_of(error)}")
 
@@ -406,6 +421,7 @@ class _DjangoApp(App):
         if self._is_preloaded:
             # Imported late, because a worker of an older release may load this module.
             from raftnet.client.running import try_to_connect
+
             try_to_connect(client, self._owner_name(), _CONNECT_S)
 
     def deploy(self) -> None:
@@ -423,11 +439,11 @@ class _DjangoApp(App):
         name = body["task"]
         if name in self._definitions or name in builtin.NAMES:
             return False
-        return "." in name or "django" in body      # a dotted path, or the backend's own field
+        return "." in name or "django" in body  # a dotted path, or the backend's own field
 
     def _policy_of(self, body: dict[str, Any]) -> Policy:
         if self._is_django_task(body):
-            with contextlib.suppress(Exception):        # `__call__` will report the same error
+            with contextlib.suppress(Exception):  # `__call__` will report the same error
                 return _backend_of(new_record(body)).policy
         return super()._policy_of(body)
 
@@ -437,7 +453,7 @@ class _DjangoApp(App):
             return super().__call__(message)
         try:
             backend = _backend_of(new_record(body))
-        except ImproperlyConfigured as error:       # this worker's TASKS lacks that backend
+        except ImproperlyConfigured as error:  # this worker's TASKS lacks that backend
             return builtin.unable_run(message, body, self, error).call()
         databases.close_old()
         try:

@@ -3,9 +3,9 @@
 from collections.abc import Callable, Mapping
 from typing import Any
 
-FIELD = "raftnet_headers"               # of the message
-Headers = Mapping[str, str | None]      # None leaves a header out
-Source = Callable[[], Headers | None]   # the function of `App(headers=...)`
+FIELD = "raftnet_headers"  # of the message
+Headers = Mapping[str, str | None]  # None leaves a header out
+Source = Callable[[], Headers | None]  # the function of `App(headers=...)`
 
 
 def checked(given: object, subject: str = "headers") -> dict[str, str | None]:
@@ -16,8 +16,10 @@ def checked(given: object, subject: str = "headers") -> dict[str, str | None]:
         raise TypeError(f"{subject} must be a dict of strings, not {given!r:.100}")
     for name, value in given.items():
         if not (isinstance(name, str) and isinstance(value, str | None)):
-            raise TypeError(f"{subject} must be a dict of strings, but has {name!r:.60}: "
-                            f"{value!r:.60}: convert it with str()")
+            raise TypeError(
+                f"{subject} must be a dict of strings, but has {name!r:.60}: "
+                f"{value!r:.60}: convert it with str()"
+            )
     return dict(given)
 
 

@@ -36,17 +36,19 @@ class Connected(Protocol):
     def variable_of(self, task: str) -> Variable: ...
 
 
-apps = weakref.WeakKeyDictionary[Connected, None]()     # all of the process's apps, oldest first
+apps = weakref.WeakKeyDictionary[Connected, None]()  # all of the process's apps, oldest first
 
 
 def missing_attribute(spellings: Mapping[str, str]) -> Callable[[object, str], Never]:
     """Return a __getattr__ that helps users of other task queues. `spellings` maps their names,
     such as `delay`, to ours, which the AttributeError then suggests."""
+
     def fail(owner: object, name: str) -> Never:
         text = f"{type(owner).__name__!r} object has no attribute {name!r}"
         if name in spellings:
             text += f": write .{spellings[name]}"
         raise AttributeError(text)
+
     return fail
 
 
@@ -59,9 +61,16 @@ class TaskJob(Generic[Result_co]):
     _app: Connected = field(repr=False, compare=False)
     _signature: Signature | None = field(repr=False, compare=False)
 
-    if not TYPE_CHECKING:       # with a __getattr__, a type checker would accept every attribute
-        __getattr__ = missing_attribute({"get": "result()", "wait": "result()", "ready": "state()",
-                                         "status": "state()", "revoke": "cancel()"})
+    if not TYPE_CHECKING:  # with a __getattr__, a type checker would accept every attribute
+        __getattr__ = missing_attribute(
+            {
+                "get": "result()",
+                "wait": "result()",
+                "ready": "state()",
+                "status": "state()",
+                "revoke": "cancel()",
+            }
+        )
 
     def __reduce__(self) -> tuple[Any, ...]:
         """Pickle the job with the name of its task, so that the receiver uses its own app."""
@@ -71,11 +80,11 @@ class TaskJob(Generic[Result_co]):
         declaring_app = self._declaring_app(self._signature)
         enqueuing_app = None
         if self._app is not declaring_app:
-            enqueuing_app = self._app       # an app is pickled by name too
+            enqueuing_app = self._app  # an app is pickled by name too
         return _unpickle, (declaring_app.variable_of(task), self.queue, self.id, enqueuing_app)
 
     def __copy__(self) -> Self:
-        return self     # it is immutable
+        return self  # it is immutable
 
     def __deepcopy__(self, memo: dict[int, Any]) -> Self:
         return self
@@ -110,7 +119,8 @@ class TaskJob(Generic[Result_co]):
         """`send` for asyncio."""
         data = events.encode(name, value, self._is_typed)
         return await self._app.connection.awaited(
-            lambda client: self._client_job(client).send(name, data))
+            lambda client: self._client_job(client).send(name, data)
+        )
 
     async def astate(self) -> str:
         """`state` for asyncio."""
@@ -120,19 +130,22 @@ class TaskJob(Generic[Result_co]):
         """`result` for asyncio."""
         _check_wait("aresult", timeout_s, unknown)
         data = await self._app.connection.awaited(
-            lambda client: self._read_result(client, timeout_s))
+            lambda client: self._read_result(client, timeout_s)
+        )
         return self._decode_result(data)
 
     async def aprogress(self) -> JobProgress:
         """`progress` for asyncio."""
         progress = await self._app.connection.awaited(
-            lambda client: self._client_job(client).progress())
+            lambda client: self._client_job(client).progress()
+        )
         return self._decode_progress(progress)
 
     async def acancel(self, *, running: bool = False) -> bool:
         """`cancel` for asyncio."""
         return await self._app.connection.awaited(
-            lambda client: self._client_job(client).cancel(running=running))
+            lambda client: self._client_job(client).cancel(running=running)
+        )
 
     @property
     def _is_typed(self) -> bool:
@@ -145,11 +158,13 @@ class TaskJob(Generic[Result_co]):
         for app in candidates:
             if app.signature_of(signature.name) is signature:
                 return app
-        for app in candidates:      # the task was redefined since
+        for app in candidates:  # the task was redefined since
             if app.signature_of(signature.name) is not None:
                 return app
-        raise TypeError(f"cannot pickle a job of the task {signature.name}, whose app no longer "
-                        "exists: define both at the top level of a module")
+        raise TypeError(
+            f"cannot pickle a job of the task {signature.name}, whose app no longer "
+            "exists: define both at the top level of a module"
+        )
 
     def _client_job(self, client: Client) -> Job:
         """Return the client's own handle on this job. `client` may also be an AsyncClient."""
@@ -160,7 +175,7 @@ class TaskJob(Generic[Result_co]):
         job = self._client_job(client)
         if self._signature is None:
             return job.result(timeout_s)
-        return job.result(timeout_s, parse_float=parse_float)   # keeps the digits of a Decimal
+        return job.result(timeout_s, parse_float=parse_float)  # keeps the digits of a Decimal
 
     def _decode_result(self, data: Any) -> Any:
         if self._signature is None:
@@ -180,8 +195,9 @@ class TaskJob(Generic[Result_co]):
         return {"app": self._app.name, "task": task, "queue": self.queue, "id": self.id}
 
 
-def _unpickle(variable: Variable, queue: str, id: int,
-              enqueuing_app: Connected | None) -> TaskJob[Any]:
+def _unpickle(
+    variable: Variable, queue: str, id: int, enqueuing_app: Connected | None
+) -> TaskJob[Any]:
     task = variable.import_task()
     return TaskJob(queue, id, enqueuing_app or task.app, task.app.signature_of(task.name))
 
@@ -193,22 +209,25 @@ def _check_wait(method: str, timeout_s: Time | None, unknown: Mapping[str, objec
         raise TypeError(f"{method}() has no option {min(unknown)!r}: write {method}(timeout_s=...)")
     run = active.get()
     if run is not None and timeout_s != 0:
-        run.warn_once(f"{method}() occupies a worker while it waits, and blocks the pool if all "
-                      "workers do that: use gather to wait for other jobs")
+        run.warn_once(
+            f"{method}() occupies a worker while it waits, and blocks the pool if all "
+            "workers do that: use gather to wait for other jobs"
+        )
 
 
 def _from_json_form(data: dict[str, Any]) -> TaskJob[Any]:
     """Return the TaskJob that `_json_form` describes. Raises LookupError if its app is unknown.
 
     If several apps have that name, prefer the newest that has the job's task."""
+
     def suitability(app: Connected) -> tuple[bool, bool]:
         return app.name == data["app"], app.signature_of(data["task"]) is not None
 
-    best_first = sorted(apps, key=suitability)[::-1]       # among equals, the newest comes first
+    best_first = sorted(apps, key=suitability)[::-1]  # among equals, the newest comes first
     if not best_first or best_first[0].name != data["app"]:
         raise LookupError(f"this program has not imported the app {data['app']!r:.100}")
     signature = None
-    for app in best_first:      # one app may enqueue the task of another
+    for app in best_first:  # one app may enqueue the task of another
         signature = app.signature_of(data["task"])
         if signature is not None:
             break

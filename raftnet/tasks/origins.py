@@ -16,7 +16,7 @@ class Origin:
     """The top-level code that was running during a declaration. A thread may have none."""
 
     module: str = ""
-    code: CodeType | None = None        # each import or reload of a module has a new object
+    code: CodeType | None = None  # each import or reload of a module has a new object
     is_interactive: bool = False
 
     def may_replace(self, earlier: "Origin") -> bool:

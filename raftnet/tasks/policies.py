@@ -8,7 +8,7 @@ from raftnet.client.values.checks import bounded_milliseconds, milliseconds
 from raftnet.client.values.times import Time
 from raftnet.client.workers.attempts import DEFAULT_POLICY, Policy
 
-_BACKOFF_S = 1.0        # if only backoff_max is set
+_BACKOFF_S = 1.0  # if only backoff_max is set
 
 
 class PolicyOptions(TypedDict, total=False):
@@ -41,14 +41,16 @@ def policy_of(options: Mapping[str, Any], owner: str) -> Policy:
     elif backoff_s is None:
         backoff_s = _BACKOFF_S
 
-    return Policy(retries=retries,
-                  attempts=attempts,
-                  backoff_s=backoff_s,
-                  backoff_max_s=backoff_max_s,
-                  soft_limit_s=limit_of(options, "soft_limit"),
-                  has_on_failure=options.get("on_failure") is not None,
-                  time_limit_s=limit_of(options, "time_limit"),
-                  retry_on=_exception_classes(options.get("retry_on"), owner))
+    return Policy(
+        retries=retries,
+        attempts=attempts,
+        backoff_s=backoff_s,
+        backoff_max_s=backoff_max_s,
+        soft_limit_s=limit_of(options, "soft_limit"),
+        has_on_failure=options.get("on_failure") is not None,
+        time_limit_s=limit_of(options, "time_limit"),
+        retry_on=_exception_classes(options.get("retry_on"), owner),
+    )
 
 
 def retry_conflict(own: Mapping[str, Any], policy: Policy, owner: str) -> str | None:
@@ -58,8 +60,10 @@ def retry_conflict(own: Mapping[str, Any], policy: Policy, owner: str) -> str | 
     an option in `own` is reported, because a task may cancel a default on purpose."""
     retries = own.get("retries")
     if retries and policy.attempts is not None and policy.attempts <= retries:
-        return (f"{owner}: attempts={policy.attempts} ends a job before it has used its "
-                f"retries={retries}: set attempts={retries + 1} or attempts=None")
+        return (
+            f"{owner}: attempts={policy.attempts} ends a job before it has used its "
+            f"retries={retries}: set attempts={retries + 1} or attempts=None"
+        )
     if own.get("retry_on"):
         if policy.attempts == 1:
             return f"{owner}: retry_on has no effect with attempts=1: set more attempts"
@@ -95,6 +99,8 @@ def _exception_classes(retry_on: Any, owner: str) -> tuple[type[BaseException], 
         classes = (retry_on,)
     for candidate in classes:
         if not (isinstance(candidate, type) and issubclass(candidate, BaseException)):
-            raise TypeError(f"{owner}: retry_on must be an exception class or a tuple of them, not "
-                            f"{retry_on!r:.100}")
+            raise TypeError(
+                f"{owner}: retry_on must be an exception class or a tuple of them, not "
+                f"{retry_on!r:.100}"
+            )
     return classes

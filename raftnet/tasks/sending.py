@@ -26,7 +26,7 @@ def send(app: Connected, calls: list[Call[Any]], is_single: bool = False) -> lis
         if held_ids:
             return held_ids
 
-    if calls[0].is_unique:      # such a call is always alone
+    if calls[0].is_unique:  # such a call is always alone
         reply = unique.enqueue(connection.client, calls[0], connection.now())
     else:
         request = _enqueue_request(connection, calls, is_single)
@@ -38,17 +38,20 @@ def send(app: Connected, calls: list[Call[Any]], is_single: bool = False) -> lis
 async def asend(app: Connected, calls: list[Call[Any]], is_single: bool = False) -> list[int]:
     """`send` for asyncio."""
     import asyncio  # slow to load
+
     connection = app.connection
     calls = with_headers(calls, app.headers)
     if app.on_commit and "django.db" in sys.modules:
         from raftnet.tasks.integrations.transactions import in_database_thread
+
         held_ids = await in_database_thread(hold)(connection, calls)
         if held_ids:
             return held_ids
 
     if calls[0].is_unique:
-        reply = await asyncio.to_thread(unique.enqueue, connection.client, calls[0],
-                                        connection.now())
+        reply = await asyncio.to_thread(
+            unique.enqueue, connection.client, calls[0], connection.now()
+        )
     else:
         reply = await connection.awaited(_enqueue_request(connection, calls, is_single))
     await connection.aenqueued()
@@ -72,6 +75,7 @@ def hold(connection: Connection, calls: list[Call[Any]]) -> list[int]:
     """Hold the calls until this thread's open database transactions commit, and return their ids.
     If none is open, enqueue nothing and return an empty list."""
     from raftnet.tasks.integrations import transactions
+
     open_transactions = transactions.open_ones(connection.is_testing)
     if not open_transactions:
         return []
@@ -93,8 +97,9 @@ def _commit(held: oncommit.Held) -> None:
         held.commit()
 
 
-def _enqueue_request(connection: Connection, calls: list[Call[Any]],
-                     is_single: bool) -> Callable[[Client], Any]:
+def _enqueue_request(
+    connection: Connection, calls: list[Call[Any]], is_single: bool
+) -> Callable[[Client], Any]:
     """Return a function that enqueues the calls with either a Client or an AsyncClient."""
     now = connection.now()
     if is_single:
@@ -106,9 +111,14 @@ def _enqueue_request(connection: Connection, calls: list[Call[Any]],
 def _enqueue_one(call: Call[Any], now: float, client: Client) -> int:
     options = call.options
     return client.queue(options["queue"]).enqueue(
-        call.body(**tracing.outgoing()), options.get("priority", 0), call.delay(now),
-        options.get("ttl", 0), options.get("dedup"), group=options.get("group"),
-        keep_s=options.get("keep", 0))
+        call.body(**tracing.outgoing()),
+        options.get("priority", 0),
+        call.delay(now),
+        options.get("ttl", 0),
+        options.get("dedup"),
+        group=options.get("group"),
+        keep_s=options.get("keep", 0),
+    )
 
 
 def _ids_in(reply: int | list[list[int]]) -> list[int]:

@@ -28,8 +28,8 @@ from raftnet.tasks.workflows.runstate import TIME, Step, enclosing_steps
 
 Parameters = ParamSpec("Parameters")
 Result = TypeVar("Result")
-_NOTES = "notes "       # the prefix of the entry with the details of a result that JSON loses
-_TAGGED = "tagged"      # the name of the type of each result that `App(typed=False)` has stored
+_NOTES = "notes "  # the prefix of the entry with the details of a result that JSON loses
+_TAGGED = "tagged"  # the name of the type of each result that `App(typed=False)` has stored
 
 
 def running() -> Run:
@@ -38,11 +38,15 @@ def running() -> Run:
     if run is not None:
         return run
     if Run.in_process and threading.current_thread() is not threading.main_thread():
-        raise RuntimeError("no task is running in this thread: call this from the task's own "
-                           "thread, or start the thread with asyncio.to_thread or "
-                           "contextvars.copy_context().run")
-    raise RuntimeError("no task is running here: enqueue the task instead of calling it, in a "
-                       "test inside `with app.testing():`")
+        raise RuntimeError(
+            "no task is running in this thread: call this from the task's own "
+            "thread, or start the thread with asyncio.to_thread or "
+            "contextvars.copy_context().run"
+        )
+    raise RuntimeError(
+        "no task is running here: enqueue the task instead of calling it, in a "
+        "test inside `with app.testing():`"
+    )
 
 
 def current() -> RunningJob:
@@ -65,8 +69,10 @@ def report(value: object) -> None:
             run.reported = data
             run.connection.report(reporting.Report(run.message, data))
             return
-    run.warn_once("report() ignores a value that is not JSON or exceeds 1 KiB: pass a number, or a "
-                  "small dict of numbers and strings")
+    run.warn_once(
+        "report() ignores a value that is not JSON or exceeds 1 KiB: pass a number, or a "
+        "small dict of numbers and strings"
+    )
 
 
 def then(*calls: Call[Any]) -> None:
@@ -74,8 +80,9 @@ def then(*calls: Call[Any]) -> None:
     otherwise never."""
     run = running()
     if enclosing_steps.get():
-        raise TaskError("then() is called inside a step, which later runs skip: call it after "
-                        "the step")
+        raise TaskError(
+            "then() is called inside a step, which later runs skip: call it after the step"
+        )
     run.follow_ups += [call.operation(run.connection.now()) for call in checked_calls(calls)]
 
 
@@ -87,7 +94,7 @@ def checked_calls(calls: Iterable[Call[Any]]) -> list[Call[Any]]:
     except UniqueError as error:
         raise TaskError(str(error)) from None
     except RefusedError as error:
-        if error.limit != CALLS_LIMIT:      # `calls` is a generator whose own request has failed
+        if error.limit != CALLS_LIMIT:  # `calls` is a generator whose own request has failed
             raise
         raise TaskError(str(error)) from None
     run = running()
@@ -95,8 +102,13 @@ def checked_calls(calls: Iterable[Call[Any]]) -> list[Call[Any]]:
     return [call.with_headers(inherited) for call in call_list]
 
 
-def step(name: str, function: Callable[Parameters, Result], /, *args: Parameters.args,
-         **kwargs: Parameters.kwargs) -> Result:
+def step(
+    name: str,
+    function: Callable[Parameters, Result],
+    /,
+    *args: Parameters.args,
+    **kwargs: Parameters.kwargs,
+) -> Result:
     """Call the function and store its result. Later runs of this job get the result without a call.
     The function's return annotation restores its type."""
     run = running()
@@ -105,24 +117,29 @@ def step(name: str, function: Callable[Parameters, Result], /, *args: Parameters
         uncommitted_key = UNCOMMITTED + name
         if key not in run.store.entries:
             _check_function("step", name, function)
-            if run.needs_expiry:        # the pool is stopping, so `before_step` must know the ttl
+            if run.needs_expiry:  # the pool is stopping, so `before_step` must know the ttl
                 run.read_expiry()
             run.before_step()
             with run.state.step(key) as running_step:
                 with run.watching_commits(uncommitted_key) as needs_commit:
                     value = interruptibly(function, *args, **kwargs)
                     entries = _encode_result(run, running_step, name, annotation, value)
-                if needs_commit:    # the step has written in an open Django transaction
+                if needs_commit:  # the step has written in an open Django transaction
                     entries[uncommitted_key] = True
                 run.store.record(entries)
-        elif uncommitted_key in run.store.entries:      # that transaction has not committed
+        elif uncommitted_key in run.store.entries:  # that transaction has not committed
             run.fail_uncommitted(uncommitted_key)
         # The first run decodes the stored result too, so that every run sees the same value.
         return _decode_result(name, annotation, run.store.entries, key)
 
 
-async def astep(name: str, function: Callable[Parameters, Awaitable[Result]], /,
-                *args: Parameters.args, **kwargs: Parameters.kwargs) -> Result:
+async def astep(
+    name: str,
+    function: Callable[Parameters, Awaitable[Result]],
+    /,
+    *args: Parameters.args,
+    **kwargs: Parameters.kwargs,
+) -> Result:
     """Await the function, and store its result as `step` does."""
     run = running()
     scheduler = run.loops.scheduler()
@@ -132,7 +149,7 @@ async def astep(name: str, function: Callable[Parameters, Awaitable[Result]], /,
         await scheduler.wait_for_turn(key)
         if key not in store.entries:
             _check_function("astep", name, function)
-            if run.needs_expiry:        # the pool is stopping, so `before_step` must know the ttl
+            if run.needs_expiry:  # the pool is stopping, so `before_step` must know the ttl
                 await scheduler.request(run.read_expiry)
             run.before_step(is_async=True)
             async with scheduler.step(key) as running_step:
@@ -157,9 +174,11 @@ def _check_function(caller: str, name: str, function: object) -> None:
     if callable(function):
         return
     if inspect.iscoroutine(function):
-        function.close()        # avoids the warning that it was never awaited
-    raise TaskError(f"the step {name!r} needs a function, not its result {show(function)}: "
-                    f"write {caller}(name, f, x), not {caller}(name, f(x))")
+        function.close()  # avoids the warning that it was never awaited
+    raise TaskError(
+        f"the step {name!r} needs a function, not its result {show(function)}: "
+        f"write {caller}(name, f, x), not {caller}(name, f(x))"
+    )
 
 
 def _encode_result(run: Run, step: Step, name: str, annotation: Any, value: object) -> Entries:
@@ -197,7 +216,7 @@ def _encode_result(run: Run, step: Step, name: str, annotation: Any, value: obje
         raise TaskError(str(error)) from None
     size = len(dumps(data))
     if size > VALUE_BYTES_MAX:
-        with run.store.guarded():       # rejects the job, even if the task catches the error
+        with run.store.guarded():  # rejects the job, even if the task catches the error
             parts.check_size(size, VALUE_BYTES_MAX, f"{subject} is")
 
     entries: Entries = {step.key: [data]}

@@ -24,9 +24,15 @@ Result = TypeVar("Result")
 class BaseTask(Generic[Parameters, Result]):
     """The methods that plain and async tasks share."""
 
-    def __init__(self, app: Connected, function: Callable[..., Any], name: str,
-                 signature: Signature, options: Mapping[str, Any]) -> None:
-        functools.update_wrapper(self, function, updated=())    # type: ignore[arg-type]
+    def __init__(
+        self,
+        app: Connected,
+        function: Callable[..., Any],
+        name: str,
+        signature: Signature,
+        options: Mapping[str, Any],
+    ) -> None:
+        functools.update_wrapper(self, function, updated=())  # type: ignore[arg-type]
         self.app = app
         self.function = function
         self.name = name
@@ -50,10 +56,17 @@ class BaseTask(Generic[Parameters, Result]):
         other.options = copy.deepcopy(self.options, memo)
         return other
 
-    if not TYPE_CHECKING:       # with a __getattr__, a type checker would accept every attribute
-        __getattr__ = missing_attribute({
-            "delay": "enqueue(...)", "send": "enqueue(...)", "s": "bind(...)", "si": "bind(...)",
-            "apply_async": "using(...).enqueue(...)", "AsyncResult": "job(id)"})
+    if not TYPE_CHECKING:  # with a __getattr__, a type checker would accept every attribute
+        __getattr__ = missing_attribute(
+            {
+                "delay": "enqueue(...)",
+                "send": "enqueue(...)",
+                "s": "bind(...)",
+                "si": "bind(...)",
+                "apply_async": "using(...).enqueue(...)",
+                "AsyncResult": "job(id)",
+            }
+        )
 
     def using(self, **options: Unpack[Options]) -> Self:
         """Return the same task with other options: queue, priority, ttl, keep, delay or at, group,
@@ -61,7 +74,7 @@ class BaseTask(Generic[Parameters, Result]):
         changed = checked_options(options)
         other = copy.copy(self)
         other.options = self.options | changed
-        if "delay" in changed:      # an earlier `at` would take precedence over it
+        if "delay" in changed:  # an earlier `at` would take precedence over it
             other.options.pop("at", None)
         if "headers" in changed:
             other.options["headers"] = self.options.get("headers", {}) | changed["headers"]
@@ -82,8 +95,9 @@ class BaseTask(Generic[Parameters, Result]):
         (id,) = sending.send(self.app, [call], is_single=True)
         return self._job(id)
 
-    async def aenqueue(self, /, *args: Parameters.args,
-                       **kwargs: Parameters.kwargs) -> TaskJob[Result]:
+    async def aenqueue(
+        self, /, *args: Parameters.args, **kwargs: Parameters.kwargs
+    ) -> TaskJob[Result]:
         """`enqueue` for asyncio."""
         call = self.bind(*args, **kwargs)
         (id,) = await sending.asend(self.app, [call], is_single=True)
@@ -113,14 +127,15 @@ class AsyncTask(BaseTask[Parameters, Result]):
     """An async function that workers can run. Calling it is an ordinary call."""
 
     @mark_as_async
-    def __call__(self, /, *args: Parameters.args,
-                 **kwargs: Parameters.kwargs) -> Coroutine[Any, Any, Result]:
+    def __call__(
+        self, /, *args: Parameters.args, **kwargs: Parameters.kwargs
+    ) -> Coroutine[Any, Any, Result]:
         return self.function(*args, **kwargs)
 
 
 def _unpickle(variable: Variable, options: dict[str, Any]) -> Any:
     task = variable.import_task()
-    if task.options != options:     # it came from `using`
+    if task.options != options:  # it came from `using`
         task = copy.copy(task)
         task.options = options
     return task
@@ -130,17 +145,19 @@ def checked_options(given: Mapping[str, Any]) -> dict[str, Any]:
     """Return a call's options in their normal form, with times in seconds. Raises TypeError or
     MalformedError."""
     options = dict(given)
-    for name in ("queue", "delay", "at"):       # for these, None means "unchanged"
+    for name in ("queue", "delay", "at"):  # for these, None means "unchanged"
         if options.get(name) is None:
             options.pop(name, None)
     unknown = options.keys() - Options.__annotations__.keys()
     if unknown:
-        raise TypeError(f"unknown option {min(unknown)}: a call's options are "
-                        + ", ".join(Options.__annotations__))
+        raise TypeError(
+            f"unknown option {min(unknown)}: a call's options are "
+            + ", ".join(Options.__annotations__)
+        )
 
     if "at" in options and "delay" in options:
         raise TypeError("pass either delay or at, not both")
-    if isinstance(options.get("delay"), datetime):      # another way to write `at`
+    if isinstance(options.get("delay"), datetime):  # another way to write `at`
         options["at"] = options.pop("delay")
     if "at" in options:
         _check_due_time(options["at"])
@@ -151,7 +168,7 @@ def checked_options(given: Mapping[str, Any]) -> dict[str, Any]:
     if options.get("unique") is not None:
         options["unique"] = _unique_text(options["unique"])
     if "queue" in options:
-        queue_name(options["queue"])        # raises if the name is invalid
+        queue_name(options["queue"])  # raises if the name is invalid
     for name in ("delay", "ttl", "keep"):
         if name in options:
             options[name] = milliseconds(options[name], name) / 1000
@@ -161,15 +178,19 @@ def checked_options(given: Mapping[str, Any]) -> dict[str, Any]:
 def _check_due_time(due: object) -> None:
     """Raise TypeError unless the option `at` is a datetime with a time zone."""
     if not isinstance(due, datetime) or due.utcoffset() is None:
-        raise TypeError(f"at must be a datetime with a time zone, not {due!r:.100}: add one with "
-                        "tzinfo=, or call .astimezone() if it is local time")
+        raise TypeError(
+            f"at must be a datetime with a time zone, not {due!r:.100}: add one with "
+            "tzinfo=, or call .astimezone() if it is local time"
+        )
 
 
 def _unique_text(key: object) -> str | bytes:
     """Return the key of a unique call as text. Raises TypeError."""
     if isinstance(key, bool) or not isinstance(key, str | bytes | int | UUID):
-        raise TypeError(f"unique must be a key, such as a user's id, not {key!r:.100}: pass a "
-                        "string, an int or a UUID")
+        raise TypeError(
+            f"unique must be a key, such as a user's id, not {key!r:.100}: pass a "
+            "string, an int or a UUID"
+        )
     if isinstance(key, bytes):
         return key.decode(errors="surrogateescape")
     return tag_text(key, "unique")

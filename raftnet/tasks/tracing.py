@@ -16,7 +16,8 @@ PACKAGE = "opentelemetry.trace"
 _FIELDS = ("traceparent", "tracestate")
 # The trace context of the running job's message, or None outside a job.
 _received: contextvars.ContextVar[dict[str, str] | None] = contextvars.ContextVar(
-    "raftnet trace", default=None)
+    "raftnet trace", default=None
+)
 
 
 def outgoing() -> dict[str, str]:
@@ -24,6 +25,7 @@ def outgoing() -> dict[str, str]:
     fields: dict[str, str] = {}
     if sys.modules.get(PACKAGE):
         from raftnet.tasks.integrations import spans
+
         spans.inject(fields)
     if fields:
         return fields

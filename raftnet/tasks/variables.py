@@ -16,14 +16,17 @@ class Variable(NamedTuple):
         """Import the module, and return the task in this variable. Raises AttributeError."""
         task = _look_up(importlib.import_module(self.module), self.name)
         if task is None:
-            raise AttributeError(f"this process has no task {self.module}.{self.name}: define it "
-                                 "at the top level of a file, not at a prompt or under "
-                                 '`if __name__ == "__main__":`')
+            raise AttributeError(
+                f"this process has no task {self.module}.{self.name}: define it "
+                "at the top level of a file, not at a prompt or under "
+                '`if __name__ == "__main__":`'
+            )
         return task
 
 
-def find_variable(is_task: Callable[[object], bool], function: object,
-                  declaring_module: str) -> Variable | None:
+def find_variable(
+    is_task: Callable[[object], bool], function: object, declaring_module: str
+) -> Variable | None:
     """Return a variable whose value satisfies `is_task`, or None.
 
     That is usually the name of the task's function. After `other = app.task(function)`, it is some

@@ -27,14 +27,14 @@ from raftnet.tasks.workflows.runstate import Pending, enclosing_steps, is_due
 
 Result = TypeVar("Result")
 Timeout = Time | datetime | None
-_Check = Callable[[Run, str], Any]      # takes the run and the wait's key
+_Check = Callable[[Run, str], Any]  # takes the run and the wait's key
 
 
 def _wait(kind: str, name: str, check: _Check) -> Any:
     """Return the value of a wait that is over. Otherwise raise Leaving, to suspend the job."""
     run = running()
     with run.state.named(kind, name) as key:
-        run.inbox.is_fresh = False      # the check must look for new events
+        run.inbox.is_fresh = False  # the check must look for new events
         result = run.state.check(key, lambda: check(run, key))
         if not isinstance(result, Pending):
             return result
@@ -119,14 +119,17 @@ async def areceive(name: str, type: Any = Any, *, timeout: Timeout = None) -> An
 
 async def areceive(name: str, type: Any = Any, *, timeout: Timeout = None) -> Any:
     """`receive` for async tasks."""
-    return await _await("receive", name,
-                        lambda run, key: _check_receive(run, key, name, type, timeout))
+    return await _await(
+        "receive", name, lambda run, key: _check_receive(run, key, name, type, timeout)
+    )
 
 
 def _check_receive(run: Run, key: str, name: str, annotation: Any, timeout: Timeout) -> Any:
-    if isinstance(annotation, Time | datetime):     # as in receive("payment", 60)
-        raise TaskError(f"the second argument of receive must be a type, not {annotation!r:.100}: "
-                        "pass a time as timeout=")
+    if isinstance(annotation, Time | datetime):  # as in receive("payment", 60)
+        raise TaskError(
+            f"the second argument of receive must be a type, not {annotation!r:.100}: "
+            "pass a time as timeout="
+        )
     return run.inbox.receive(key, name, annotation, _deadline(timeout, run))
 
 
@@ -134,52 +137,70 @@ def _check_receive(run: Run, key: str, name: str, annotation: Any, timeout: Time
 
 
 @overload
-def gather(name: str, calls: Iterable[Call[Result]], errors: Literal[False] = False, *,
-           timeout: Timeout = None) -> list[Result]: ...
+def gather(
+    name: str,
+    calls: Iterable[Call[Result]],
+    errors: Literal[False] = False,
+    *,
+    timeout: Timeout = None,
+) -> list[Result]: ...
 @overload
-def gather(name: str, calls: Iterable[Call[Result]], errors: bool, *,
-           timeout: Timeout = None) -> list[Result | JobError]: ...
+def gather(
+    name: str, calls: Iterable[Call[Result]], errors: bool, *, timeout: Timeout = None
+) -> list[Result | JobError]: ...
 
 
-def gather(name: str, calls: Iterable[Call[Any]], errors: bool = False, *,
-           timeout: Timeout = None) -> list[Any]:
+def gather(
+    name: str, calls: Iterable[Call[Any]], errors: bool = False, *, timeout: Timeout = None
+) -> list[Any]:
     """Enqueue each call exactly once, wait for all as `sleep` waits, and return their results in
     order. Raises ChildError if one has failed; with `errors`, a JobError takes its place. After
     `timeout`, it cancels the children that are not running, and raises TimeoutError."""
     call_list, errors = checked_calls(calls), flag(errors, "errors")
-    return _wait("gather", name,
-                 lambda run, key: _check_gather(run, key, call_list, errors, timeout))
+    return _wait(
+        "gather", name, lambda run, key: _check_gather(run, key, call_list, errors, timeout)
+    )
 
 
 @overload
-async def agather(name: str, calls: Iterable[Call[Result]], errors: Literal[False] = False, *,
-                  timeout: Timeout = None) -> list[Result]: ...
+async def agather(
+    name: str,
+    calls: Iterable[Call[Result]],
+    errors: Literal[False] = False,
+    *,
+    timeout: Timeout = None,
+) -> list[Result]: ...
 @overload
-async def agather(name: str, calls: Iterable[Call[Result]], errors: bool, *,
-                  timeout: Timeout = None) -> list[Result | JobError]: ...
+async def agather(
+    name: str, calls: Iterable[Call[Result]], errors: bool, *, timeout: Timeout = None
+) -> list[Result | JobError]: ...
 
 
-async def agather(name: str, calls: Iterable[Call[Any]], errors: bool = False, *,
-                  timeout: Timeout = None) -> list[Any]:
+async def agather(
+    name: str, calls: Iterable[Call[Any]], errors: bool = False, *, timeout: Timeout = None
+) -> list[Any]:
     """`gather` for async tasks."""
     call_list, errors = checked_calls(calls), flag(errors, "errors")
-    return await _await("gather", name,
-                        lambda run, key: _check_gather(run, key, call_list, errors, timeout))
+    return await _await(
+        "gather", name, lambda run, key: _check_gather(run, key, call_list, errors, timeout)
+    )
 
 
-def _check_gather(run: Run, key: str, calls: list[Call[Any]], accepts_errors: bool,
-                  timeout: Timeout) -> list[Any] | Pending:
+def _check_gather(
+    run: Run, key: str, calls: list[Call[Any]], accepts_errors: bool, timeout: Timeout
+) -> list[Any] | Pending:
     """Start the children unless an earlier run has. Return their results if all have ended, or else
     Pending. With `accepts_errors`, a failed child's result is a JobError. Raises ChildError,
     TimedOut or TaskError."""
     # If this job is itself a child, its ancestors occupy these message groups while they wait.
     ancestor_groups = run.body.get("groups")
-    entry = children.gather(run.store, key, calls, accepts_errors, _deadline(timeout, run),
-                            ancestor_groups)
+    entry = children.gather(
+        run.store, key, calls, accepts_errors, _deadline(timeout, run), ancestor_groups
+    )
     if isinstance(entry, Pending):
         return entry
 
-    task_names = expanded(entry["tasks"])       # stored as pairs of a name and a count
+    task_names = expanded(entry["tasks"])  # stored as pairs of a name and a count
     # This run may list the calls in another order than the run that has enqueued them.
     positions = _match_calls(run, key, entry, calls)
     if not positions:
@@ -187,8 +208,9 @@ def _check_gather(run: Run, key: str, calls: list[Call[Any]], accepts_errors: bo
 
     # A task's signature restores the type of its result.
     signatures: dict[str, Signature | None] = {
-        name: task.signature for name, task in run.app_tasks.items()}
-    for call in calls:          # a child may belong to another app
+        name: task.signature for name, task in run.app_tasks.items()
+    }
+    for call in calls:  # a child may belong to another app
         signatures[call.task] = call.signature
     results = []
     for position in positions:
@@ -197,22 +219,26 @@ def _check_gather(run: Run, key: str, calls: list[Call[Any]], accepts_errors: bo
     return results
 
 
-def _match_calls(run: Run, key: str, entry: children.Entry,
-                 calls: list[Call[Any]]) -> Sequence[int] | None:
+def _match_calls(
+    run: Run, key: str, entry: children.Entry, calls: list[Call[Any]]
+) -> Sequence[int] | None:
     """Return the position of each call's result among the stored results. None means that the calls
     cannot be matched, so the results keep their stored order."""
     stored_digests = entry.get("calls")
-    if stored_digests is None:      # a worker of 0.1.0 stores none
+    if stored_digests is None:  # a worker of 0.1.0 stores none
         return None
     positions = matching.result_positions(key, stored_digests, calls)
     if positions is None:
-        warn(f"job {run.message.id}: the calls of {key!r:.100} have changed since they were "
-             "enqueued, and it returns the results of the earlier calls: get the items from a step")
+        warn(
+            f"job {run.message.id}: the calls of {key!r:.100} have changed since they were "
+            "enqueued, and it returns the results of the earlier calls: get the items from a step"
+        )
     return positions
 
 
-def _child_result(entry: children.Entry, position: int, task_name: str,
-                  signature: Signature | None) -> Any:
+def _child_result(
+    entry: children.Entry, position: int, task_name: str, signature: Signature | None
+) -> Any:
     """Return one child's result from a finished gather's entry, or a JobError if it has failed."""
     failure = entry["failed"].get(str(position))
     if failure:
@@ -221,7 +247,7 @@ def _child_result(entry: children.Entry, position: int, task_name: str,
 
     data = entry["results"][position]
     exact_text = entry.get("texts", {}).get(str(position))
-    if exact_text:      # the result has a number whose digits a float would lose
+    if exact_text:  # the result has a number whose digits a float would lose
         data = scalars.loads(exact_text)
     if signature:
         return signature.decode_result(data)

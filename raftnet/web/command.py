@@ -61,10 +61,10 @@ if TYPE_CHECKING:
 
 _PROGRAM = WEB_COMMAND.removeprefix("python3 tools/")
 _HOST, _HOST_6, _PORT = "127.0.0.1", "::1", 8080
-_THREADS_MAX = 1_000            # a look-up of a name may take one of them for half a minute
-_OWN_DESCRIPTORS = 100          # of the client, the log, and clients that are refused
-_CALLER_DESCRIPTORS = 6 * CALLERS_MAX       # one for each of five nodes, and a client
-_SHARDS_DESCRIPTORS = 34 * CALLERS_MAX      # more of the same, for ten shards of three nodes
+_THREADS_MAX = 1_000  # a look-up of a name may take one of them for half a minute
+_OWN_DESCRIPTORS = 100  # of the client, the log, and clients that are refused
+_CALLER_DESCRIPTORS = 6 * CALLERS_MAX  # one for each of five nodes, and a client
+_SHARDS_DESCRIPTORS = 34 * CALLERS_MAX  # more of the same, for ten shards of three nodes
 _EPILOG = f"""\
 examples:
   Serve on localhost:8080:
@@ -90,9 +90,11 @@ def main(argv: list[str]) -> int:
         parser.error(str(error))
     is_open = not is_loopback(host) and not endpoint.credentials
     if is_open and not arguments.insecure:
-        parser.error(f"{format_address(host, port)} is not a loopback address, and clients would "
-                     "not be authenticated: use --secret or a raftnet:// URL, or add --insecure if "
-                     "you trust everyone who can reach that address")
+        parser.error(
+            f"{format_address(host, port)} is not a loopback address, and clients would "
+            "not be authenticated: use --secret or a raftnet:// URL, or add --insecure if "
+            "you trust everyone who can reach that address"
+        )
     if arguments.read_only is None:
         arguments.read_only = is_open
     try:
@@ -109,16 +111,25 @@ def _https(arguments: argparse.Namespace, endpoint: Endpoint) -> "ServedCertific
     if folder is None:
         if is_loopback(host) or arguments.insecure:
             return None
-        parent = (os.path.dirname(arguments.plots) if arguments.plots
-                  else default_folder(endpoint.servers))
+        parent = (
+            os.path.dirname(arguments.plots)
+            if arguments.plots
+            else default_folder(endpoint.servers)
+        )
         folder = os.path.join(parent, f"web-{port}.https")
     from raftnet.web import renewal  # Python may be built without ssl
-    return renewal.ServedCertificate(folder, host, arguments.allowed_host,
-                                     lambda text: print(f"{_PROGRAM}: {text}", file=sys.stderr))
+
+    return renewal.ServedCertificate(
+        folder,
+        host,
+        arguments.allowed_host,
+        lambda text: print(f"{_PROGRAM}: {text}", file=sys.stderr),
+    )
 
 
-async def _serve(endpoint: Endpoint, arguments: argparse.Namespace,
-                 certificate: "ServedCertificate | None") -> int:
+async def _serve(
+    endpoint: Endpoint, arguments: argparse.Namespace, certificate: "ServedCertificate | None"
+) -> int:
     loop, stopped = asyncio.get_running_loop(), asyncio.Event()
     loop.set_default_executor(ThreadPoolExecutor(_THREADS_MAX))
     for number in (signal.SIGINT, signal.SIGTERM):
@@ -127,8 +138,10 @@ async def _serve(endpoint: Endpoint, arguments: argparse.Namespace,
     _handle_sighup(stopped, certificate)
     wrap = certificate.wrap if certificate else None
     (host, port), has_tokens = arguments.listen, bool(endpoint.credentials)
-    async with (AsyncClient(endpoint, nobody=stay_silent) as client,
-                contextlib.AsyncExitStack() as stack):
+    async with (
+        AsyncClient(endpoint, nobody=stay_silent) as client,
+        contextlib.AsyncExitStack() as stack,
+    ):
         if certificate:
             stack.callback(asyncio.create_task(certificate.follow()).cancel)
         limits = Limits(connections_max=_connections_max(has_tokens))
@@ -143,6 +156,7 @@ async def _serve(endpoint: Endpoint, arguments: argparse.Namespace,
                 return sqs.begin(head)
             guard.check(head)
             return api.begin(head)
+
         server = HttpServer(begin, limits, wrap)
         try:
             found = await server.listen(host, port)
@@ -151,28 +165,36 @@ async def _serve(endpoint: Endpoint, arguments: argparse.Namespace,
             return 1
         # Before the next `await`, because a token's Service keeps the page that it finds.
         plots = arguments.plots or default_path(client.servers, port)
-        service.page = Stream(service.observer, plots, arguments.read_only, has_tokens,
-                              OtherShards(service.store, service.report_of))
+        service.page = Stream(
+            service.observer,
+            plots,
+            arguments.read_only,
+            has_tokens,
+            OtherShards(service.store, service.report_of),
+        )
         replaced = service.page.replaced
         replaced.add_done_callback(lambda _: stopped.set())
-        if host == _HOST:       # localhost may be both, and some clients try only the first one
+        if host == _HOST:  # localhost may be both, and some clients try only the first one
             with contextlib.suppress(OSError):
                 await server.listen(_HOST_6, found[1])
         async with service.page:
-            with contextlib.suppress(OSError):      # nobody reads it, and nothing depends on that
-                print(f"raftnet web: open {'https' if wrap else 'http'}://"
-                      f"{format_address(*_openable(*found))}/", flush=True)
+            with contextlib.suppress(OSError):  # nobody reads it, and nothing depends on that
+                print(
+                    f"raftnet web: open {'https' if wrap else 'http'}://"
+                    f"{format_address(*_openable(*found))}/",
+                    flush=True,
+                )
             await stopped.wait()
             await server.close()
             await service.acks.settled(limits.stop_s)
     if replaced.done():
         print(f"{_PROGRAM}: {replaced.result()}", file=sys.stderr, flush=True)
-    os._exit(int(replaced.done()))      # the interpreter's own end would wait for look-ups of names
+    os._exit(int(replaced.done()))  # the interpreter's own end would wait for look-ups of names
 
 
 def _handle_sighup(stopped: asyncio.Event, certificate: "ServedCertificate | None") -> None:
     """Let SIGHUP load the certificate, or stop the process if its terminal was closed."""
-    if not hasattr(signal, "SIGHUP"):       # Windows
+    if not hasattr(signal, "SIGHUP"):  # Windows
         return
     loop, has_nohup = asyncio.get_running_loop(), signal.getsignal(signal.SIGHUP) == signal.SIG_IGN
     terminals = [] if has_nohup else list(filter(os.isatty, range(3)))
@@ -182,16 +204,21 @@ def _handle_sighup(stopped: asyncio.Event, certificate: "ServedCertificate | Non
             stopped.set()
         elif certificate:
             certificate.asked.set()
+
     signal.signal(signal.SIGHUP, lambda *_: loop.call_soon_threadsafe(hang_up))
 
 
 def _reason(error: OSError, place: str) -> str:
     if error.errno == errno.EADDRINUSE:
-        return (f"{place} is already in use: stop the process that listens there, or choose "
-                "another port with --listen")
+        return (
+            f"{place} is already in use: stop the process that listens there, or choose "
+            "another port with --listen"
+        )
     if isinstance(error, socket.gaierror):
-        return (f"cannot listen on {place}: the host name does not resolve to an address of this "
-                "machine")
+        return (
+            f"cannot listen on {place}: the host name does not resolve to an address of this "
+            "machine"
+        )
     return f"cannot listen on {place}: {os.strerror(error.errno or 0)}"
 
 
@@ -200,7 +227,7 @@ def _connections_max(has_tokens: bool) -> int:
     wanted = Limits().connections_max
     try:
         from raftnet.server.system.descriptors import allow_descriptors
-    except ModuleNotFoundError:             # Windows, which has no such limit
+    except ModuleNotFoundError:  # Windows, which has no such limit
         return wanted
     of_callers = _CALLER_DESCRIPTORS if has_tokens else 0
     needed = wanted + of_callers + _OWN_DESCRIPTORS
@@ -226,40 +253,78 @@ class _Parser(RepeatWarningParser):
 
 def _parser() -> argparse.ArgumentParser:
     parser = _Parser(
-        prog=_PROGRAM, description="Serve the HTTP API and the dashboard of a raftnet cluster, "
-        "until Ctrl-C.",
-        epilog=_EPILOG, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("-s", "--servers", metavar="ADDRESS,...", type=_servers,
-                        help="nodes of the cluster as HOST:PORT,... or a raftnet:// URL (default: "
-                        f"${URL_VARIABLE}, then ${SERVERS_VARIABLE}, then {SERVERS_DEFAULT})")
-    parser.add_argument("--secret", metavar="FILE", type=read_path, action="append",
-                        help=f"the cluster's secret file (default: ${SECRET_VARIABLE}). While you "
-                        "rotate the secret, pass both the new and the old file. With a secret or a "
-                        "URL, every request except /healthz needs a token")
-    parser.add_argument("--listen", metavar="ADDRESS", type=_place, default=(_HOST, _PORT),
-                        help="address to listen on, as HOST:PORT or PORT; port 0 picks a free port "
-                        f"(default: {_HOST}:{_PORT})")
-    parser.add_argument("--https", metavar="DIR", type=read_path,
-                        help="serve HTTPS with DIR/cert.pem and DIR/key.pem; a self-signed "
-                        "certificate is created if neither file exists. Changed files are loaded "
-                        "automatically, and on SIGHUP. With tokens, HTTPS is the default on a "
-                        "non-loopback address, and DIR is web-PORT.https next to the plots file")
-    parser.add_argument(ALLOW, metavar="NAME", action="append", default=[],
-                        help="also accept requests for this host name, such as a proxy's "
-                        "queue.example.com (repeatable)")
-    parser.add_argument("--insecure", action="store_true",
-                        help="allow plain HTTP on a non-loopback address; without --secret or a "
-                        "URL, clients are not authenticated")
-    parser.add_argument("--read-only", action=argparse.BooleanOptionalAction,
-                        help="refuse every request that changes data, from the API as well as the "
-                        "dashboard. This is the default on a non-loopback address without --secret "
-                        "or a URL")
-    parser.add_argument("--plots", metavar="FILE", type=read_path,
-                        help="file of 3 MB that stores the dashboard's plots across restarts "
-                        "(default: web-PORT.plots "
-                        + ("in raftnet-data, if the nodes store their data "
-                           "there)" if IS_CHECKOUT else
-                           "in ~/.local/share/raftnet)"))
+        prog=_PROGRAM,
+        description="Serve the HTTP API and the dashboard of a raftnet cluster, until Ctrl-C.",
+        epilog=_EPILOG,
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+    )
+    parser.add_argument(
+        "-s",
+        "--servers",
+        metavar="ADDRESS,...",
+        type=_servers,
+        help="nodes of the cluster as HOST:PORT,... or a raftnet:// URL (default: "
+        f"${URL_VARIABLE}, then ${SERVERS_VARIABLE}, then {SERVERS_DEFAULT})",
+    )
+    parser.add_argument(
+        "--secret",
+        metavar="FILE",
+        type=read_path,
+        action="append",
+        help=f"the cluster's secret file (default: ${SECRET_VARIABLE}). While you "
+        "rotate the secret, pass both the new and the old file. With a secret or a "
+        "URL, every request except /healthz needs a token",
+    )
+    parser.add_argument(
+        "--listen",
+        metavar="ADDRESS",
+        type=_place,
+        default=(_HOST, _PORT),
+        help="address to listen on, as HOST:PORT or PORT; port 0 picks a free port "
+        f"(default: {_HOST}:{_PORT})",
+    )
+    parser.add_argument(
+        "--https",
+        metavar="DIR",
+        type=read_path,
+        help="serve HTTPS with DIR/cert.pem and DIR/key.pem; a self-signed "
+        "certificate is created if neither file exists. Changed files are loaded "
+        "automatically, and on SIGHUP. With tokens, HTTPS is the default on a "
+        "non-loopback address, and DIR is web-PORT.https next to the plots file",
+    )
+    parser.add_argument(
+        ALLOW,
+        metavar="NAME",
+        action="append",
+        default=[],
+        help="also accept requests for this host name, such as a proxy's "
+        "queue.example.com (repeatable)",
+    )
+    parser.add_argument(
+        "--insecure",
+        action="store_true",
+        help="allow plain HTTP on a non-loopback address; without --secret or a "
+        "URL, clients are not authenticated",
+    )
+    parser.add_argument(
+        "--read-only",
+        action=argparse.BooleanOptionalAction,
+        help="refuse every request that changes data, from the API as well as the "
+        "dashboard. This is the default on a non-loopback address without --secret "
+        "or a URL",
+    )
+    parser.add_argument(
+        "--plots",
+        metavar="FILE",
+        type=read_path,
+        help="file of 3 MB that stores the dashboard's plots across restarts "
+        "(default: web-PORT.plots "
+        + (
+            "in raftnet-data, if the nodes store their data there)"
+            if IS_CHECKOUT
+            else "in ~/.local/share/raftnet)"
+        ),
+    )
     parser.add_argument("--version", action="version", version=f"raftnet {VERSION}")
     return parser
 

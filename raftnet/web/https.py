@@ -23,9 +23,9 @@ class TlsLayer(asyncio.BufferedProtocol, asyncio.Transport):
         self._context = context
         self._connection = connection
         self._socket: asyncio.Transport
-        self._tls: Tls | None = None        # made when the first byte arrives
-        self._is_open = False               # the handshake is done, or the client does not use TLS
-        self._early = b""                   # a refusal that was written before that
+        self._tls: Tls | None = None  # made when the first byte arrives
+        self._is_open = False  # the handshake is done, or the client does not use TLS
+        self._early = b""  # a refusal that was written before that
         self._has_read_end = self._has_written_end = False
 
     # --- called by the event loop
@@ -58,16 +58,19 @@ class TlsLayer(asyncio.BufferedProtocol, asyncio.Transport):
             self._connection.handshake_began()
         tls = self._tls
         try:
-            plain = (tls.decrypt(buffer[:nbytes]) if self._is_open
-                     else self._handshake(tls, bytes(buffer[:nbytes])))
+            plain = (
+                tls.decrypt(buffer[:nbytes])
+                if self._is_open
+                else self._handshake(tls, bytes(buffer[:nbytes]))
+            )
         except FrameError:
-            self._socket.write(tls.close())     # the alert tells the client what was wrong
+            self._socket.write(tls.close())  # the alert tells the client what was wrong
             self.abort()
             return
         for start in range(0, len(plain), len(buffer)):
             if not self.is_closing():
-                piece = plain[start:start + len(buffer)]
-                buffer[:len(piece)] = piece
+                piece = plain[start : start + len(buffer)]
+                buffer[: len(piece)] = piece
                 self._connection.buffer_updated(len(piece))
         if tls.has_ended:
             self.eof_received()
@@ -83,8 +86,9 @@ class TlsLayer(asyncio.BufferedProtocol, asyncio.Transport):
 
     def _refuse_plain(self) -> None:
         if not self._has_written_end:
-            self._connection.refuse(Problem(400, "this port serves HTTPS: use https:// instead of "
-                                            "http://"))
+            self._connection.refuse(
+                Problem(400, "this port serves HTTPS: use https:// instead of http://")
+            )
         self._open()
 
     def _open(self) -> None:
@@ -136,8 +140,11 @@ class TlsLayer(asyncio.BufferedProtocol, asyncio.Transport):
         self._socket.close()
 
     def _notify_end(self) -> None:
-        if self._tls is not None and self._is_open and not (
-                self._has_written_end or self.is_closing()):
+        if (
+            self._tls is not None
+            and self._is_open
+            and not (self._has_written_end or self.is_closing())
+        ):
             self._socket.write(self._tls.close())
         self._has_written_end = True
 

@@ -50,17 +50,21 @@ QUOTED = re.compile(r'"((?:[ !#-\[\]-~]|\\["\\])+)"')
 PLAIN = re.compile(r"[!#-+\--\[\]-~]+")
 # Sessions expire 600 s after the command was executed, which may be this long after the request.
 ASKS_ONLY_S = 450.0
-SEEN_MAX = 100_000          # keys, some 20 MB; in 10 minutes the cluster has room for half of them
-UNDER_WAY_BYTES_MAX = 64 * 1024 * 1024      # of commands, also those whose clients hung up
-_KEPT_BYTES = 100           # of a reply, beside its results
-_LOOK_S = 1.0               # so old may be what is known of the cluster's room
-_LOOK_KEYS = 1_000          # ... and so many new keys
+SEEN_MAX = 100_000  # keys, some 20 MB; in 10 minutes the cluster has room for half of them
+UNDER_WAY_BYTES_MAX = 64 * 1024 * 1024  # of commands, also those whose clients hung up
+_KEPT_BYTES = 100  # of a reply, beside its results
+_LOOK_S = 1.0  # so old may be what is known of the cluster's room
+_LOOK_KEYS = 1_000  # ... and so many new keys
 _FULL_RETRY_S = 10
-_GONE = ("this Idempotency-Key was used before, and its response is no longer stored (responses "
-         "expire after 10 minutes): check whether that request took effect, and use a new key for "
-         "a new request")
-_REUSED = ("this Idempotency-Key was used for a different request to this path, so this request "
-           "was not executed: send it with a new key")
+_GONE = (
+    "this Idempotency-Key was used before, and its response is no longer stored (responses "
+    "expire after 10 minutes): check whether that request took effect, and use a new key for "
+    "a new request"
+)
+_REUSED = (
+    "this Idempotency-Key was used for a different request to this path, so this request "
+    "was not executed: send it with a new key"
+)
 
 
 def read_key(text: str) -> str:
@@ -73,8 +77,11 @@ def read_key(text: str) -> str:
     else:
         key = ""
     if not key or len(key) > KEY_CHARACTERS_MAX:
-        raise Problem(400, f"Idempotency-Key must be a single key of 1 to {KEY_CHARACTERS_MAX} "
-                      'visible ASCII characters, preferably in quotes, such as "order-17"')
+        raise Problem(
+            400,
+            f"Idempotency-Key must be a single key of 1 to {KEY_CHARACTERS_MAX} "
+            'visible ASCII characters, preferably in quotes, such as "order-17"',
+        )
     return key
 
 
@@ -88,10 +95,10 @@ def session_of(method: str, path: str, key: str, scope: str = "") -> bytes:
 class _Shared(NamedTuple):
     """The state that all tokens of a process share."""
 
-    client: AsyncClient         # the process's own
+    client: AsyncClient  # the process's own
     # By session, oldest first: the time (session_clock) after which it is looked up, not executed.
     seen: dict[bytes, float]
-    rooms: dict[int, "_Room"]   # by shard, or 0
+    rooms: dict[int, "_Room"]  # by shard, or 0
     first_shard: FirstShard
 
 
@@ -101,19 +108,21 @@ class Idempotency:
     A token's `scope` keeps its sessions apart from all others. It shares only the limits of the
     process's `parent`, never a request or a reply."""
 
-    def __init__(self, client: AsyncClient, scope: str = "",
-                 parent: "Idempotency | None" = None) -> None:
+    def __init__(
+        self, client: AsyncClient, scope: str = "", parent: "Idempotency | None" = None
+    ) -> None:
         self._client = client
         self._scope = scope
         self._shared: _Shared = parent._shared if parent else _Shared(client, {}, {}, FirstShard())
-        self._under_way: dict[bytes, asyncio.Task[Reply]] = {}      # by session
-        self._under_way_bytes: Counter[int] = Counter()             # by shard, or 0
+        self._under_way: dict[bytes, asyncio.Task[Reply]] = {}  # by session
+        self._under_way_bytes: Counter[int] = Counter()  # by shard, or 0
         self._seen, self._rooms = self._shared.seen, self._shared.rooms
 
     def client_of(self, request: Request) -> IdempotentClient:
         """A client for what this request does. Raises Problem."""
-        session = session_of(request.method, request.path, read_key(request.headers[HEADER]),
-                             self._scope)
+        session = session_of(
+            request.method, request.path, read_key(request.headers[HEADER]), self._scope
+        )
         return IdempotentClient(self._client, functools.partial(self._perform, session))
 
     async def _perform(self, session: bytes, command: Command[Any]) -> Any:
@@ -131,13 +140,17 @@ class Idempotency:
         size, subjects = len(command.command), subjects_of(command.command[OPERATION_AT:])
         shard = shardmap.shard_of(self._client, subjects[0] if subjects else None)
         if (held := self._under_way_bytes[shard]) and held + size > UNDER_WAY_BYTES_MAX:
-            raise Problem(503, "too many requests are in flight: retry with the same "
-                          "Idempotency-Key", {"Retry-After": "1"})
+            raise Problem(
+                503,
+                "too many requests are in flight: retry with the same Idempotency-Key",
+                {"Retry-After": "1"},
+            )
         self._under_way_bytes[shard] += size
         if shard not in self._rooms:
             self._rooms[shard] = _Room(self._shared.client, shard)
         task = self._under_way[session] = asyncio.create_task(
-            self._ask(session, command, self._rooms[shard]))
+            self._ask(session, command, self._rooms[shard])
+        )
         task.add_done_callback(functools.partial(self._ended, session, shard, size))
         return task
 
@@ -145,20 +158,21 @@ class Idempotency:
         self._under_way_bytes[shard] -= size
         del self._under_way[session]
         if not task.cancelled():
-            task.exception()            # perhaps nobody waits for it any more
+            task.exception()  # perhaps nobody waits for it any more
 
     async def _ask(self, session: bytes, command: Command[Any], room: "_Room") -> Reply:
         now, why_full = session_clock(), ""
         asks_from = self._seen.get(session)
         is_new = asks_from is None
         if asks_from is None:
-            why_full = await room.why_full()      # another process may have sent it
+            why_full = await room.why_full()  # another process may have sent it
             asks_from = now if why_full else now + ASKS_ONLY_S
             self._remember(session, asks_from)
             room.sessions += not why_full
         try:
-            reply = await send_idempotent(self._client, session, command, now >= asks_from,
-                                          self._shared.first_shard)
+            reply = await send_idempotent(
+                self._client, session, command, now >= asks_from, self._shared.first_shard
+            )
         except RefusedError as error:
             if is_new:
                 self._seen.pop(session, None)
@@ -172,8 +186,7 @@ class Idempotency:
                 self._seen.pop(session, None)
             raise
         self._remember(session, 0.0)
-        room.kept_bytes += _KEPT_BYTES + sum(
-            len(payload) for _, payload in reply.results or ())
+        room.kept_bytes += _KEPT_BYTES + sum(len(payload) for _, payload in reply.results or ())
         return reply
 
     def _remember(self, session: bytes, asks_from: float) -> None:
@@ -198,8 +211,9 @@ class _Room:
     async def why_full(self) -> str:
         """Why there is none for a new key, and what to do; "": there is. Only new numbers forbid
         anything."""
-        if self._looking is None and (clock() >= self._looked_at + _LOOK_S
-                                      or self.sessions >= _LOOK_KEYS):
+        if self._looking is None and (
+            clock() >= self._looked_at + _LOOK_S or self.sessions >= _LOOK_KEYS
+        ):
             self._looking = asyncio.create_task(self._look())
         text = self._why_full()
         if text and self._looking is not None:
@@ -211,9 +225,11 @@ class _Room:
         since = {"sessions_max": self.sessions, "kept_reply_bytes_max": self.kept_bytes}
         for name, used, maximum in self._limits:
             if name in since and 2 * (used + since[name]) >= maximum:
-                return ("no capacity for another Idempotency-Key, because half of the cluster's "
-                        f"{name} is in use: retry later with the same key, or enqueue with "
-                        "?dedup=ID instead of a key")
+                return (
+                    "no capacity for another Idempotency-Key, because half of the cluster's "
+                    f"{name} is in use: retry later with the same key, or enqueue with "
+                    "?dedup=ID instead of a key"
+                )
         return ""
 
     async def _look(self) -> None:
@@ -221,10 +237,10 @@ class _Room:
         try:
             async with asyncio.timeout(_LOOK_S):
                 self._limits = (await shardmap.statistics(self._client, self._shard)).limits
-        except RefusedError:            # a node of a version that has no statistics
+        except RefusedError:  # a node of a version that has no statistics
             self._limits = ()
         except (RaftnetError, TimeoutError):
-            return                      # the requests themselves will tell that nobody leads
+            return  # the requests themselves will tell that nobody leads
         finally:
             self._looked_at, self._looking = clock(), None
         self.sessions -= sessions

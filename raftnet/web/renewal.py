@@ -18,8 +18,8 @@ from raftnet.web.https import TlsLayer
 
 _LOOK_S = 1.0
 _DAY_S = 86_400
-_WARN_S = 30 * _DAY_S       # before the end, but at most this part of the certificate's lifetime:
-_WARN_PART = 5              # renewal tools act when a third is left
+_WARN_S = 30 * _DAY_S  # before the end, but at most this part of the certificate's lifetime:
+_WARN_PART = 5  # renewal tools act when a third is left
 _DATE = "%Y-%m-%d %H:%M UTC"
 _LOG = logging.getLogger(__name__)
 _LOG.setLevel(logging.INFO)
@@ -28,12 +28,13 @@ _LOG.setLevel(logging.INFO)
 class ServedCertificate:
     """The certificate for new connections. Arguments and errors are those of `load_context`."""
 
-    def __init__(self, folder: str, host: str, allowed: Iterable[str],
-                 say: Callable[[str], None]) -> None:
-        self.asked = asyncio.Event()        # set it to have the files loaded at once
+    def __init__(
+        self, folder: str, host: str, allowed: Iterable[str], say: Callable[[str], None]
+    ) -> None:
+        self.asked = asyncio.Event()  # set it to have the files loaded at once
         self._folder = folder
         self._paths = certificates.paths_in(folder)
-        before = self._read()               # first, so that a change during the load is noticed
+        before = self._read()  # first, so that a change during the load is noticed
         self._context = certificates.load_context(folder, host, allowed, say)
         self._seen = self._tried = before if any(before) else self._read()
         self._validity = certificates.validity(self._tried[0])
@@ -65,7 +66,7 @@ class ServedCertificate:
     def _read(self) -> list[bytes]:
         contents = [b"", b""]
         for place, path in enumerate(self._paths):
-            with contextlib.suppress(OSError):      # a load reports it
+            with contextlib.suppress(OSError):  # a load reports it
                 contents[place] = certificates.read_file(path)
         return contents
 
@@ -76,8 +77,11 @@ class ServedCertificate:
             _LOG.warning("still serving the previous certificate: %s", hide_tokens(str(error)))
             return
         self._validity, self._warn_at = certificates.validity(self._tried[0]), 0.0
-        _LOG.info("loaded the certificate %r%s", self._paths[0],
-                  f", valid until {self._validity[1]:{_DATE}}" if self._validity else "")
+        _LOG.info(
+            "loaded the certificate %r%s",
+            self._paths[0],
+            f", valid until {self._validity[1]:{_DATE}}" if self._validity else "",
+        )
 
     def _warn_of_end(self) -> None:
         now = time.time()
@@ -87,7 +91,11 @@ class ServedCertificate:
         left_s = end.timestamp() - now
         if left_s <= min(_WARN_S, (end - start).total_seconds() / _WARN_PART):
             self._warn_at = now + _DAY_S
-            _LOG.warning("the certificate %r %s on %s: replace it and its key. To get a new "
-                         "self-signed certificate, delete both files, restart the web process, and "
-                         "give the new cert.pem to the clients", self._paths[0],
-                         "expires" if left_s > 0 else "expired", f"{end:{_DATE}}")
+            _LOG.warning(
+                "the certificate %r %s on %s: replace it and its key. To get a new "
+                "self-signed certificate, delete both files, restart the web process, and "
+                "give the new cert.pem to the clients",
+                self._paths[0],
+                "expires" if left_s > 0 else "expired",
+                f"{end:{_DATE}}",
+            )

@@ -23,7 +23,7 @@ class ShardServices:
         self._observer = observer
         self._make = make
         self._services: dict[int, tuple[tuple[Shard, bool], Any, contextlib.AsyncExitStack]] = {}
-        self._lock = asyncio.Lock()         # never held while a node is awaited
+        self._lock = asyncio.Lock()  # never held while a node is awaited
         self._background: set[asyncio.Task[Any]] = set()
 
     async def get(self, number: int) -> Any:
@@ -32,8 +32,9 @@ class ShardServices:
         if known.map is None or number > len(known.map.shards):
             has_answered = await observer.locate()
             if not has_answered and known.map is None and number > 1:
-                raise Problem(503, f"no node is reachable to find shard {number}: retry later",
-                              RETRY)
+                raise Problem(
+                    503, f"no node is reachable to find shard {number}: retry later", RETRY
+                )
         own = observer.shard or (1 if known.map is None else 0)
         if number == own and not observer.has_other_cluster:
             return None
@@ -43,12 +44,12 @@ class ShardServices:
         async with self._lock:
             key = shard, number == observer.shard
             if number in self._services and self._services[number][0] != key:
-                self._start(self._services.pop(number)[2].aclose())     # restored, or new members
+                self._start(self._services.pop(number)[2].aclose())  # restored, or new members
             if number not in self._services:
                 stack = contextlib.AsyncExitStack()
                 client = await stack.enter_async_context(
-                    AsyncClient(self._client.store_endpoint.at(shard.addresses),
-                                nobody=stay_silent))
+                    AsyncClient(self._client.store_endpoint.at(shard.addresses), nobody=stay_silent)
+                )
                 self._services[number] = key, await self._make(client, number, stack), stack
             return self._services[number][1]
 
@@ -60,6 +61,7 @@ class ShardServices:
     async def health(self) -> Health:
         """Return the health of the process's cluster. In a store, one serving shard of the server
         list is enough, so that a load balancer keeps sending requests for the healthy ones."""
+
         async def of_shard(number: int) -> Health:
             return await (await self.get(number)).observer.health()
 

@@ -28,11 +28,18 @@ class Shares:
         """Count a request while it is answered. Raises Problem if its shard has used its share."""
         limits = self._limits
         size = body_bytes if body_bytes > limits.small_body_bytes else 0
-        if _is_used(self._requests, shard, limits.connections_max) or size and _is_used(
-                self._bytes, shard, limits.bodies_bytes_max):
+        if (
+            _is_used(self._requests, shard, limits.connections_max)
+            or size
+            and _is_used(self._bytes, shard, limits.bodies_bytes_max)
+        ):
             whose = f"shard {shard}" if shard else "several names"
-            raise Problem(503, f"too many requests for {whose} are in flight, and this one was not "
-                          "executed: retry later, and run `raftnet why`", RETRY)
+            raise Problem(
+                503,
+                f"too many requests for {whose} are in flight, and this one was not "
+                "executed: retry later, and run `raftnet why`",
+                RETRY,
+            )
         self._requests[shard] += 1
         self._bytes[shard] += size
         try:

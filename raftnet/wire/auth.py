@@ -20,15 +20,15 @@ class Role(IntEnum):
     READ = 1
     WRITE = 2
     ADMIN = 3
-    ROOT = 4        # whoever holds the secret file: the nodes and the owner
+    ROOT = 4  # whoever holds the secret file: the nodes and the owner
 
 
 class Grant(NamedTuple):
     """The rights of a connection."""
 
     role: Role
-    expires_ms: int = 0     # Unix time; 0: never
-    prefix: bytes = b""     # of the queues, keys and locks that it may use
+    expires_ms: int = 0  # Unix time; 0: never
+    prefix: bytes = b""  # of the queues, keys and locks that it may use
 
 
 ROOT_GRANT = Grant(Role.ROOT)

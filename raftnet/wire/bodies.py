@@ -7,10 +7,10 @@ from raftnet.errors import MalformedError
 from raftnet.wire import fields
 
 WANTED_MAX = 256
-_BYTES_MAX = 4 << 20                    # of the bodies in one reply
-_REQUEST = struct.Struct(">Q16s")       # tag, cluster id
-_WANTED = struct.Struct(">QQI")         # after the queue's name
-_REPLY = struct.Struct(">QQ")           # tag, applied index
+_BYTES_MAX = 4 << 20  # of the bodies in one reply
+_REQUEST = struct.Struct(">Q16s")  # tag, cluster id
+_WANTED = struct.Struct(">QQI")  # after the queue's name
+_REPLY = struct.Struct(">QQ")  # tag, applied index
 
 
 class Wanted(NamedTuple):
@@ -35,7 +35,8 @@ class Bodies(NamedTuple):
 def encode_bodies(tag: int, cluster_id: bytes, wanted: list[Wanted]) -> bytes:
     """Return the body of a BODIES frame."""
     return _REQUEST.pack(tag, cluster_id) + b"".join(
-        fields.encode_name(each.queue) + _WANTED.pack(*each[1:]) for each in wanted)
+        fields.encode_name(each.queue) + _WANTED.pack(*each[1:]) for each in wanted
+    )
 
 
 def decode_bodies(body: bytes) -> tuple[int, bytes, list[Wanted]]:
@@ -47,15 +48,21 @@ def decode_bodies(body: bytes) -> tuple[int, bytes, list[Wanted]]:
         numbers, offset = fields.take(_WANTED, body, offset)
         wanted.append(Wanted(queue, *numbers))
     if offset < len(body) or sum(each.size for each in wanted) > _BYTES_MAX:
-        raise MalformedError(f"BODIES: ask for at most {WANTED_MAX} messages and {_BYTES_MAX} "
-                             "bytes")
+        raise MalformedError(
+            f"BODIES: ask for at most {WANTED_MAX} messages and {_BYTES_MAX} bytes"
+        )
     return tag, cluster_id, wanted
 
 
 def encode_bodies_reply(reply: Bodies) -> bytes:
     """Return the body of a BODIES_REPLY frame."""
-    return b"".join((_REPLY.pack(*reply[:2]), bytes((reply.is_stalled,)),
-                     *map(fields.encode_counted, reply.bodies)))
+    return b"".join(
+        (
+            _REPLY.pack(*reply[:2]),
+            bytes((reply.is_stalled,)),
+            *map(fields.encode_counted, reply.bodies),
+        )
+    )
 
 
 def decode_bodies_reply(body: bytes) -> Bodies:

@@ -7,13 +7,13 @@ about them. Each kind has a random part, which a name that a person has chosen l
 
 import re
 
-BACKLOG_MS = 2_000      # shorter than the 5 s after which an event expires
+BACKLOG_MS = 2_000  # shorter than the 5 s after which an event expires
 
 _UUID = rb"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}"
-_REPLIES = re.compile(_UUID + rb"\.reply\.")                # UUID.reply.celery.pidbox
-_COMMANDS = re.compile(rb"\.pidbox\.[0-9a-f]{8}\Z")         # celery@HOST.celery.pidbox.5f0c9a1e
-_EVENTS = re.compile(rb"celeryev\." + _UUID + rb"\Z")       # celeryev.UUID
-_HINT = re.compile(rb"\.pidbox|celeryev\.")                 # faster, for scans of all queues
+_REPLIES = re.compile(_UUID + rb"\.reply\.")  # UUID.reply.celery.pidbox
+_COMMANDS = re.compile(rb"\.pidbox\.[0-9a-f]{8}\Z")  # celery@HOST.celery.pidbox.5f0c9a1e
+_EVENTS = re.compile(rb"celeryev\." + _UUID + rb"\Z")  # celeryev.UUID
+_HINT = re.compile(rb"\.pidbox|celeryev\.")  # faster, for scans of all queues
 
 
 def is_celery_internal(name: bytes) -> bool:

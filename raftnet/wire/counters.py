@@ -6,11 +6,11 @@ the rate or the epoch could put a later jump below an earlier one.
 """
 
 _NUMBERS_PER_SECOND = 250_000
-_EPOCH_S = 1_735_689_600        # the start of 2025, UTC
-_END_S = 2_808_604_800          # the end of 2058; the clock reaches the limit in 2060
+_EPOCH_S = 1_735_689_600  # the start of 2025, UTC
+_END_S = 2_808_604_800  # the end of 2058; the clock reaches the limit in 2060
 
 NUMBER_LIMIT = 2**48
-NUMBERS_PER_DAY = 86_400 * _NUMBERS_PER_SECOND      # the jump if counters are ahead of the clock
+NUMBERS_PER_DAY = 86_400 * _NUMBERS_PER_SECOND  # the jump if counters are ahead of the clock
 DATES = "a date from 2025 to 2058"
 
 

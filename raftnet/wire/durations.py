@@ -20,7 +20,7 @@ class Durations:
     def __init__(self, unit_us: int):
         self.count = 0
         self.total: float = 0
-        self._slow = [0] * len(EDGES_MS)        # above that edge, and not above the next one
+        self._slow = [0] * len(EDGES_MS)  # above that edge, and not above the next one
         self._unit_us = unit_us
 
     def note_slow(self, took: float) -> None:

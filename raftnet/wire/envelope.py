@@ -11,7 +11,7 @@ from typing import NamedTuple
 from raftnet.errors import MalformedError
 from raftnet.wire.fields import encode_counted, take_counted
 
-MARK = b"\0SQS\xff\x01\r\n"     # SQS forbids byte 0 in bodies
+MARK = b"\0SQS\xff\x01\r\n"  # SQS forbids byte 0 in bodies
 ATTRIBUTES_MAX = 10
 _TEXT, _BINARY = b"\1", b"\2"
 _KINDS = {b"String": _TEXT, b"Number": _TEXT, b"Binary": _BINARY}
@@ -51,8 +51,12 @@ def unwrap(data: bytes) -> Contents:
         trace_header, offset = take_counted(data, offset)
         attributes, offset = take_counted(data, offset)
         if attributes or dedup_id or trace_header:
-            return Contents(data[offset:], _decode_attributes(attributes), dedup_id.decode(),
-                            trace_header.decode())
+            return Contents(
+                data[offset:],
+                _decode_attributes(attributes),
+                dedup_id.decode(),
+                trace_header.decode(),
+            )
     except (MalformedError, UnicodeDecodeError):
         pass
     return Contents(data)
@@ -63,8 +67,12 @@ def encode_attributes(attributes: Mapping[str, Attribute]) -> bytes:
     parts: list[bytes] = []
     for name, (data_type, value) in sorted(attributes.items()):
         kind, data = (_TEXT, value.encode()) if isinstance(value, str) else (_BINARY, value)
-        parts += (encode_counted(name.encode()), encode_counted(data_type.encode()), kind,
-                  encode_counted(data))
+        parts += (
+            encode_counted(name.encode()),
+            encode_counted(data_type.encode()),
+            kind,
+            encode_counted(data),
+        )
     return b"".join(parts)
 
 
@@ -75,13 +83,14 @@ def _decode_attributes(data: bytes) -> dict[str, Attribute]:
             break
         name, offset = take_counted(data, offset)
         data_type, offset = take_counted(data, offset)
-        kind = data[offset:offset + 1]
+        kind = data[offset : offset + 1]
         value, offset = take_counted(data, offset + 1)
         if name <= previous or not value or kind != _KINDS.get(data_type.partition(b".")[0]):
             raise MalformedError("an attribute of the envelope is damaged")
         # SDKs sort other characters than ASCII differently, and would reject the digest.
-        attributes[name.decode("ascii")] = Attribute(data_type.decode(),
-                                                     value.decode() if kind == _TEXT else value)
+        attributes[name.decode("ascii")] = Attribute(
+            data_type.decode(), value.decode() if kind == _TEXT else value
+        )
         previous = name
     if offset < len(data):
         raise MalformedError(f"the envelope has more than {ATTRIBUTES_MAX} attributes")

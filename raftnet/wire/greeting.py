@@ -8,20 +8,20 @@ from raftnet.wire.frames import Kind
 
 BODY = requests.encode_hello(requests.Hello(requests.ROLE_CLIENT))
 FRAME = frames.encode_frame(Kind.HELLO, 0, BODY)
-SHARDING_AT = 3             # in the body of a HELLO_REPLY
+SHARDING_AT = 3  # in the body of a HELLO_REPLY
 
 
 class Sharding(IntEnum):
     """Whether the cluster is a shard, in a node's HELLO_REPLY to a client."""
 
-    NO = 0                  # also from nodes of earlier releases
+    NO = 0  # also from nodes of earlier releases
     SHARD = 1
-    UNKNOWN = 2             # the node has not applied its log since it started
+    UNKNOWN = 2  # the node has not applied its log since it started
 
 
 def sharding_of(body: bytes) -> int:
     """Return the Sharding in a HELLO_REPLY."""
-    return int.from_bytes(body[SHARDING_AT:SHARDING_AT + 1])
+    return int.from_bytes(body[SHARDING_AT : SHARDING_AT + 1])
 
 
 def read_reply(address: str, frame: tuple[int, int, bytes]) -> requests.Hello:
@@ -34,8 +34,9 @@ def read_reply(address: str, frame: tuple[int, int, bytes]) -> requests.Hello:
         code, leader, text = requests.decode_error(body)
         raise RefusedError(code, f"{address} refused the handshake: {text}", leader or None)
     if kind != Kind.HELLO_REPLY:
-        raise FrameError(f"{address} replied to the handshake with an unexpected frame of kind "
-                         f"{kind}")
+        raise FrameError(
+            f"{address} replied to the handshake with an unexpected frame of kind {kind}"
+        )
     try:
         node = requests.decode_hello(body)
     except MalformedError as error:
@@ -44,5 +45,6 @@ def read_reply(address: str, frame: tuple[int, int, bytes]) -> requests.Hello:
         raise RefusedError(
             ErrorCode.WRONG_VERSION,
             f"{address} supports protocol versions {node.version_min} to {node.version_max}, but "
-            f"this client uses version {frames.VERSION}")
+            f"this client uses version {frames.VERSION}",
+        )
     return node

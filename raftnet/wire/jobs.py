@@ -15,10 +15,10 @@ from raftnet.wire import fields, queuecommands
 from raftnet.wire.operations import Operation
 from raftnet.wire.reservedkeys import RESULT
 
-PENDING, DONE, FAILED = b"pending", b"done", b"failed"      # the first line of a job's key
-STATE_BYTES_MAX = len(FAILED) + 1       # a result is shorter than a value by this much
+PENDING, DONE, FAILED = b"pending", b"done", b"failed"  # the first line of a job's key
+STATE_BYTES_MAX = len(FAILED) + 1  # a result is shorter than a value by this much
 RESULT_FOLDER = RESULT.folder_bytes
-JOB_QUEUE_BYTES_MAX = 229               # leaves room in a key for RESULT_FOLDER and any id
+JOB_QUEUE_BYTES_MAX = 229  # leaves room in a key for RESULT_FOLDER and any id
 _U64 = struct.Struct(">Q")
 
 
@@ -30,17 +30,22 @@ class Send(NamedTuple):
     priority: int = 0
     delay_ms: int = 0
     ttl_ms: int = 0
-    dedup_ids: list[bytes] | None = None    # one for each message; empty if it has none
+    dedup_ids: list[bytes] | None = None  # one for each message; empty if it has none
     group: bytes = b""
-    keep_ms: int = 0                        # above 0, the messages are jobs
+    keep_ms: int = 0  # above 0, the messages are jobs
 
 
 def encode_send(send: Send) -> bytes:
     """Return a SEND. Its result is that of an ENQUEUE_WITH."""
     return fields.encode_command(
-        Operation.SEND, fields.encode_name(send.queue), fields.encode_text(send.group),
-        _U64.pack(send.keep_ms), *queuecommands.encode_with_options(
-            send.messages, send.priority, send.delay_ms, send.ttl_ms, send.dedup_ids))
+        Operation.SEND,
+        fields.encode_name(send.queue),
+        fields.encode_text(send.group),
+        _U64.pack(send.keep_ms),
+        *queuecommands.encode_with_options(
+            send.messages, send.priority, send.delay_ms, send.ttl_ms, send.dedup_ids
+        ),
+    )
 
 
 def decode_send(command: bytes) -> Send:
@@ -49,15 +54,19 @@ def decode_send(command: bytes) -> Send:
     group, offset = fields.take_text(command, offset)
     (keep_ms,), offset = fields.take(_U64, command, offset)
     priority, delay_ms, ttl_ms, dedup_ids, messages = queuecommands.take_with_options(
-        command, offset, "SEND")
+        command, offset, "SEND"
+    )
     return Send(queue, messages, priority, delay_ms, ttl_ms, dedup_ids, group, keep_ms)
 
 
 def encode_ack_with(receipt: tuple[int, int], result: bytes, failed: bool = False) -> bytes:
     """Return an ACK_WITH. Its result is that of an ACK."""
-    return fields.encode_command(Operation.ACK_WITH, bytes((failed,)),
-                                 fields.encode_counted(result),
-                                 queuecommands.encode_receipts([receipt]))
+    return fields.encode_command(
+        Operation.ACK_WITH,
+        bytes((failed,)),
+        fields.encode_counted(result),
+        queuecommands.encode_receipts([receipt]),
+    )
 
 
 def decode_ack_with(command: bytes) -> tuple[tuple[int, int], bytes, bool]:

@@ -24,38 +24,44 @@ class State(IntEnum):
     """The state of a message, and its bit in `Query.states`. Part of the protocol."""
 
     READY = 1
-    SCHEDULED = 2           # delayed, and never delivered
-    RETRYING = 4            # delayed after a delivery
+    SCHEDULED = 2  # delayed, and never delivered
+    RETRYING = 4  # delayed after a delivery
     LEASED = 8
     BEHIND = 16
-    WAITING = 32            # released with a delay; RETRYING in a cursor
+    WAITING = 32  # released with a delay; RETRYING in a cursor
 
 
-WAITING_SINCE = 5           # the state version that accepts `Query.states` above ALL_STATES
-ALL_STATES = 31             # up to this value of `Query.states`, waiting messages are RETRYING
-TELL_WAITING = 64           # a bit in `Query.states` that selects nothing, but exceeds ALL_STATES
+WAITING_SINCE = 5  # the state version that accepts `Query.states` above ALL_STATES
+ALL_STATES = 31  # up to this value of `Query.states`, waiting messages are RETRYING
+TELL_WAITING = 64  # a bit in `Query.states` that selects nothing, but exceeds ALL_STATES
 DELAYED = State.SCHEDULED | State.RETRYING
 WHOLE_BODY, ALL_EVENTS = 0xFFFF_FFFF, 0xFF
-_STATE_NAMES = {State.READY: "ready", State.SCHEDULED: "delayed", State.RETRYING: "delayed",
-                State.LEASED: "leased", State.BEHIND: "behind", State.WAITING: "delayed"}
+_STATE_NAMES = {
+    State.READY: "ready",
+    State.SCHEDULED: "delayed",
+    State.RETRYING: "delayed",
+    State.LEASED: "leased",
+    State.BEHIND: "behind",
+    State.WAITING: "delayed",
+}
 _U32, _U64 = struct.Struct(">I"), struct.Struct(">Q")
-_SELECTION = struct.Struct(">BQ")       # states, id
+_SELECTION = struct.Struct(">BQ")  # states, id
 _POSITION = struct.Struct(">BQQ")
-_SIZES = struct.Struct(">IBI")          # body_bytes_max, events_max, limit
-_HEAD = struct.Struct(">6Q")            # replicated time, and Counts
-_ROW = struct.Struct(">QBQIQQQ")        # sent, state, place, size, due, delivery, taken
+_SIZES = struct.Struct(">IBI")  # body_bytes_max, events_max, limit
+_HEAD = struct.Struct(">6Q")  # replicated time, and Counts
+_ROW = struct.Struct(">QBQIQQQ")  # sent, state, place, size, due, delivery, taken
 _WAITERS = struct.Struct(">QI")
-_WAITER = struct.Struct(">IQ")          # count, lease_ms
-PAGE_BYTES_MAX = _HEAD.size + _POSITION.size + 1 + fields.TEXT_BYTES_MAX + _U32.size    # no rows
+_WAITER = struct.Struct(">IQ")  # count, lease_ms
+PAGE_BYTES_MAX = _HEAD.size + _POSITION.size + 1 + fields.TEXT_BYTES_MAX + _U32.size  # no rows
 
 
 class Position(NamedTuple):
     """A point in the order of a listing. It stays valid when its message is gone."""
 
-    state: int = 0          # a State; 0: the start of a command, or the end in a result
-    number: int = 0         # the priority if ready, the due time if delayed, the delivery if leased
+    state: int = 0  # a State; 0: the start of a command, or the end in a result
+    number: int = 0  # the priority if ready, the due time if delayed, the delivery if leased
     place: int = 0
-    group: bytes = b""      # only if behind
+    group: bytes = b""  # only if behind
 
 
 START = Position()
@@ -66,11 +72,11 @@ class Query(NamedTuple):
 
     queue: bytes
     states: int = ALL_STATES
-    id: int = 0                         # only the message with this id; 0: any
-    find: bytes = b""                   # in the body or a failure reason, ignoring ASCII case
+    id: int = 0  # only the message with this id; 0: any
+    find: bytes = b""  # in the body or a failure reason, ignoring ASCII case
     after: Position = START
-    body_bytes_max: int = WHOLE_BODY    # longer bodies are cut
-    events_max: int = ALL_EVENTS        # only the newest events of each history
+    body_bytes_max: int = WHOLE_BODY  # longer bodies are cut
+    events_max: int = ALL_EVENTS  # only the newest events of each history
     limit: int = 10
 
 
@@ -118,26 +124,29 @@ class Page(NamedTuple):
 
     now_ms: int
     counts: Counts
-    following: Position     # the `after` of the next page; START if there is none
+    following: Position  # the `after` of the next page; START if there is none
     messages: list[Listed]
-    waiting: int = 0        # so many of `counts.retrying` are waiting, if the query asked for that
+    waiting: int = 0  # so many of `counts.retrying` are waiting, if the query asked for that
 
 
 class Waiter(NamedTuple):
     """A dequeue or lease that waits for messages."""
 
-    consumer: bytes         # empty for a dequeue
-    wanted: int             # the maximum number of messages
-    lease_ms: int           # 0 for a dequeue
+    consumer: bytes  # empty for a dequeue
+    wanted: int  # the maximum number of messages
+    lease_ms: int  # 0 for a dequeue
 
 
 def encode_list_messages(query: Query) -> bytes:
     """Return a LIST_MESSAGES."""
     return fields.encode_command(
-        Operation.LIST_MESSAGES, fields.encode_name(query.queue),
-        _SELECTION.pack(query.states, query.id), fields.encode_text(query.find),
+        Operation.LIST_MESSAGES,
+        fields.encode_name(query.queue),
+        _SELECTION.pack(query.states, query.id),
+        fields.encode_text(query.find),
         _encode_position(query.after),
-        _SIZES.pack(query.body_bytes_max, query.events_max, query.limit))
+        _SIZES.pack(query.body_bytes_max, query.events_max, query.limit),
+    )
 
 
 def decode_list_messages(command: bytes) -> Query:
@@ -163,8 +172,9 @@ def _take_position(data: bytes, offset: int) -> tuple[Position, int]:
     return Position(state, number, place, group), offset
 
 
-def position_of(state: int, priority: int, due_ms: int, delivery: int, place: int,
-                group: bytes) -> Position:
+def position_of(
+    state: int, priority: int, due_ms: int, delivery: int, place: int, group: bytes
+) -> Position:
     """Return the position of a message with these values."""
     if state == State.BEHIND:
         return Position(state, 0, place, group)
@@ -174,24 +184,39 @@ def position_of(state: int, priority: int, due_ms: int, delivery: int, place: in
 
 def encode_row(inspected: tuple, numbers: tuple[int, ...], consumer: bytes, tags: bytes) -> bytes:
     """Return one message of a page: the fields of Inspected, and the numbers of _ROW."""
-    return fields.encode_counted(b"".join((
-        queueresults.encode_inspected(*inspected), _ROW.pack(*numbers),
-        fields.encode_text(consumer), tags or _NO_TAGS)))
+    return fields.encode_counted(
+        b"".join(
+            (
+                queueresults.encode_inspected(*inspected),
+                _ROW.pack(*numbers),
+                fields.encode_text(consumer),
+                tags or _NO_TAGS,
+            )
+        )
+    )
 
 
 _NO_TAGS = fields.encode_text(b"") + _U64.pack(0)
 
 
-def encode_page(now_ms: int, counts: Counts, following: Position, rows: list[bytes],
-                waiting: int | None = None) -> bytes:
+def encode_page(
+    now_ms: int, counts: Counts, following: Position, rows: list[bytes], waiting: int | None = None
+) -> bytes:
     """Return the result of a LIST_MESSAGES."""
-    return b"".join((_HEAD.pack(now_ms, *counts), _encode_position(following),
-                     _U32.pack(len(rows)), *rows, b"" if waiting is None else _U64.pack(waiting)))
+    return b"".join(
+        (
+            _HEAD.pack(now_ms, *counts),
+            _encode_position(following),
+            _U32.pack(len(rows)),
+            *rows,
+            b"" if waiting is None else _U64.pack(waiting),
+        )
+    )
 
 
 def with_time(page: bytes, now_ms: int) -> bytes:
     """Return the page with this replicated time, if it is later than the page's own."""
-    return max(page[:_U64.size], _U64.pack(now_ms)) + page[_U64.size:]
+    return max(page[: _U64.size], _U64.pack(now_ms)) + page[_U64.size :]
 
 
 def decode_page(payload: bytes) -> Page:
@@ -219,8 +244,9 @@ def _decode_row(row: bytes) -> Listed:
         raise MalformedError(f"{state} is not the state of a message")
     found.state, found.retrying = _STATE_NAMES[state], state == State.RETRYING
     found.waiting = state == State.WAITING
-    found.position = position_of(state, found.priority, found.due_ms, found.delivery, place,
-                                 found.group)
+    found.position = position_of(
+        state, found.priority, found.due_ms, found.delivery, place, found.group
+    )
     return found
 
 
@@ -233,7 +259,8 @@ def encode_waiters_result(total: int, waiters: list[Waiter]) -> bytes:
     """Return u64 total, u32 count, and of each: u32 count, u64 lease_ms, text consumer."""
     return _WAITERS.pack(total, len(waiters)) + b"".join(
         _WAITER.pack(wanted, lease_ms) + fields.encode_text(consumer)
-        for consumer, wanted, lease_ms in waiters)
+        for consumer, wanted, lease_ms in waiters
+    )
 
 
 def decode_waiters_result(payload: bytes) -> tuple[int, list[Waiter]]:

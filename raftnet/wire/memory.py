@@ -8,24 +8,24 @@ from typing import NamedTuple
 
 from raftnet.wire.requests import check_end, unpack_flag, unpack_head
 
-_REPLY = struct.Struct(">QQB")      # used, limit, full
-_DISK = struct.Struct(">QQQ")       # free, needed, disk id; optional, after the fields above
+_REPLY = struct.Struct(">QQB")  # used, limit, full
+_DISK = struct.Struct(">QQQ")  # free, needed, disk id; optional, after the fields above
 
 
 class MemoryUse(NamedTuple):
     """What a node says of its memory."""
 
-    used: int           # bytes
-    limit: int          # bytes; 0: not known
-    full: bool          # it leads, and refuses what would make queues and keys hold more
+    used: int  # bytes
+    limit: int  # bytes; 0: not known
+    full: bool  # it leads, and refuses what would make queues and keys hold more
 
 
 class DiskUse(NamedTuple):
     """A node's report about the disk with its data directory."""
 
-    free: int           # bytes
-    needed: int         # free bytes that its next snapshot needs
-    disk_id: int        # equal on nodes that share a disk; 0: unknown
+    free: int  # bytes
+    needed: int  # free bytes that its next snapshot needs
+    disk_id: int  # equal on nodes that share a disk; 0: unknown
 
 
 def decode_memory(body: bytes) -> None:

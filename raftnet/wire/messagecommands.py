@@ -26,10 +26,10 @@ class IdOutcome(IntEnum):
     """How the command ended for one id. Part of the protocol: never renumber."""
 
     DONE = 0
-    UNKNOWN = 1             # the queue has no such message
+    UNKNOWN = 1  # the queue has no such message
     LEASED = 2
-    READY = 3               # only of PROMOTE and PROMOTE_WITH
-    BEHIND = 4              # the same
+    READY = 3  # only of PROMOTE and PROMOTE_WITH
+    BEHIND = 4  # the same
 
 
 class NewDelay(NamedTuple):
@@ -55,8 +55,9 @@ def encode_promote(queue: bytes, ids: Sequence[int], delay: NewDelay = NO_DELAY)
 
 
 def _encode(operation: Operation, queue: bytes, ids: Sequence[int], delay: bytes = b"") -> bytes:
-    return fields.encode_command(operation, fields.encode_name(queue), delay,
-                                 struct.pack(f">I{len(ids)}Q", len(ids), *ids))
+    return fields.encode_command(
+        operation, fields.encode_name(queue), delay, struct.pack(f">I{len(ids)}Q", len(ids), *ids)
+    )
 
 
 def decode_ids(command: bytes) -> tuple[bytes, tuple[int, ...]]:

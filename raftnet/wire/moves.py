@@ -23,24 +23,24 @@ from raftnet.wire.shards import (
 )
 from raftnet.wire.slots import SLOTS
 
-INSTALLED = 0xFFFF_FFFF     # the result of a CHUNK, in the place of the next chunk's number
-KEY_PADDING = 50            # in the size of a key: PACK needs the memory, but the parcel lacks it
+INSTALLED = 0xFFFF_FFFF  # the result of a CHUNK, in the place of the next chunk's number
+KEY_PADDING = 50  # in the size of a key: PACK needs the memory, but the parcel lacks it
 
-_PACK = Struct(">BHQ")              # target, count, limit
-_PACKED = Struct(">QH")             # size, obstacles
-_OBSTACLE = Struct(">BQ")           # reason, size
+_PACK = Struct(">BHQ")  # target, count, limit
+_PACKED = Struct(">QH")  # size, obstacles
+_OBSTACLE = Struct(">BQ")  # reason, size
 _ROOM, _TOTALS = Struct(">QQQ"), Struct(">5I")
-_SLOT = Struct(">HHQQ")             # slot, group, size, objects
+_SLOT = Struct(">HHQQ")  # slot, group, size, objects
 _U16, _U32 = Struct(">H"), Struct(">I")
 
 
 class Reason(IntEnum):
     """Why PACK left slots behind. Part of the protocol: never renumber."""
 
-    PARCEL = 1          # the source still has a parcel
-    OLD_LEASE = 2       # the queue has a lease from before the cluster was sharded
-    LINK = 3            # the queue is linked with another, whose slot would not go along
-    SIZE = 4            # the slots exceed the limit
+    PARCEL = 1  # the source still has a parcel
+    OLD_LEASE = 2  # the queue has a lease from before the cluster was sharded
+    LINK = 3  # the queue is linked with another, whose slot would not go along
+    SIZE = 4  # the slots exceed the limit
 
 
 class Obstacle(NamedTuple):
@@ -48,15 +48,15 @@ class Obstacle(NamedTuple):
 
     reason: Reason
     name: bytes = b""
-    other: bytes = b""      # LINK: the other queue
-    size: int = 0           # SIZE: the estimate
+    other: bytes = b""  # LINK: the other queue
+    size: int = 0  # SIZE: the estimate
 
 
 class Packed(NamedTuple):
     """The result of PACK."""
 
-    slots: int              # the set that was packed; 0: nothing was changed
-    size: int               # of the parcel
+    slots: int  # the set that was packed; 0: nothing was changed
+    size: int  # of the parcel
     obstacles: list[Obstacle]
 
 
@@ -73,8 +73,8 @@ class Totals(NamedTuple):
 class Load(NamedTuple):
     """The parcel size, memory and totals that a move of some items needs."""
 
-    size: int = 0           # in a parcel, at most
-    objects: int = 0        # bytes of memory, in addition to the data
+    size: int = 0  # in a parcel, at most
+    objects: int = 0  # bytes of memory, in addition to the data
     totals: Totals = Totals()
 
     @property
@@ -84,33 +84,36 @@ class Load(NamedTuple):
 
     def plus(self, other: "Load") -> "Load":
         """Return the load of both together."""
-        return Load(self.size + other.size, self.objects + other.objects,
-                    Totals._make(map(add, self.totals, other.totals)))
+        return Load(
+            self.size + other.size,
+            self.objects + other.objects,
+            Totals._make(map(add, self.totals, other.totals)),
+        )
 
 
 class SlotLoad(NamedTuple):
     """A slot that holds anything, or is linked."""
 
     slot: int
-    group: int              # the lowest of the slots that can only move together with it
+    group: int  # the lowest of the slots that can only move together with it
     load: Load
-    name: bytes             # of its largest item
-    old_lease: bytes        # a queue with a lease from before the cluster was sharded, or empty
+    name: bytes  # of its largest item
+    old_lease: bytes  # a queue with a lease from before the cluster was sharded, or empty
 
 
 class Room(NamedTuple):
     """The bytes that every voter of a shard has for a move."""
 
-    parcel: int = 0         # the largest parcel that it can make
-    memory: int = 0         # below its warning level
-    disk: int = 0           # the largest parcel that leaves its disk below the warning level
+    parcel: int = 0  # the largest parcel that it can make
+    memory: int = 0  # below its warning level
+    disk: int = 0  # the largest parcel that leaves its disk below the warning level
 
 
 class Sizes(NamedTuple):
     """The result of SIZES."""
 
     room: Room
-    left: Totals            # how many more it may hold
+    left: Totals  # how many more it may hold
     slots: list[SlotLoad]
 
 
@@ -131,8 +134,9 @@ def _take_set(data: bytes, offset: int) -> tuple[int, int]:
 
 def encode_sizes(slots: int) -> bytes:
     """Return a SIZES, which reads the shard's room and the loads of its own slots in the set."""
-    return fields.encode_command(Operation.SIZES, fields.encode_text(
-        slots.to_bytes(SET_BYTES).lstrip(b"\0")))
+    return fields.encode_command(
+        Operation.SIZES, fields.encode_text(slots.to_bytes(SET_BYTES).lstrip(b"\0"))
+    )
 
 
 def decode_sizes(command: bytes) -> int:
@@ -146,15 +150,25 @@ def decode_sizes(command: bytes) -> int:
 
 def encode_sizes_result(sizes: Sizes) -> bytes:
     """Return the result of a SIZES."""
-    return b"".join((
-        _ROOM.pack(*sizes.room), _TOTALS.pack(*sizes.left), _U16.pack(len(sizes.slots)),
-        *(_SLOT.pack(slot, group, *load[:2]) + _TOTALS.pack(*load.totals) + fields.encode_text(name)
-          + fields.encode_text(old_lease) for slot, group, load, name, old_lease in sizes.slots)))
+    return b"".join(
+        (
+            _ROOM.pack(*sizes.room),
+            _TOTALS.pack(*sizes.left),
+            _U16.pack(len(sizes.slots)),
+            *(
+                _SLOT.pack(slot, group, *load[:2])
+                + _TOTALS.pack(*load.totals)
+                + fields.encode_text(name)
+                + fields.encode_text(old_lease)
+                for slot, group, load, name, old_lease in sizes.slots
+            ),
+        )
+    )
 
 
 def with_room(payload: bytes, room: Room) -> bytes:
     """Return the result of a SIZES with this room, which is no part of the replicated state."""
-    return _ROOM.pack(*room) + payload[_ROOM.size:]
+    return _ROOM.pack(*room) + payload[_ROOM.size :]
 
 
 def decode_sizes_result(payload: bytes) -> Sizes:
@@ -176,8 +190,9 @@ def decode_sizes_result(payload: bytes) -> Sizes:
 def encode_pack(slots: int, target: int, count: int, limit: int) -> bytes:
     """Return a PACK of the shard's own slots in the set: of all or none of them, or else of up to
     `count`. `limit` is the largest estimated size."""
-    return fields.encode_command(Operation.PACK, _encode_set(slots),
-                                 _PACK.pack(target, count, limit))
+    return fields.encode_command(
+        Operation.PACK, _encode_set(slots), _PACK.pack(target, count, limit)
+    )
 
 
 def decode_pack(command: bytes) -> tuple[int, int, int, int]:
@@ -197,9 +212,14 @@ def limited(commands: bytes, limit: int) -> bytes:
 
 def encode_packed(packed: Packed) -> bytes:
     """Return the result of a PACK."""
-    return _encode_set(packed.slots) + _PACKED.pack(packed.size, len(packed.obstacles)) + b"".join(
-        _OBSTACLE.pack(reason, size) + fields.encode_text(name) + fields.encode_text(other)
-        for reason, name, other, size in packed.obstacles)
+    return (
+        _encode_set(packed.slots)
+        + _PACKED.pack(packed.size, len(packed.obstacles))
+        + b"".join(
+            _OBSTACLE.pack(reason, size) + fields.encode_text(name) + fields.encode_text(other)
+            for reason, name, other, size in packed.obstacles
+        )
+    )
 
 
 def decode_packed(payload: bytes) -> Packed:

@@ -25,24 +25,24 @@ STEADY_SINCE = 5
 class Per(Enum):
     """The unit in which machine/cost.py counts the work of a command."""
 
-    BYTE = auto()       # never more work than the size of the command suggests
-    COMMAND = auto()    # a fixed amount; its request is always counted in full
-    ENQUEUED = auto()   # each message in the command
-    RECEIPT = auto()    # each receipt in the command
-    READY = auto()      # each ready message of the queue, up to the count after the queue's name
-    RECEIVED = auto()   # like READY, and each message that a RECEIVE may skip or make a dead letter
-    HELD = auto()       # like READY, including delayed and leased messages
-    MOVED = auto()      # each dead letter that may be moved, up to the limit that ends the command
-    SCANNED = auto()    # like MOVED, and each message that REDRIVE_WITH may skip
-    LISTED = auto()     # each row of a listing, up to the limit that ends the command
-    FILTERED = auto()   # like LISTED, and each subscription that a prefix may hide
-    SUBSCRIBED = auto()     # a copy of each message that the request enqueues afterwards
-    FREED = auto()      # each message that a queue's limits have kept from its waiters
-    TICKED = auto()     # each copy of a schedule's message
-    ID = auto()         # each message id in the command, and the way to it in a long queue
-    PAGE = auto()       # each message that one page may examine
-    WAITER = auto()     # each waiter of the queue, up to the limit that ends the command
-    STATE = auto()      # as much as the whole state may hold, so always in the background
+    BYTE = auto()  # never more work than the size of the command suggests
+    COMMAND = auto()  # a fixed amount; its request is always counted in full
+    ENQUEUED = auto()  # each message in the command
+    RECEIPT = auto()  # each receipt in the command
+    READY = auto()  # each ready message of the queue, up to the count after the queue's name
+    RECEIVED = auto()  # like READY, and each message that a RECEIVE may skip or make a dead letter
+    HELD = auto()  # like READY, including delayed and leased messages
+    MOVED = auto()  # each dead letter that may be moved, up to the limit that ends the command
+    SCANNED = auto()  # like MOVED, and each message that REDRIVE_WITH may skip
+    LISTED = auto()  # each row of a listing, up to the limit that ends the command
+    FILTERED = auto()  # like LISTED, and each subscription that a prefix may hide
+    SUBSCRIBED = auto()  # a copy of each message that the request enqueues afterwards
+    FREED = auto()  # each message that a queue's limits have kept from its waiters
+    TICKED = auto()  # each copy of a schedule's message
+    ID = auto()  # each message id in the command, and the way to it in a long queue
+    PAGE = auto()  # each message that one page may examine
+    WAITER = auto()  # each waiter of the queue, up to the limit that ends the command
+    STATE = auto()  # as much as the whole state may hold, so always in the background
 
 
 class Cost(NamedTuple):
@@ -50,50 +50,50 @@ class Cost(NamedTuple):
 
     per: Per
     weight: int = 0
-    special_weight: int = 0     # replaces `weight` if the queue is not ordinary
+    special_weight: int = 0  # replaces `weight` if the queue is not ordinary
 
 
 class Memory(Enum):
     """The effect on memory that node/capacity/memorygrowth.py estimates."""
 
-    NONE = auto()       # stores at most a small reply
-    ADDS = auto()       # stores messages, once for each subscriber
-    TICKS = auto()      # like ADDS, with the message of a schedule
-    TAKES = auto()      # returns messages, and may store their leases or a wait
-    READS = auto()      # its reply, which a session stores, may be as large as any
-    GETS = auto()       # returns the value of its key
-    RETURNS = auto()    # adds an event to the history of each message of its receipts
-    RESUMES = auto()    # like RETURNS, and may store a lease for each receipt
-    REDRIVES = auto()   # moves messages, up to the limit after the name of the other queue
-    PROMOTES = auto()   # moves the message of each id
-    ACKS = auto()       # frees the messages of its receipts
-    STORES = auto()     # like ACKS, and stores the result of a job
-    PUTS = auto()       # stores a value, and frees the old value of its key
-    DELETES = auto()    # frees the value of its key
-    PLANS = auto()      # stores a schedule, and frees the one that it replaces
-    LINKS = auto()      # stores a subscription if it is new
-    CONFIGURES = auto()     # stores settings, and their queue if it is new
-    PACKS = auto()      # stores a parcel, up to the limit that ends the command
-    RECORDS = auto()    # stores or returns a few times its size, such as a token; never refused
+    NONE = auto()  # stores at most a small reply
+    ADDS = auto()  # stores messages, once for each subscriber
+    TICKS = auto()  # like ADDS, with the message of a schedule
+    TAKES = auto()  # returns messages, and may store their leases or a wait
+    READS = auto()  # its reply, which a session stores, may be as large as any
+    GETS = auto()  # returns the value of its key
+    RETURNS = auto()  # adds an event to the history of each message of its receipts
+    RESUMES = auto()  # like RETURNS, and may store a lease for each receipt
+    REDRIVES = auto()  # moves messages, up to the limit after the name of the other queue
+    PROMOTES = auto()  # moves the message of each id
+    ACKS = auto()  # frees the messages of its receipts
+    STORES = auto()  # like ACKS, and stores the result of a job
+    PUTS = auto()  # stores a value, and frees the old value of its key
+    DELETES = auto()  # frees the value of its key
+    PLANS = auto()  # stores a schedule, and frees the one that it replaces
+    LINKS = auto()  # stores a subscription if it is new
+    CONFIGURES = auto()  # stores settings, and their queue if it is new
+    PACKS = auto()  # stores a parcel, up to the limit that ends the command
+    RECORDS = auto()  # stores or returns a few times its size, such as a token; never refused
 
 
 class Field(Enum):
     """An argument of a command, as node/auth/prefixes.py checks it for a token with a prefix."""
 
-    NAME = auto()           # the name of a queue or a key
+    NAME = auto()  # the name of a queue or a key
     NAME_OR_EMPTY = auto()  # a text that names a second queue unless it is empty
-    PREFIX = auto()         # a text that the listed keys start with
-    RECEIPTS = auto()       # receipts, up to the end of the command
-    SETTINGS = auto()       # the settings of a CONFIGURE, which may name a dead-letter queue
-    TEXT = auto()           # a text that names nothing
-    U64 = auto()            # a number that names nothing
-    RESULT = auto()         # a flag and counted bytes that name nothing
+    PREFIX = auto()  # a text that the listed keys start with
+    RECEIPTS = auto()  # receipts, up to the end of the command
+    SETTINGS = auto()  # the settings of a CONFIGURE, which may name a dead-letter queue
+    TEXT = auto()  # a text that names nothing
+    U64 = auto()  # a number that names nothing
+    RESULT = auto()  # a flag and counted bytes that name nothing
 
 
 class Rule(NamedTuple):
     """The tokens that may send an operation or a kind of frame (node/auth/rights.py)."""
 
-    role: Role              # the lowest; a REQUEST needs WRITE whatever its commands are
+    role: Role  # the lowest; a REQUEST needs WRITE whatever its commands are
     # The arguments in order, up to the last that names something. None: forbidden with a prefix.
     fields: tuple[Field, ...] | None = None
 
@@ -109,31 +109,31 @@ _NAMED = _on(Field.NAME)
 class ServedBy(Enum):
     """The shard that executes an operation (slots.py)."""
 
-    OWNER = auto()      # of the names and receipts in `Rule.fields`, or in the commands of a list
-    FIRST = auto()      # shard 1, or the shard that took its place
-    ALL = auto()        # only a shard that owns every slot; a client asks each shard for its part
-    ANY = auto()        # the one that receives it
+    OWNER = auto()  # of the names and receipts in `Rule.fields`, or in the commands of a list
+    FIRST = auto()  # shard 1, or the shard that took its place
+    ALL = auto()  # only a shard that owns every slot; a client asks each shard for its part
+    ANY = auto()  # the one that receives it
 
 
 class Row(NamedTuple):
     """The facts about one operation. A list also has the cost, memory and rules of its commands."""
 
-    number: int                 # part of the protocol: never renumber
-    since: int                  # the version of the replicated state that introduces it
-    display_name: str           # in `request_log`
+    number: int  # part of the protocol: never renumber
+    since: int  # the version of the replicated state that introduces it
+    display_name: str  # in `request_log`
     cost: Cost
     memory: Memory
     rule: Rule
-    newer_form: int = 0         # the operation with the same arguments and a fuller result
-    reads: bool = False         # changes nothing, so it is allowed in a READ
-    waits: bool = False         # may wait for messages
-    takes: bool = False         # returns messages that nobody else gets
-    leases: bool = False        # takes them only for a time
-    is_list: bool = False       # contains other commands
-    may_miss: bool = False      # `request_log` shows the status EMPTY as "nothing"
-    hidden: bool = False        # has no line in `request_log`
-    timed: bool = False         # the result begins with the replicated time, which a READ updates
-    relieves: bool = False      # can end an overload, so it may open a session beyond the limits
+    newer_form: int = 0  # the operation with the same arguments and a fuller result
+    reads: bool = False  # changes nothing, so it is allowed in a READ
+    waits: bool = False  # may wait for messages
+    takes: bool = False  # returns messages that nobody else gets
+    leases: bool = False  # takes them only for a time
+    is_list: bool = False  # contains other commands
+    may_miss: bool = False  # `request_log` shows the status EMPTY as "nothing"
+    hidden: bool = False  # has no line in `request_log`
+    timed: bool = False  # the result begins with the replicated time, which a READ updates
+    relieves: bool = False  # can end an overload, so it may open a session beyond the limits
     served_by: ServedBy = ServedBy.OWNER
 
 

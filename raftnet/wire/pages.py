@@ -14,7 +14,7 @@ Cursor = tuple[bytes, bytes]
 Row = TypeVar("Row")
 
 START: Cursor = (b"", b"")
-ROWS_MAX = 1_000            # the highest limit of a command that has a cursor
+ROWS_MAX = 1_000  # the highest limit of a command that has a cursor
 _HEAD = struct.Struct(">?I")
 HEAD_BYTES = _HEAD.size
 
@@ -36,8 +36,9 @@ def encode_page(more: bool, encoded_rows: list[bytes]) -> bytes:
     return _HEAD.pack(more, len(encoded_rows)) + b"".join(encoded_rows)
 
 
-def decode_page(payload: bytes,
-                take_row: Callable[[bytes, int], tuple[Row, int]]) -> tuple[bool, list[Row]]:
+def decode_page(
+    payload: bytes, take_row: Callable[[bytes, int], tuple[Row, int]]
+) -> tuple[bool, list[Row]]:
     """Return whether more rows follow the last one, and the rows."""
     (more, count), offset = fields.take(_HEAD, payload, 0)
     rows = []

@@ -15,12 +15,12 @@ from raftnet.wire import fields, queuecommands, queueresults
 from raftnet.wire.operations import Operation
 from raftnet.wire.queueresults import Event
 
-LATE, BATCH = 1, 2      # the options of a RECEIVE; part of the protocol
+LATE, BATCH = 1, 2  # the options of a RECEIVE; part of the protocol
 OPTIONS_MAX = LATE | BATCH
-_LEASE = struct.Struct(">IIQ")      # count, wait, lease
+_LEASE = struct.Struct(">IIQ")  # count, wait, lease
 _U64 = struct.Struct(">Q")
-_HEAD = struct.Struct(">QI")        # of a result: the time, the count
-_BODY_AT = 28           # in a row, after the id, the delivery, the deliveries and the enqueue time
+_HEAD = struct.Struct(">QI")  # of a result: the time, the count
+_BODY_AT = 28  # in a row, after the id, the delivery, the deliveries and the enqueue time
 _NO_TAGS = bytes(9)
 
 
@@ -29,8 +29,8 @@ class Settle(NamedTuple):
 
     queue: bytes
     receipts: list[tuple[int, int]]
-    lease_ms: int | None        # None acknowledges the messages, and 0 returns them
-    reason: bytes = b""         # for the history of returned messages
+    lease_ms: int | None  # None acknowledges the messages, and 0 returns them
+    reason: bytes = b""  # for the history of returned messages
 
 
 class Past(NamedTuple):
@@ -40,12 +40,17 @@ class Past(NamedTuple):
     history: tuple[Event, ...]
 
 
-def encode_receive(queue: bytes, count: int, wait_ms: int, lease_ms: int, consumer: bytes,
-                   options: int) -> bytes:
+def encode_receive(
+    queue: bytes, count: int, wait_ms: int, lease_ms: int, consumer: bytes, options: int
+) -> bytes:
     """Return a RECEIVE. Its result is that of a LEASE_WITH."""
     return fields.encode_command(
-        Operation.RECEIVE, fields.encode_name(queue), _LEASE.pack(count, wait_ms, lease_ms),
-        fields.encode_text(consumer), bytes((options,)))
+        Operation.RECEIVE,
+        fields.encode_name(queue),
+        _LEASE.pack(count, wait_ms, lease_ms),
+        fields.encode_text(consumer),
+        bytes((options,)),
+    )
 
 
 def decode_receive(command: bytes) -> tuple[bytes, int, int, int, bytes, int]:
@@ -59,9 +64,13 @@ def decode_receive(command: bytes) -> tuple[bytes, int, int, int, bytes, int]:
 def encode_settle(settle: Settle) -> bytes:
     """Return a SETTLE. Its result is that of an ACK."""
     return fields.encode_command(
-        Operation.SETTLE, fields.encode_name(settle.queue), bytes((settle.lease_ms is None,)),
-        _U64.pack(settle.lease_ms or 0), fields.encode_text(settle.reason),
-        queuecommands.encode_receipts(settle.receipts))
+        Operation.SETTLE,
+        fields.encode_name(settle.queue),
+        bytes((settle.lease_ms is None,)),
+        _U64.pack(settle.lease_ms or 0),
+        fields.encode_text(settle.reason),
+        queuecommands.encode_receipts(settle.receipts),
+    )
 
 
 def decode_settle(command: bytes) -> Settle:
@@ -72,8 +81,12 @@ def decode_settle(command: bytes) -> Settle:
     reason, offset = fields.take_text(command, offset)
     if acknowledges and lease_ms:
         raise MalformedError("SETTLE: an acknowledgement must have a lease_ms of 0")
-    return Settle(queue, queuecommands.take_receipts(command, offset),
-                  None if acknowledges else lease_ms, reason)
+    return Settle(
+        queue,
+        queuecommands.take_receipts(command, offset),
+        None if acknowledges else lease_ms,
+        reason,
+    )
 
 
 def encode_row_end(tags: bytes, origin: bytes, history: tuple[Event, ...]) -> bytes:
@@ -87,7 +100,7 @@ def decode_pasts(payload: bytes) -> tuple[int, list[Past]]:
     pasts = []
     while offset < len(payload):
         row, offset = fields.take_counted(payload, offset)
-        _, at = fields.take_text(row, fields.take_counted(row, _BODY_AT)[1])        # the group
+        _, at = fields.take_text(row, fields.take_counted(row, _BODY_AT)[1])  # the group
         origin, at = fields.take_text(row, at + _U64.size)
         pasts.append(Past(origin, queueresults.take_history(row, at)[0]))
     return now_ms, pasts

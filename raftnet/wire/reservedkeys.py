@@ -18,15 +18,15 @@ class Protection(enum.Enum):
     """When `kv delete --prefix` must keep a key."""
 
     NEVER = enum.auto()
-    ALWAYS = enum.auto()            # the key exists for the sake of an unfinished job
-    WHILE_NEEDED = enum.auto()      # until its job has ended, and a parent has read the result
+    ALWAYS = enum.auto()  # the key exists for the sake of an unfinished job
+    WHILE_NEEDED = enum.auto()  # until its job has ended, and a parent has read the result
 
 
 class KeyFamily(NamedTuple):
     """All keys with the same purpose."""
 
-    folder: str             # the text between the owner and the name, with its slashes
-    name_pattern: str       # a regular expression
+    folder: str  # the text between the owner and the name, with its slashes
+    name_pattern: str  # a regular expression
     protection: Protection
 
     def key(self, owner: str, name: int | str = "") -> str:
@@ -45,7 +45,7 @@ class KeyFamily(NamedTuple):
 
 _ID = "[0-9]+"
 _ID_AND_SUBKEY = "[0-9]+(?:/.*)?"
-DIGEST_LENGTH = 18      # so that a key fits beside the longest name of a job queue
+DIGEST_LENGTH = 18  # so that a key fits beside the longest name of a job queue
 _DIGEST = f"[A-Za-z0-9_-]{{{DIGEST_LENGTH}}}"
 _HEX_8 = "[0-9a-f]{8}"
 
@@ -84,7 +84,7 @@ CELERY_BINDING = KeyFamily("/exchange-bindings/", ".+", Protection.NEVER)
 # Collected from the definitions above, so that a new family cannot be forgotten.
 FAMILIES = [value for value in globals().values() if isinstance(value, KeyFamily)]
 
-ZATT_PREFIX = b"zatt/"      # of the items of zatt's dictionary, which have no owner
+ZATT_PREFIX = b"zatt/"  # of the items of zatt's dictionary, which have no owner
 
 
 class JobKeys(NamedTuple):
@@ -142,8 +142,9 @@ class JobKeys(NamedTuple):
             encoded = name.encode(errors="ignore")
             if 0 < len(encoded) <= bytes_max and encoded.decode() == name:
                 return prefix + encoded
-        raise MalformedError(f"an event's name must be text of 1 to {bytes_max} bytes in UTF-8, "
-                             f"not {name!r:.100}")
+        raise MalformedError(
+            f"an event's name must be text of 1 to {bytes_max} bytes in UTF-8, not {name!r:.100}"
+        )
 
     @property
     def awaited(self) -> str:

@@ -19,8 +19,8 @@ from raftnet.wire.operations import Operation
 from raftnet.wire.pages import START, Cursor
 
 TICK_PLACEHOLDER = b"{tick}"
-_OPTIONS = struct.Struct(">BQ")     # priority, time to live
-_TIMES = struct.Struct(">QQQi")     # version, two Unix times, a UTC offset
+_OPTIONS = struct.Struct(">BQ")  # priority, time to live
+_TIMES = struct.Struct(">QQQi")  # version, two Unix times, a UTC offset
 _U32 = struct.Struct(">I")
 
 
@@ -29,16 +29,16 @@ class Schedule(NamedTuple):
 
     queue: bytes
     name: bytes
-    rule: bytes = b""       # "every 60s" or five cron fields; empty in a command that removes it
-    zone: bytes = b""       # such as "Europe/Berlin"
+    rule: bytes = b""  # "every 60s" or five cron fields; empty in a command that removes it
+    zone: bytes = b""  # such as "Europe/Berlin"
     group: bytes = b""
     priority: int = 0
     ttl_ms: int = 0
-    message: bytes = b""    # always empty in the result of SCHEDULES
-    version: int = 0        # the index of the entry that set its rule and zone
-    last_s: int = 0         # Unix time of the last tick; 0: none yet
-    next_s: int = 0         # Unix time of the next tick; 0: not planned yet
-    offset_s: int = 0       # the zone's UTC offset at `next_s`
+    message: bytes = b""  # always empty in the result of SCHEDULES
+    version: int = 0  # the index of the entry that set its rule and zone
+    last_s: int = 0  # Unix time of the last tick; 0: none yet
+    next_s: int = 0  # Unix time of the next tick; 0: not planned yet
+    offset_s: int = 0  # the zone's UTC offset at `next_s`
 
 
 class Tick(NamedTuple):
@@ -47,22 +47,32 @@ class Tick(NamedTuple):
     queue: bytes
     name: bytes
     version: int
-    next_s: int             # as the leader found it; 0 only plans
+    next_s: int  # as the leader found it; 0 only plans
     following_s: int
-    offset_s: int           # the zone's UTC offset at `following_s`
+    offset_s: int  # the zone's UTC offset at `following_s`
 
 
 def send_of(schedule: Schedule, tick_s: int) -> Send:
     """Return the enqueue of a tick at that Unix time."""
-    return Send(schedule.queue, [schedule.message.replace(TICK_PLACEHOLDER, b"%d" % tick_s)],
-                schedule.priority, ttl_ms=schedule.ttl_ms, group=schedule.group)
+    return Send(
+        schedule.queue,
+        [schedule.message.replace(TICK_PLACEHOLDER, b"%d" % tick_s)],
+        schedule.priority,
+        ttl_ms=schedule.ttl_ms,
+        group=schedule.group,
+    )
 
 
 def _encode_definition(schedule: Schedule) -> bytes:
-    return b"".join((
-        fields.encode_name(schedule.queue), fields.encode_name(schedule.name),
-        *map(fields.encode_text, (schedule.rule, schedule.zone, schedule.group)),
-        _OPTIONS.pack(schedule.priority, schedule.ttl_ms), fields.encode_counted(schedule.message)))
+    return b"".join(
+        (
+            fields.encode_name(schedule.queue),
+            fields.encode_name(schedule.name),
+            *map(fields.encode_text, (schedule.rule, schedule.zone, schedule.group)),
+            _OPTIONS.pack(schedule.priority, schedule.ttl_ms),
+            fields.encode_counted(schedule.message),
+        )
+    )
 
 
 def _take_definition(data: bytes, offset: int) -> tuple[Schedule, int]:
@@ -88,11 +98,13 @@ def decode_schedule(command: bytes) -> Schedule:
     return schedule
 
 
-def encode_schedules(prefix: bytes = b"", after: Cursor = START,
-                     limit: int = pages.ROWS_MAX) -> bytes:
+def encode_schedules(
+    prefix: bytes = b"", after: Cursor = START, limit: int = pages.ROWS_MAX
+) -> bytes:
     """Return a SCHEDULES, which lists the schedules of the queues that start with the prefix."""
-    return fields.encode_command(Operation.SCHEDULES, fields.encode_text(prefix),
-                                 pages.encode_pair(after), _U32.pack(limit))
+    return fields.encode_command(
+        Operation.SCHEDULES, fields.encode_text(prefix), pages.encode_pair(after), _U32.pack(limit)
+    )
 
 
 def decode_schedules(command: bytes) -> tuple[bytes, Cursor, int]:
@@ -104,8 +116,9 @@ def decode_schedules(command: bytes) -> tuple[bytes, Cursor, int]:
 
 def encode_schedule_get(queue: bytes, name: bytes) -> bytes:
     """Return a SCHEDULE_GET. Its result is a page with that schedule and its message, or none."""
-    return fields.encode_command(Operation.SCHEDULE_GET, fields.encode_name(queue),
-                                 fields.encode_name(name))
+    return fields.encode_command(
+        Operation.SCHEDULE_GET, fields.encode_name(queue), fields.encode_name(name)
+    )
 
 
 def decode_schedule_get(command: bytes) -> Cursor:
@@ -119,15 +132,17 @@ def decode_schedule_get(command: bytes) -> Cursor:
 def encode_row(schedule: Schedule) -> bytes:
     """Return a schedule as it is written in the result of SCHEDULES and in a snapshot."""
     return _encode_definition(schedule) + _TIMES.pack(
-        schedule.version, schedule.last_s, schedule.next_s, schedule.offset_s)
+        schedule.version, schedule.last_s, schedule.next_s, schedule.offset_s
+    )
 
 
 def take_row(data: bytes, offset: int) -> tuple[Schedule, int]:
     """Return the row at `offset`, and the offset after it."""
     schedule, offset = _take_definition(data, offset)
     (version, last_s, next_s, offset_s), offset = fields.take(_TIMES, data, offset)
-    return schedule._replace(version=version, last_s=last_s, next_s=next_s,
-                             offset_s=offset_s), offset
+    return schedule._replace(
+        version=version, last_s=last_s, next_s=next_s, offset_s=offset_s
+    ), offset
 
 
 def decode_schedules_result(payload: bytes) -> tuple[bool, list[Schedule]]:
@@ -137,8 +152,12 @@ def decode_schedules_result(payload: bytes) -> tuple[bool, list[Schedule]]:
 
 def encode_tick(tick: Tick) -> bytes:
     """Return a TICK, which only the leader's own session may send."""
-    return fields.encode_command(Operation.TICK, fields.encode_name(tick.queue),
-                                 fields.encode_name(tick.name), _TIMES.pack(*tick[2:]))
+    return fields.encode_command(
+        Operation.TICK,
+        fields.encode_name(tick.queue),
+        fields.encode_name(tick.name),
+        _TIMES.pack(*tick[2:]),
+    )
 
 
 def decode_tick(command: bytes) -> Tick:

@@ -21,15 +21,15 @@ CHUNK_BYTES = 512 * 1024
 ALL_SLOTS = (1 << SLOTS) - 1
 SET_BYTES = SLOTS // 8
 EPOCH_MAX = 0xFFFF_FFFF
-LOST_ID = b"\xff" * 16      # listed as the cluster id of a shard that was given up
+LOST_ID = b"\xff" * 16  # listed as the cluster id of a shard that was given up
 
-_MAP = Struct(">16sQB")             # store id, version, shards
-_SHARD = Struct(">16sB")            # cluster id, is removed
-_RUN = Struct(">HBI")               # so many slots in a row have this owner and epoch
-_LABEL = Struct(">16sBBQQQI")       # store id, source, target, entry, time, size, checksum
-_ROW = Struct(">HI")                # slot, epoch
-_VIEW = Struct(">QBQI")             # time, number, since, token serial
-_TAKE_OVER = Struct(">QQ")          # counter, entry
+_MAP = Struct(">16sQB")  # store id, version, shards
+_SHARD = Struct(">16sB")  # cluster id, is removed
+_RUN = Struct(">HBI")  # so many slots in a row have this owner and epoch
+_LABEL = Struct(">16sBBQQQI")  # store id, source, target, entry, time, size, checksum
+_ROW = Struct(">HI")  # slot, epoch
+_VIEW = Struct(">QBQI")  # time, number, since, token serial
+_TAKE_OVER = Struct(">QQ")  # counter, entry
 _U8, _U16, _U64 = Struct(">B"), Struct(">H"), Struct(">Q")
 
 
@@ -59,9 +59,9 @@ class Shard(NamedTuple):
 class ShardMap(NamedTuple):
     """The shards of a store, and the owner of each slot. The default is an unsharded cluster's."""
 
-    store_id: bytes = bytes(16)         # the cluster id that shard 1 had when it became a shard
-    version: int = 0                    # of `shards`; the shard `first` has the master copy
-    shards: tuple[Shard, ...] = ()      # shard 1 comes first
+    store_id: bytes = bytes(16)  # the cluster id that shard 1 had when it became a shard
+    version: int = 0  # of `shards`; the shard `first` has the master copy
+    shards: tuple[Shard, ...] = ()  # shard 1 comes first
     owners: bytes = b"\1" * SLOTS
     epochs: tuple[int, ...] = (0,) * SLOTS
 
@@ -76,8 +76,9 @@ class ShardMap(NamedTuple):
         the lowest one that is not removed."""
         if not self.shards or not self.shards[0].is_lost:
             return 1
-        return next((number for number, shard in enumerate(self.shards, 1)
-                     if not shard.is_removed), 1)
+        return next(
+            (number for number, shard in enumerate(self.shards, 1) if not shard.is_removed), 1
+        )
 
     def owner_of(self, slot: int) -> int:
         """Return the number of the shard that owns a real slot or FIRST_SHARD."""
@@ -89,8 +90,11 @@ class ShardMap(NamedTuple):
 
     def in_use(self) -> list[int]:
         """Return the numbers of the shards that are not removed, or still have slots."""
-        return [number for number, shard in enumerate(self.shards, 1)
-                if not shard.is_removed or number in self.owners]
+        return [
+            number
+            for number, shard in enumerate(self.shards, 1)
+            if not shard.is_removed or number in self.owners
+        ]
 
     def with_rows(self, rows: Iterable[tuple[int, int, int]]) -> "ShardMap":
         """Return the map with these rows of (slot, owner, epoch) in the place of its own."""
@@ -106,8 +110,10 @@ class ShardMap(NamedTuple):
         return self._replace(version=newer.version, shards=newer.shards).with_rows(
             (slot, owner, epoch)
             for slot, (owner, epoch) in enumerate(zip(other.owners, other.epochs, strict=True))
-            if epoch > self.epochs[slot] and owner <= len(newer.shards)
-            and receiver not in (owner, self.owners[slot]))
+            if epoch > self.epochs[slot]
+            and owner <= len(newer.shards)
+            and receiver not in (owner, self.owners[slot])
+        )
 
     def learned(self, view: "View") -> "ShardMap":
         """Return a client's map after it has read this view. A lost shard may still be running, so
@@ -124,11 +130,11 @@ class Label(NamedTuple):
     store_id: bytes
     source: int
     target: int
-    entry: int              # the index of the PACK in the source's log
-    packed_ms: int          # the source's replicated time then
+    entry: int  # the index of the PACK in the source's log
+    packed_ms: int  # the source's replicated time then
     size: int
-    checksum: int           # CRC-32 of the parcel
-    rows: tuple[tuple[int, int], ...]       # (slot, its new epoch), in ascending order
+    checksum: int  # CRC-32 of the parcel
+    rows: tuple[tuple[int, int], ...]  # (slot, its new epoch), in ascending order
 
     @property
     def chunks(self) -> int:
@@ -145,11 +151,11 @@ class View(NamedTuple):
     """The result of SHARDS: what one cluster knows about its store."""
 
     now_ms: int
-    number: int             # 0: the cluster is not a shard
-    since_ms: int           # when it became one
+    number: int  # 0: the cluster is not a shard
+    since_ms: int  # when it became one
     token_serial: int
-    is_restored: bool       # from a backup; it serves nothing until a MAP resumes it
-    is_empty: bool          # it holds no queues, keys or schedules
+    is_restored: bool  # from a backup; it serves nothing until a MAP resumes it
+    is_empty: bool  # it holds no queues, keys or schedules
     map: ShardMap
     parcel: Label | None
 
@@ -165,10 +171,15 @@ def encode_map(shard_map: ShardMap) -> bytes:
     """Return the bytes of a map."""
     parts = [_MAP.pack(shard_map.store_id, shard_map.version, len(shard_map.shards))]
     for shard in shard_map.shards:
-        parts += (_SHARD.pack(shard.cluster_id, shard.is_removed),
-                  len(shard.addresses).to_bytes(2), *map(pack_string, shard.addresses))
-    runs = [_RUN.pack(len(list(same)), *row)
-            for row, same in groupby(zip(shard_map.owners, shard_map.epochs, strict=True))]
+        parts += (
+            _SHARD.pack(shard.cluster_id, shard.is_removed),
+            len(shard.addresses).to_bytes(2),
+            *map(pack_string, shard.addresses),
+        )
+    runs = [
+        _RUN.pack(len(list(same)), *row)
+        for row, same in groupby(zip(shard_map.owners, shard_map.epochs, strict=True))
+    ]
     return b"".join((*parts, _U16.pack(len(runs)), *runs))
 
 
@@ -185,12 +196,17 @@ def take_map(data: bytes, offset: int) -> tuple[ShardMap, int]:
             check_address(address)
         shards.append(Shard(cluster_id, tuple(addresses), bool(is_removed)))
     runs, offset = _take_rows(_RUN, data, offset)
-    if (sum(run[0] for run in runs) != SLOTS
-            or not all(1 <= run[1] <= max(count, 1) for run in runs)):
+    if sum(run[0] for run in runs) != SLOTS or not all(
+        1 <= run[1] <= max(count, 1) for run in runs
+    ):
         raise MalformedError("the map does not give each slot an owner from its list of shards")
-    return ShardMap(store_id, version, tuple(shards),
-                    b"".join(bytes((owner,)) * slots for slots, owner, _ in runs),
-                    tuple(epoch for slots, _, epoch in runs for _ in range(slots))), offset
+    return ShardMap(
+        store_id,
+        version,
+        tuple(shards),
+        b"".join(bytes((owner,)) * slots for slots, owner, _ in runs),
+        tuple(epoch for slots, _, epoch in runs for _ in range(slots)),
+    ), offset
 
 
 def _take_rows(layout: Struct, data: bytes, offset: int) -> tuple[list[tuple], int]:
@@ -237,9 +253,15 @@ def encode_shards() -> bytes:
 
 def encode_view(view: View) -> bytes:
     """Return the result of a SHARDS. Like a page of messages, it begins with the time."""
-    return b"".join((_VIEW.pack(*view[:4]), bytes((view.is_restored, view.is_empty)),
-                     encode_map(view.map), bytes((view.parcel is not None,)),
-                     encode_label(view.parcel) if view.parcel else b""))
+    return b"".join(
+        (
+            _VIEW.pack(*view[:4]),
+            bytes((view.is_restored, view.is_empty)),
+            encode_map(view.map),
+            bytes((view.parcel is not None,)),
+            encode_label(view.parcel) if view.parcel else b"",
+        )
+    )
 
 
 def decode_view(payload: bytes) -> View:
@@ -280,16 +302,20 @@ def decode_map_command(command: bytes) -> tuple[int, ShardMap, bool]:
 class Takeover(NamedTuple):
     """The arguments of TAKE_OVER. `seen` is the shard's map on which the decision rests."""
 
-    counter: int            # ids, deliveries and versions continue from at least this number
-    entry: int              # of the parcel that the shard takes back; 0: none
+    counter: int  # ids, deliveries and versions continue from at least this number
+    entry: int  # of the parcel that the shard takes back; 0: none
     seen: ShardMap
-    rows: tuple[tuple[int, int], ...] = ()      # (slot, its new epoch), in ascending order
+    rows: tuple[tuple[int, int], ...] = ()  # (slot, its new epoch), in ascending order
 
 
 def encode_take_over(takeover: Takeover) -> bytes:
     """Return a TAKE_OVER. Its status is EMPTY if the map has changed, or the parcel is gone."""
-    return fields.encode_command(Operation.TAKE_OVER, _TAKE_OVER.pack(*takeover[:2]),
-                                 encode_map(takeover.seen), _encode_rows(takeover.rows))
+    return fields.encode_command(
+        Operation.TAKE_OVER,
+        _TAKE_OVER.pack(*takeover[:2]),
+        encode_map(takeover.seen),
+        _encode_rows(takeover.rows),
+    )
 
 
 def decode_take_over(command: bytes) -> Takeover:

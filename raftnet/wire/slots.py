@@ -16,27 +16,30 @@ from raftnet.wire.fields import take_counted, take_name, take_text
 from raftnet.wire.operations import LISTS, ROWS, Field, Operation, ServedBy, select
 
 SLOTS = 1_024
-FIRST_SHARD = SLOTS         # tokens, and receipts from before the cluster was sharded
-EVERY_SLOT = SLOTS + 1      # a listing without a whole root
-NO_SHARD = SLOTS + 2        # a receipt that every shard answers with MOVED
+FIRST_SHARD = SLOTS  # tokens, and receipts from before the cluster was sharded
+EVERY_SLOT = SLOTS + 1  # a listing without a whole root
+NO_SHARD = SLOTS + 2  # a receipt that every shard answers with MOVED
 
-COUNTER_BITS = 48           # of a delivery; the bits above them hold the slot plus one
+COUNTER_BITS = 48  # of a delivery; the bits above them hold the slot plus one
 COUNTER_MASK = (1 << COUNTER_BITS) - 1
-MOVED_DELIVERY = COUNTER_MASK       # never given; its slot is NO_SHARD
-INDEX_BITS = 45             # of the index of a read or watch; above them is the shard minus one
+MOVED_DELIVERY = COUNTER_MASK  # never given; its slot is NO_SHARD
+INDEX_BITS = 45  # of the index of a read or watch; above them is the shard minus one
 INDEX_MASK = (1 << INDEX_BITS) - 1
 
 SESSION_MARK = b"\xf5RNS"
 _HOME = Struct(">4sH")
-HOME_BYTES = _HOME.size     # the mark and the home, with which a session id may begin
-_SHARD_HOMES = 0x8000       # a home is a slot, or this plus the number of a shard
+HOME_BYTES = _HOME.size  # the mark and the home, with which a session id may begin
+_SHARD_HOMES = 0x8000  # a home is a slot, or this plus the number of a shard
 
-Subject = bytes | int       # a name, or a slot without a name
+Subject = bytes | int  # a name, or a slot without a name
 
 _FIELDS = {row.number: row.rule.fields or () for row in ROWS if row.served_by is ServedBy.OWNER}
-_FIXED = {row.number: slot for row in ROWS
-          for served_by, slot in ((ServedBy.FIRST, FIRST_SHARD), (ServedBy.ALL, EVERY_SLOT))
-          if row.served_by is served_by}
+_FIXED = {
+    row.number: slot
+    for row in ROWS
+    for served_by, slot in ((ServedBy.FIRST, FIRST_SHARD), (ServedBy.ALL, EVERY_SLOT))
+    if row.served_by is served_by
+}
 # The operations whose only subject is the name after the operation's number.
 ONE_NAME = select(lambda row: _FIELDS.get(row.number) == (Field.NAME,))
 _NAME_FIRST = frozenset(number for number, fields in _FIELDS.items() if fields[:1] == (Field.NAME,))
@@ -82,9 +85,11 @@ def subjects_of(command: bytes) -> list[Subject]:
         if command and command[0] in LISTS:
             conditions, pieces = transactions.decode_list(command)
             for condition in conditions:
-                found += (_of_deliveries([condition.delivery])
-                          if isinstance(condition, transactions.LeasedCondition)
-                          else [condition[0]])
+                found += (
+                    _of_deliveries([condition.delivery])
+                    if isinstance(condition, transactions.LeasedCondition)
+                    else [condition[0]]
+                )
         else:
             pieces = [command]
         for piece in pieces:
@@ -96,19 +101,19 @@ def single_slot(data: bytes, start: int) -> int | None:
     """Return the slot whose owner gets the valid command whose length ends at `start`. Returns
     None if the command has no such slot, or if its receipts may have to be split."""
     operation = data[start]
-    if operation in _NAME_FIRST:        # `slot_of` is inlined, because each call comes here
-        name = data[start + 2:start + 2 + data[start + 1]]
+    if operation in _NAME_FIRST:  # `slot_of` is inlined, because each call comes here
+        name = data[start + 2 : start + 2 + data[start + 1]]
         if (end := name.find(b"/", 1)) > 0:
             name = name[:end]
         return crc32(name.removesuffix(b".dead")) % SLOTS
-    if operation in LISTS:              # the first command decides
+    if operation in LISTS:  # the first command decides
         at = start + 5
         if operation == Operation.TRANSACT:
-            for _ in range(int.from_bytes(data[start + 1:at])):     # skip the conditions
-                at += 4 + int.from_bytes(data[at:at + 4])
+            for _ in range(int.from_bytes(data[start + 1 : at])):  # skip the conditions
+                at += 4 + int.from_bytes(data[at : at + 4])
             at += 4
         return single_slot(data, at + 4) if at < len(data) else None
-    command = data[start:start + int.from_bytes(data[start - 4:start])]
+    command = data[start : start + int.from_bytes(data[start - 4 : start])]
     if operation in _WITH_RECEIPTS and len(command) - receipts_at(command) < 2 * _RECEIPT_BYTES:
         slot = slot_of_delivery(int.from_bytes(command[-8:]))
     else:
@@ -129,8 +134,11 @@ def _of_fields(command: bytes) -> Iterator[Subject]:
             if name:
                 yield name
         elif field is Field.SETTINGS:
-            yield from (value for value in queuecommands.decode_configure(command)[1].values()
-                        if value and isinstance(value, bytes))
+            yield from (
+                value
+                for value in queuecommands.decode_configure(command)[1].values()
+                if value and isinstance(value, bytes)
+            )
         elif field is Field.PREFIX:
             yield subject_of_prefix(take_text(command, offset)[0])
         elif field is Field.RECEIPTS:

@@ -13,14 +13,20 @@ from typing import NamedTuple
 from raftnet.wire.fields import encode_text, take, take_text
 from raftnet.wire.requests import pack_string, unpack_flag, unpack_head, unpack_string
 
-NOT_KNOWN = 2**64 - 1           # in the place of a number
+NOT_KNOWN = 2**64 - 1  # in the place of a number
 NUMBERS, LIMITS, PEERS, DURATIONS, QUEUES, ALL_QUEUES = (
-    "numbers", "limits", "peers", "durations", "queues", "all_queues")
+    "numbers",
+    "limits",
+    "peers",
+    "durations",
+    "queues",
+    "all_queues",
+)
 OUTDATED_CALLERS = "outdated_callers"
 EXPIRING_TOKENS = "expiring_tokens"
-EXPIRING_MS = 7 * 86_400_000    # that table has the tokens in use that expire within this time
-DEAD_READY = "dead_ready"       # a column of ALL_QUEUES: the part of `ready` that is in NAME.dead
-OTHER_DEAD_READY = "other_dead_ready"       # the same for dead-letter queues with other names
+EXPIRING_MS = 7 * 86_400_000  # that table has the tokens in use that expire within this time
+DEAD_READY = "dead_ready"  # a column of ALL_QUEUES: the part of `ready` that is in NAME.dead
+OTHER_DEAD_READY = "other_dead_ready"  # the same for dead-letter queues with other names
 
 _PAGE = struct.Struct(">IB")
 _U16 = struct.Struct(">H")
@@ -31,14 +37,14 @@ _U64 = struct.Struct(">Q")
 class Page(NamedTuple):
     """Which queues are to be told."""
 
-    limit: int = 0              # at most so many; 0: none
-    has_ready: bool = False     # only those with ready messages
-    order: str = ""             # one of QUEUE_COLUMNS, the largest number first; "": by name
-    prefix: bytes = b""         # of their names
-    part: bytes = b""           # the same, anywhere in them
-    after: bytes = b""          # only those behind this queue ...
-    after_number: int = 0       # ... which had that number in the column of the order
-    fold_dead: bool = False     # list NAME in place of its dead-letter queue NAME.dead
+    limit: int = 0  # at most so many; 0: none
+    has_ready: bool = False  # only those with ready messages
+    order: str = ""  # one of QUEUE_COLUMNS, the largest number first; "": by name
+    prefix: bytes = b""  # of their names
+    part: bytes = b""  # the same, anywhere in them
+    after: bytes = b""  # only those behind this queue ...
+    after_number: int = 0  # ... which had that number in the column of the order
+    fold_dead: bool = False  # list NAME in place of its dead-letter queue NAME.dead
 
 
 NO_QUEUES = Page()
@@ -49,7 +55,7 @@ class Table(NamedTuple):
 
     name: str
     columns: Sequence[str]
-    rows: Sequence[tuple[bytes, Sequence[int]]]     # name, a number for each column
+    rows: Sequence[tuple[bytes, Sequence[int]]]  # name, a number for each column
 
 
 class Limit(NamedTuple):
@@ -70,15 +76,15 @@ class PeerStatistics(NamedTuple):
 
     address: str
     node_id: int | None = None
-    voter: int | None = None                # 0: a learner
-    reachable: int | None = None            # 1: heard within an election timeout
-    match_index: int | None = None          # known to be durable there
-    next_index: int | None = None           # the next entry that the leader sends
-    lag: int | None = None                  # entries of the leader's log that are not there yet
+    voter: int | None = None  # 0: a learner
+    reachable: int | None = None  # 1: heard within an election timeout
+    match_index: int | None = None  # known to be durable there
+    next_index: int | None = None  # the next entry that the leader sends
+    lag: int | None = None  # entries of the leader's log that are not there yet
     silent_ms: int | None = None
-    rtt_ms: int | None = None               # the usual round trip
-    rtt_slow_ms: int | None = None          # nine of ten are not slower
-    loss_permille: int | None = None        # of heartbeats
+    rtt_ms: int | None = None  # the usual round trip
+    rtt_slow_ms: int | None = None  # nine of ten are not slower
+    loss_permille: int | None = None  # of heartbeats
 
 
 PEER_COLUMNS = PeerStatistics._fields[1:]
@@ -87,23 +93,23 @@ PEER_COLUMNS = PeerStatistics._fields[1:]
 class _QueueFields(NamedTuple):
     """The items of QueueStatistics. Programs unpack it, so new columns become attributes."""
 
-    name: str                               # bytes that are no UTF-8: as surrogateescape has them
+    name: str  # bytes that are no UTF-8: as surrogateescape has them
     ready: int | None = None
     ready_bytes: int | None = None
     leased: int | None = None
     delayed: int | None = None
-    waiting: int | None = None              # consumers
-    held_bytes: int | None = None           # of all messages
-    dead_letters: int | None = None         # all messages in the queue for its dead letters
-    oldest_ready_ms: int | None = None      # without its delay; 0: nothing is ready
-    enqueued: int | None = None             # the first of EVENT_COLUMNS
+    waiting: int | None = None  # consumers
+    held_bytes: int | None = None  # of all messages
+    dead_letters: int | None = None  # all messages in the queue for its dead letters
+    oldest_ready_ms: int | None = None  # without its delay; 0: nothing is ready
+    enqueued: int | None = None  # the first of EVENT_COLUMNS
     delivered: int | None = None
     acknowledged: int | None = None
     returned: int | None = None
     dead_lettered: int | None = None
     dropped: int | None = None
     redriven: int | None = None
-    returned_nack: int | None = None        # of those above, by reason
+    returned_nack: int | None = None  # of those above, by reason
     returned_lease_expired: int | None = None
     dead_lettered_delivery_limit: int | None = None
     dead_lettered_ttl: int | None = None
@@ -116,8 +122,8 @@ class QueueStatistics(_QueueFields):
     """A queue's message counts, and its event counters since the node started (peers.md, Queue
     statistics). A value is None if the node does not report it."""
 
-    behind: int | None = None               # messages that wait for their turn in a group
-    paused: int | None = None               # 1: the queue is paused
+    behind: int | None = None  # messages that wait for their turn in a group
+    paused: int | None = None  # 1: the queue is paused
 
     @classmethod
     def of(cls, name: str, columns: Mapping[str, int | None]) -> "QueueStatistics":
@@ -133,7 +139,7 @@ class QueueStatistics(_QueueFields):
 
 OLDEST_READY_MS, BEHIND, PAUSED = "oldest_ready_ms", "behind", "paused"
 QUEUE_COLUMNS = (*QueueStatistics._fields[1:], BEHIND, PAUSED)
-EVENT_COLUMNS = QUEUE_COLUMNS[QUEUE_COLUMNS.index("enqueued"):QUEUE_COLUMNS.index(BEHIND)]
+EVENT_COLUMNS = QUEUE_COLUMNS[QUEUE_COLUMNS.index("enqueued") : QUEUE_COLUMNS.index(BEHIND)]
 
 
 @dataclass(slots=True)
@@ -142,7 +148,7 @@ class Statistics:
     know."""
 
     address: str
-    version: str                # of the program
+    version: str  # of the program
     tables: list[Table]
     # Set by a reader that compares the nodes' clocks, by its own monotonic clock.
     received_s: float | None = field(default=None, compare=False, repr=False)
@@ -151,35 +157,47 @@ class Statistics:
         """A table by row and column, in its order; {} where there is none."""
         for table in self.tables:
             if table.name == name:
-                return {row: {column: None if number == NOT_KNOWN else number
-                              for column, number in zip(table.columns, numbers, strict=True)}
-                        for row, numbers in table.rows}
+                return {
+                    row: {
+                        column: None if number == NOT_KNOWN else number
+                        for column, number in zip(table.columns, numbers, strict=True)
+                    }
+                    for row, numbers in table.rows
+                }
         return {}
 
     @property
     def numbers(self) -> dict[str, int]:
         """Counters and gauges of the node (peers.md, Node statistics)."""
-        return {name.decode(errors="replace"): value
-                for name, row in self.rows(NUMBERS).items()
-                if (value := row.get("value")) is not None}
+        return {
+            name.decode(errors="replace"): value
+            for name, row in self.rows(NUMBERS).items()
+            if (value := row.get("value")) is not None
+        }
 
     @property
     def limits(self) -> list[Limit]:
         """How near each limit is."""
-        return [Limit(name.decode(errors="replace"), row.get("used") or 0, row.get("maximum") or 0)
-                for name, row in self.rows(LIMITS).items()]
+        return [
+            Limit(name.decode(errors="replace"), row.get("used") or 0, row.get("maximum") or 0)
+            for name, row in self.rows(LIMITS).items()
+        ]
 
     @property
     def peers(self) -> list[PeerStatistics]:
         """The other members."""
-        return [PeerStatistics(name.decode(errors="replace"), *map(row.get, PEER_COLUMNS))
-                for name, row in self.rows(PEERS).items()]
+        return [
+            PeerStatistics(name.decode(errors="replace"), *map(row.get, PEER_COLUMNS))
+            for name, row in self.rows(PEERS).items()
+        ]
 
     @property
     def queues(self) -> list[QueueStatistics]:
         """Those that were asked for, in the order that was."""
-        return [QueueStatistics.of(name.decode("utf-8", "surrogateescape"), row)
-                for name, row in self.rows(QUEUES).items()]
+        return [
+            QueueStatistics.of(name.decode("utf-8", "surrogateescape"), row)
+            for name, row in self.rows(QUEUES).items()
+        ]
 
     @property
     def all_queues(self) -> dict[str, int | None]:
@@ -193,10 +211,17 @@ class Statistics:
 
 def encode_statistics(page: Page = NO_QUEUES) -> bytes:
     """Body of STATISTICS."""
-    return b"".join((
-        _PAGE.pack(page.limit, page.has_ready), encode_text(page.order.encode()),
-        encode_text(page.prefix), encode_text(page.part), encode_text(page.after),
-        _U64.pack(page.after_number), b"\1" * page.fold_dead))
+    return b"".join(
+        (
+            _PAGE.pack(page.limit, page.has_ready),
+            encode_text(page.order.encode()),
+            encode_text(page.prefix),
+            encode_text(page.part),
+            encode_text(page.after),
+            _U64.pack(page.after_number),
+            b"\1" * page.fold_dead,
+        )
+    )
 
 
 def decode_statistics(body: bytes) -> Page:
@@ -207,17 +232,32 @@ def decode_statistics(body: bytes) -> Page:
     part, offset = take_text(body, offset)
     after, offset = take_text(body, offset)
     (after_number,), offset = take(_U64, body, offset)
-    return Page(limit, unpack_flag(has_ready), order.decode(errors="replace"), prefix, part, after,
-                after_number, body[offset:offset + 1] == b"\1")
+    return Page(
+        limit,
+        unpack_flag(has_ready),
+        order.decode(errors="replace"),
+        prefix,
+        part,
+        after,
+        after_number,
+        body[offset : offset + 1] == b"\1",
+    )
 
 
 def encode_statistics_reply(statistics: Statistics) -> bytes:
     """Body of STATISTICS_REPLY."""
-    pieces = [pack_string(statistics.address), pack_string(statistics.version),
-              _U16.pack(len(statistics.tables))]
+    pieces = [
+        pack_string(statistics.address),
+        pack_string(statistics.version),
+        _U16.pack(len(statistics.tables)),
+    ]
     for name, columns, rows in statistics.tables:
-        pieces += [encode_text(name.encode()), _U16.pack(len(columns)),
-                   *[encode_text(column.encode()) for column in columns], _U32.pack(len(rows))]
+        pieces += [
+            encode_text(name.encode()),
+            _U16.pack(len(columns)),
+            *[encode_text(column.encode()) for column in columns],
+            _U32.pack(len(rows)),
+        ]
         pack = struct.Struct(f">{len(columns)}Q").pack
         for row, numbers in rows:
             pieces += (encode_text(row), pack(*numbers))

@@ -8,7 +8,7 @@ from enum import IntEnum
 TABLE = "stuck_schedules"
 # seconds: how late or how far ahead the next tick is; count: all schedules with the same problem
 COLUMNS = ("problem", "seconds", "count")
-LATE_S = 60     # a schedule that is later than this skips ticks
+LATE_S = 60  # a schedule that is later than this skips ticks
 SKIPPED_TABLE = "skipped_ticks"
 # seconds: since the schedule last skipped; count: all schedules that have skipped ticks
 SKIPPED_COLUMNS = ("ticks", "is_estimate", "seconds", "count")
@@ -31,24 +31,39 @@ class Problem(IntEnum):
 DELAYS = frozenset((Problem.BUSY, Problem.QUEUE_FULL, Problem.MEMORY_FULL, Problem.DISK_FULL))
 # The cause, and what to do.
 TEXTS = {
-    Problem.BUSY: ("the leader has not caught up with the ticks that are due",
-                   "If this persists, use fewer schedules or longer intervals"),
-    Problem.QUEUE_FULL: ("its queue, or a queue that subscribes to it, is full",
-                         "Consume messages, or raise the queue's maximum with configure"),
-    Problem.MEMORY_FULL: ("a node has reached its memory limit",
-                          "Consume messages, or restart the nodes with a higher --memory"),
-    Problem.DISK_FULL: ("a node's disk is full or nearly full",
-                        "Consume messages, or free some disk space"),
-    Problem.UNKNOWN_ZONE: ("the leader does not know its time zone",
-                           "Install tzdata on every node, or set the schedule with another zone"),
-    Problem.BAD_RULE: ("the leader cannot read its rule",
-                       "Set the schedule again with a valid rule, or remove it with unschedule"),
-    Problem.TOO_FAR_AHEAD: ("a wrong clock has planned its next tick too far ahead",
-                            "Correct the nodes' clocks, then unschedule it and set it again"),
+    Problem.BUSY: (
+        "the leader has not caught up with the ticks that are due",
+        "If this persists, use fewer schedules or longer intervals",
+    ),
+    Problem.QUEUE_FULL: (
+        "its queue, or a queue that subscribes to it, is full",
+        "Consume messages, or raise the queue's maximum with configure",
+    ),
+    Problem.MEMORY_FULL: (
+        "a node has reached its memory limit",
+        "Consume messages, or restart the nodes with a higher --memory",
+    ),
+    Problem.DISK_FULL: (
+        "a node's disk is full or nearly full",
+        "Consume messages, or free some disk space",
+    ),
+    Problem.UNKNOWN_ZONE: (
+        "the leader does not know its time zone",
+        "Install tzdata on every node, or set the schedule with another zone",
+    ),
+    Problem.BAD_RULE: (
+        "the leader cannot read its rule",
+        "Set the schedule again with a valid rule, or remove it with unschedule",
+    ),
+    Problem.TOO_FAR_AHEAD: (
+        "a wrong clock has planned its next tick too far ahead",
+        "Correct the nodes' clocks, then unschedule it and set it again",
+    ),
 }
 
 
 def skipped_text(title: str, ticks: int, is_estimate: bool) -> str:
     """Return the start of a sentence about a schedule that has skipped ticks."""
-    return (f"the schedule {title} skipped {'about ' * is_estimate}{ticks:,} "
-            f"tick{'s' * (ticks != 1)}")
+    return (
+        f"the schedule {title} skipped {'about ' * is_estimate}{ticks:,} tick{'s' * (ticks != 1)}"
+    )

@@ -7,9 +7,9 @@ from typing import NamedTuple
 from raftnet.wire.fields import encode_text, take, take_text
 from raftnet.wire.reservedkeys import POOL_FIGURES
 
-POOL_FOLDER = POOL_FIGURES.folder_bytes     # between the queue and the id in the key of a pool
+POOL_FOLDER = POOL_FIGURES.folder_bytes  # between the queue and the id in the key of a pool
 POOL_KEPT_MS = 3_600_000
-POOLS, CONSUMERS, GROUPS = "pools", "consumers", "groups"       # tables
+POOLS, CONSUMERS, GROUPS = "pools", "consumers", "groups"  # tables
 GROUPS_MAX = 50
 ROWS_MAX = 5_000
 _SUBJECT = struct.Struct(">B")
@@ -22,7 +22,7 @@ class Subject(IntEnum):
 
 class Survey(NamedTuple):
     subject: int
-    queue: bytes = b""      # empty: all queues that the token may read
+    queue: bytes = b""  # empty: all queues that the token may read
 
 
 def encode_survey(survey: Survey) -> bytes:

@@ -16,10 +16,10 @@ LAYOUT = struct.Struct(">QIIQ")
 class Allowance(NamedTuple):
     """The credits that queues may draw until the next THROTTLE. A credit pays for one delivery."""
 
-    spare: int = 0          # a queue draws a quarter of those that are left,
-    few: int = 0            # and at least this many; 0: nothing is throttled
-    queues: int = 0         # that may draw
-    reply_bytes: int = 0    # the limit of stored replies, if it is below kept_reply_bytes_max
+    spare: int = 0  # a queue draws a quarter of those that are left,
+    few: int = 0  # and at least this many; 0: nothing is throttled
+    queues: int = 0  # that may draw
+    reply_bytes: int = 0  # the limit of stored replies, if it is below kept_reply_bytes_max
 
 
 def encode_throttle(allowance: Allowance) -> bytes:

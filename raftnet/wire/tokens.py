@@ -17,8 +17,8 @@ from raftnet.wire.operations import Operation
 TOKENS_MAX = 10_000
 SERIAL_MAX = 0xFFFF_FFFF
 _NAME = re.compile(r"[a-z0-9][a-z0-9_-]{0,62}")
-_PUT = struct.Struct(">BQI")        # role, expiry, the random half of the ID
-_ROW = struct.Struct(">BQQ")        # role, expiry, ID
+_PUT = struct.Struct(">BQI")  # role, expiry, the random half of the ID
+_ROW = struct.Struct(">BQQ")  # role, expiry, ID
 _U32 = struct.Struct(">I")
 _U64 = struct.Struct(">Q")
 
@@ -27,10 +27,10 @@ class TokenRow(NamedTuple):
     """A token's entry in the replicated state."""
 
     name: str
-    id: int             # the serial in the upper 32 bits, a random number in the lower ones
+    id: int  # the serial in the upper 32 bits, a random number in the lower ones
     role: Role
     prefix: bytes
-    expires_ms: int     # Unix time; 0: never
+    expires_ms: int  # Unix time; 0: never
 
 
 def serial_of(token_id: int) -> int:
@@ -53,13 +53,17 @@ def why_invalid(name: str, role: int, prefix: bytes) -> str:
 
 def _take_name(data: bytes, offset: int) -> tuple[str, int]:
     name, end = fields.take_name(data, offset)
-    return name.decode("latin-1"), end      # never fails; `why_invalid` checks the form
+    return name.decode("latin-1"), end  # never fails; `why_invalid` checks the form
 
 
 def encode_token_put(name: str, role: int, prefix: bytes, expires_ms: int, random: int) -> bytes:
     """Return a TOKEN_PUT. `random` is a u32. The result is the new token's ID."""
-    return fields.encode_command(Operation.TOKEN_PUT, fields.encode_name(name.encode()),
-                                 fields.encode_text(prefix), _PUT.pack(role, expires_ms, random))
+    return fields.encode_command(
+        Operation.TOKEN_PUT,
+        fields.encode_name(name.encode()),
+        fields.encode_text(prefix),
+        _PUT.pack(role, expires_ms, random),
+    )
 
 
 def decode_token_put(command: bytes) -> tuple[str, int, bytes, int, int]:
@@ -92,8 +96,9 @@ def decode_token_delete(command: bytes) -> str:
 
 def encode_tokens(after: str = "", limit: int = TOKENS_MAX) -> bytes:
     """Return a TOKENS, which lists up to `limit` rows whose names sort after `after`."""
-    return fields.encode_command(Operation.TOKENS, fields.encode_text(after.encode()),
-                                 _U32.pack(limit))
+    return fields.encode_command(
+        Operation.TOKENS, fields.encode_text(after.encode()), _U32.pack(limit)
+    )
 
 
 def decode_tokens(command: bytes) -> tuple[str, int]:
@@ -104,8 +109,11 @@ def decode_tokens(command: bytes) -> tuple[str, int]:
 
 def encode_row(row: TokenRow) -> bytes:
     """Return a row as it is written in the result of TOKENS and in a snapshot."""
-    return (fields.encode_name(row.name.encode()) + fields.encode_text(row.prefix)
-            + _ROW.pack(row.role, row.expires_ms, row.id))
+    return (
+        fields.encode_name(row.name.encode())
+        + fields.encode_text(row.prefix)
+        + _ROW.pack(row.role, row.expires_ms, row.id)
+    )
 
 
 def take_row(data: bytes, offset: int) -> tuple[TokenRow, int]:
@@ -127,9 +135,11 @@ def encode_token_copy(serial: int, revoked: list[int], rows: list[TokenRow]) -> 
     """Return a TOKEN_COPY, which gives a shard another shard's token changes up to `serial`: the
     IDs of revoked tokens, and new rows in the order of their IDs."""
     return fields.encode_command(
-        Operation.TOKEN_COPY, _U32.pack(serial),
+        Operation.TOKEN_COPY,
+        _U32.pack(serial),
         fields.encode_counted(b"".join(map(_U64.pack, revoked))),
-        pages.encode_page(False, list(map(encode_row, rows))))
+        pages.encode_page(False, list(map(encode_row, rows))),
+    )
 
 
 def decode_token_copy(command: bytes) -> tuple[int, list[int], list[TokenRow]]:

@@ -18,8 +18,12 @@ _U32 = struct.Struct(">I")
 
 def encode_subscribe(queue: bytes, topic: bytes, subscribed: bool = True) -> bytes:
     """Return a SUBSCRIBE, which adds or removes. Its status is EMPTY if nothing changed."""
-    return fields.encode_command(Operation.SUBSCRIBE, fields.encode_name(queue),
-                                 fields.encode_name(topic), bytes((subscribed,)))
+    return fields.encode_command(
+        Operation.SUBSCRIBE,
+        fields.encode_name(queue),
+        fields.encode_name(topic),
+        bytes((subscribed,)),
+    )
 
 
 def decode_subscribe(command: bytes) -> tuple[bytes, bytes, bool]:
@@ -31,12 +35,18 @@ def decode_subscribe(command: bytes) -> tuple[bytes, bytes, bool]:
     return queue, topic, subscribed
 
 
-def encode_subscriptions(prefix: bytes = b"", by_queue: bool = False, after: Cursor = START,
-                         limit: int = pages.ROWS_MAX) -> bytes:
+def encode_subscriptions(
+    prefix: bytes = b"", by_queue: bool = False, after: Cursor = START, limit: int = pages.ROWS_MAX
+) -> bytes:
     """Return a SUBSCRIPTIONS. It lists the pairs (topic, queue), or with `by_queue` the pairs
     (queue, topic), in which both names start with the prefix."""
-    return fields.encode_command(Operation.SUBSCRIPTIONS, fields.encode_text(prefix),
-                                 bytes((by_queue,)), pages.encode_pair(after), _U32.pack(limit))
+    return fields.encode_command(
+        Operation.SUBSCRIPTIONS,
+        fields.encode_text(prefix),
+        bytes((by_queue,)),
+        pages.encode_pair(after),
+        _U32.pack(limit),
+    )
 
 
 def decode_subscriptions(command: bytes) -> tuple[bytes, bool, Cursor, int]:

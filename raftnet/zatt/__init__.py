@@ -23,6 +23,7 @@ def __getattr__(name: str) -> object:
     if name not in __all__:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     from raftnet.zatt.client import distributedDict, refresh_policies
+
     return refresh_policies if name == "refresh_policies" else distributedDict.DistributedDict
 
 

@@ -25,7 +25,7 @@ from raftnet.wire.requests import MemberStatus
 from raftnet.zatt import cluster, messagepack, stored
 from raftnet.zatt.diagnostic import are_members, describe, members_of
 
-LIMIT_S = 5.0               # for each operation in the cluster
+LIMIT_S = 5.0  # for each operation in the cluster
 _CHANGE, _DELETE = "change", "delete"
 _NOT_DONE = (TypeError, ValueError, OverflowError, KeyError, RaftnetError)
 
@@ -45,8 +45,12 @@ class Answers:
         """The answer to a request, which is whole. Raises MalformedError for what is none."""
         asked: Any = messagepack.unpack(request)
         kind = asked.get("type") if isinstance(asked, dict) else None
-        perform = {"get": self._get, "append": self._append, "config": self._config,
-                   "diagnostic": self._diagnostic}.get(kind if isinstance(kind, str) else "")
+        perform = {
+            "get": self._get,
+            "append": self._append,
+            "config": self._config,
+            "diagnostic": self._diagnostic,
+        }.get(kind if isinstance(kind, str) else "")
         if perform is None:
             raise MalformedError(f"{asked!r:.80} is not a valid zatt request")
         client = self._client
@@ -55,7 +59,7 @@ class Answers:
         except RefusedError as error:
             if not cluster.is_elsewhere(error):
                 raise
-        if client is self._client:      # else another request has noticed it first
+        if client is self._client:  # else another request has noticed it first
             self._client = AsyncClient(self._endpoint, LIMIT_S, nobody=stay_silent)
             self._packed = {}
             await client.close()
@@ -76,7 +80,7 @@ class Answers:
         except RefusedError as error:
             if cluster.is_elsewhere(error):
                 raise
-            return messagepack.pack({})     # it has no cluster yet
+            return messagepack.pack({})  # it has no cluster yet
 
     async def _pairs(self, local: str | None = None) -> list[bytes]:
         """All keys with their values; `local`: as that node alone has them."""
@@ -89,8 +93,9 @@ class Answers:
 
     async def _diagnostic(self, asked: dict[str, Any]) -> bytes:
         own = self._endpoint.address
-        return messagepack.pack(describe(await self._client.status(own),
-                                         await self._client.statistics(own)))
+        return messagepack.pack(
+            describe(await self._client.status(own), await self._client.statistics(own))
+        )
 
     # --- writing
 
@@ -114,8 +119,9 @@ class Answers:
     async def _check_members(self, value: object) -> None:
         """A client writes back what it has read when it copies the dictionary."""
         if not are_members(value, members_of(await self._client.members())):
-            raise MalformedError("this key lists the cluster's members and can be changed only "
-                                 "with config_cluster")
+            raise MalformedError(
+                "this key lists the cluster's members and can be changed only with config_cluster"
+            )
 
     async def _config(self, asked: dict[str, Any]) -> bytes:
         try:
@@ -125,7 +131,7 @@ class Answers:
             return self._not_done("a membership change", error)
 
     def _configure(self, action: str, place: cluster.Place) -> bool:
-        with Client(self._endpoint) as client:     # its usual time limit: a change takes longer
+        with Client(self._endpoint) as client:  # its usual time limit: a change takes longer
             return bool(cluster.configure(client, action, place)["success"])
 
     def _not_done(self, what: str, error: Exception) -> bytes:
@@ -141,8 +147,14 @@ _RESULTS = {done: messagepack.pack({"type": "result", "success": done}) for done
 def _dictionary(members: list[MemberStatus], pairs: list[bytes]) -> bytes:
     """Encode the dictionary with the key `cluster` last: `clear()` in zatt's client pops the keys
     in this order, and stops after that one."""
-    return b"".join((messagepack.map_head(1 + len(pairs)), *pairs,
-                     messagepack.pack(stored.CLUSTER), messagepack.pack(members_of(members))))
+    return b"".join(
+        (
+            messagepack.map_head(1 + len(pairs)),
+            *pairs,
+            messagepack.pack(stored.CLUSTER),
+            messagepack.pack(members_of(members)),
+        )
+    )
 
 
 def _pair(name: bytes, data: bytes) -> bytes:

@@ -28,15 +28,17 @@ from raftnet.wire.frames import Kind
 from raftnet.wire.requests import NO_CLUSTER, NodeStatus, decode_status
 from raftnet.zatt.diagnostic import Diagnostic, Node, describe, members_of
 
-_CONNECT_S, _CONNECT_S_MAX = 1.0, 10.0      # on a usual network, and on a slow one
-_AT_ONCE = 1_000            # keys in one request
-_AT_ONCE_BYTES = 1 << 20    # and how large it is, unless one key alone is larger
+_CONNECT_S, _CONNECT_S_MAX = 1.0, 10.0  # on a usual network, and on a slow one
+_AT_ONCE = 1_000  # keys in one request
+_AT_ONCE_BYTES = 1 << 20  # and how large it is, unless one key alone is larger
 _ADD, _DELETE = "add", "delete"
-_WAS_ELSEWHERE: dict[int, str] = {ErrorCode.REMOVED: "was removed from its cluster",
-                                  ErrorCode.NOT_EMPTY: "already has data"}
+_WAS_ELSEWHERE: dict[int, str] = {
+    ErrorCode.REMOVED: "was removed from its cluster",
+    ErrorCode.NOT_EMPTY: "already has data",
+}
 
 Result = TypeVar("Result")
-Place = tuple[str, int]     # (address, port), as programs have it
+Place = tuple[str, int]  # (address, port), as programs have it
 
 # By the address or URL that was given: the cluster id, and the client.
 _clients: dict[str | Endpoint, tuple[bytes, Client]] = {}
@@ -99,14 +101,23 @@ def _first_status(endpoint: Endpoint) -> NodeStatus:
     servers = endpoint.servers
     for start in range(len(servers) - 1):
         with contextlib.suppress(ConnectionRefusedError, RefusedError):
-            return _status(endpoint.only(servers[start]), servers[start + 1:])
+            return _status(endpoint.only(servers[start]), servers[start + 1 :])
     return _status(endpoint.only(servers[-1]), ())
 
 
 def _status(node: Endpoint, rivals: tuple[str, ...]) -> NodeStatus:
     try:
-        return decode_status(ask_node(node, Kind.STATUS, b"", Kind.STATUS_REPLY,
-                                      clock() + _CONNECT_S_MAX, _CONNECT_S, rivals))
+        return decode_status(
+            ask_node(
+                node,
+                Kind.STATUS,
+                b"",
+                Kind.STATUS_REPLY,
+                clock() + _CONNECT_S_MAX,
+                _CONNECT_S,
+                rivals,
+            )
+        )
     except NoAnswerError as error:
         raise ConnectionRefusedError(errno.ECONNREFUSED, str(error)) from error
 
@@ -143,7 +154,7 @@ def take(client: Client, name: bytes) -> bytes | None:
         try:
             if client.kv_delete(name, {"version": found.version}) is not None:
                 return found.value
-        except StateRefusedError:       # it has another value by now
+        except StateRefusedError:  # it has another value by now
             continue
     return None
 
@@ -152,8 +163,10 @@ def put_all(client: Client, entries: Mapping[bytes, bytes], only_new: bool = Fal
     """Set the keys, many with one request; each request is done as a whole or not at all. With
     `only_new`, raises StateRefusedError for one with a key that is there."""
     for part in _parts(entries):
-        client.execute([{"put": name, "value": entries[name]} for name in part],
-                       [{"kv": name, "absent": True} for name in part] if only_new else None)
+        client.execute(
+            [{"put": name, "value": entries[name]} for name in part],
+            [{"kv": name, "absent": True} for name in part] if only_new else None,
+        )
 
 
 def delete_all(client: Client, names: list[bytes]) -> None:
@@ -199,8 +212,11 @@ def configure(client: Client, action: str, place: Place) -> dict[str, Any]:
             if error.code not in _WAS_ELSEWHERE:
                 raise
             # The client's advice is the command line of a node that serves no zatt client.
-            raise RefusedError(error.code, f"{address} {_WAS_ELSEWHERE[error.code]}: stop it, "
-                               "start it with a new data directory, and add it again") from error
+            raise RefusedError(
+                error.code,
+                f"{address} {_WAS_ELSEWHERE[error.code]}: stop it, "
+                "start it with a new data directory, and add it again",
+            ) from error
     else:
         client.remove(address)
     return {"type": "result", "success": True}

@@ -18,7 +18,7 @@ from raftnet.zatt import settings
 
 # A request is a map in MessagePack; a frame of raftnet begins with 0.
 ZATT = Foreign("zatt", frozenset({*range(0x80, 0x90), 0xDE, 0xDF}), "raftnet.zatt.helper")
-_OF_ZATT = ("state", "log", "compact")      # files of a node of zatt
+_OF_ZATT = ("state", "log", "compact")  # files of a node of zatt
 
 
 def run(words: list[str]) -> NoReturn:
@@ -35,18 +35,31 @@ def run(words: list[str]) -> NoReturn:
         parser.error(str(error))
     secrets = [option for option in plan.options if option.startswith("--secret=")]
     if not (plan.insecure or secrets or is_loopback(parse_address(plan.address)[0])):
-        parser.error(f"{plan.address} is not a loopback address, so this node needs a secret: run "
-                     "`raftnet secret new FILE` once and add --secret FILE on every node, or add "
-                     '--insecure (or "insecure": true in the configuration file) if you trust '
-                     "everyone who can reach the node")
+        parser.error(
+            f"{plan.address} is not a loopback address, so this node needs a secret: run "
+            "`raftnet secret new FILE` once and add --secret FILE on every node, or add "
+            '--insecure (or "insecure": true in the configuration file) if you trust '
+            "everyone who can reach the node"
+        )
     if any(os.path.isfile(os.path.join(plan.storage, name)) for name in _OF_ZATT):
-        print(f"zattd: {plan.storage} contains zatt data, which this node neither reads nor "
-              f"changes. To import it once the cluster is running: {CLIENT_COMMAND} zatt import "
-              f"{shlex.join([plan.storage, '-s', plan.address, *secrets])}", file=sys.stderr)
-    run_node([plan.address, *(["--cluster", ",".join(plan.founders)] if len(plan.founders) > 1
-                              else []),
-              "--data", os.path.join(plan.storage, directory_name(plan.address)),
-              *(["--insecure"] if plan.insecure else []), *plan.options], True, ZATT)
+        print(
+            f"zattd: {plan.storage} contains zatt data, which this node neither reads nor "
+            f"changes. To import it once the cluster is running: {CLIENT_COMMAND} zatt import "
+            f"{shlex.join([plan.storage, '-s', plan.address, *secrets])}",
+            file=sys.stderr,
+        )
+    run_node(
+        [
+            plan.address,
+            *(["--cluster", ",".join(plan.founders)] if len(plan.founders) > 1 else []),
+            "--data",
+            os.path.join(plan.storage, directory_name(plan.address)),
+            *(["--insecure"] if plan.insecure else []),
+            *plan.options,
+        ],
+        True,
+        ZATT,
+    )
 
 
 def _check_options(options: list[str]) -> None:
@@ -55,5 +68,7 @@ def _check_options(options: list[str]) -> None:
     for word in options:
         option = word.partition("=")[0]
         if option.startswith("--") and not any(name.startswith(option) for name in names):
-            raise MalformedError(f"{option.strip('-')!r} is not an option of zattd or raftnet "
-                                 "node: check the spelling, or see --help")
+            raise MalformedError(
+                f"{option.strip('-')!r} is not an option of zattd or raftnet "
+                "node: check the spelling, or see --help"
+            )

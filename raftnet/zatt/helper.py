@@ -20,12 +20,12 @@ from raftnet.zatt.answers import Answers
 from raftnet.zatt.messagepack import Incoming, pack
 
 REQUEST_BYTES_MAX = WireConfig().request_bytes_max
-SILENT_S = 10.0             # without a byte, either way
-REQUEST_S = 60.0            # from its first byte to its last
+SILENT_S = 10.0  # without a byte, either way
+REQUEST_S = 60.0  # from its first byte to its last
 _READ_BYTES = 65_536
 _WRITE_BYTES = 262_144
-_CONNECTIONS_MAX = 1_000    # more are closed at once
-_SAY_AGAIN_S = 10.0         # the same line
+_CONNECTIONS_MAX = 1_000  # more are closed at once
+_SAY_AGAIN_S = 10.0  # the same line
 _TOO_LARGE = pack({"type": "result", "success": False})
 
 
@@ -44,7 +44,7 @@ class Helper:
         self._said = {line: at for line, at in self._said.items() if now - at < _SAY_AGAIN_S}
         if text not in self._said:
             self._said[text] = now
-            with contextlib.suppress(OSError):      # nobody is there to be told
+            with contextlib.suppress(OSError):  # nobody is there to be told
                 print(f"zattd: {text}", file=sys.stderr, flush=True)
 
     def take(self, node: socket.socket) -> None:
@@ -61,8 +61,10 @@ class Helper:
             for descriptor in descriptors:
                 sock = socket.socket(fileno=descriptor)
                 if len(self._under_way) >= _CONNECTIONS_MAX:
-                    self.say(f"refused a zatt client: the limit of {_CONNECTIONS_MAX} connections "
-                             "is reached")
+                    self.say(
+                        f"refused a zatt client: the limit of {_CONNECTIONS_MAX} connections "
+                        "is reached"
+                    )
                     sock.close()
                     continue
                 task = asyncio.create_task(self._serve(sock))
@@ -78,13 +80,13 @@ class Helper:
                 self.say(f"refused a request larger than {REQUEST_BYTES_MAX} bytes")
                 await _write(writer, _TOO_LARGE)
                 writer.write_eof()
-                await _ignore(reader)       # or the system would take the answer back
+                await _ignore(reader)  # or the system would take the answer back
             else:
                 await _write(writer, await self._answers.answer(request))
         except TimeoutError:
             self.say("a zatt client timed out; closing its connection")
         except EOFError:
-            pass                # it has changed its mind
+            pass  # it has changed its mind
         except (OSError, RaftnetError) as error:
             self.say(f"cannot reply to a zatt client: {error}")
         finally:
@@ -107,7 +109,7 @@ async def _read(reader: asyncio.StreamReader) -> bytes | None:
 
 async def _write(writer: asyncio.StreamWriter, answer: bytes) -> None:
     for begin in range(0, len(answer), _WRITE_BYTES):
-        writer.write(memoryview(answer)[begin:begin + _WRITE_BYTES])
+        writer.write(memoryview(answer)[begin : begin + _WRITE_BYTES])
         async with asyncio.timeout(SILENT_S):
             await writer.drain()
 
@@ -139,7 +141,7 @@ async def _run(addresses: list[str]) -> None:
 
 def main() -> None:
     """The process; its arguments are addresses of the node."""
-    signal.signal(signal.SIGINT, signal.SIG_IGN)        # Ctrl-C is for the node
+    signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C is for the node
     try:
         asyncio.run(_run(sys.argv[1:]))
     except MalformedError as error:

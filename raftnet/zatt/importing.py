@@ -20,9 +20,9 @@ class Imported(NamedTuple):
     """What became of each key."""
 
     written: list[object]
-    same: list[object]              # had this value
-    kept: list[object]              # had another value, and has it still
-    refused: dict[object, str]      # cannot be stored, and why
+    same: list[object]  # had this value
+    kept: list[object]  # had another value, and has it still
+    refused: dict[object, str]  # cannot be stored, and why
 
 
 def import_all(client: Client, data: Mapping[Any, Any], overwrite: bool) -> Imported:
@@ -34,8 +34,9 @@ def import_all(client: Client, data: Mapping[Any, Any], overwrite: bool) -> Impo
         try:
             name, its = stored.key_name(key), stored.value_data(value)
             if len(its) > stored.VALUE_BYTES_MAX:
-                raise MalformedError(f"the value is too large: {len(its)} bytes (maximum: "
-                                     f"{stored.VALUE_BYTES_MAX})")
+                raise MalformedError(
+                    f"the value is too large: {len(its)} bytes (maximum: {stored.VALUE_BYTES_MAX})"
+                )
         except _REFUSED as error:
             done.refused[key] = str(error)
         else:

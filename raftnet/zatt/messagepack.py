@@ -11,8 +11,8 @@ from collections.abc import Callable
 
 from raftnet.errors import MalformedError
 
-DEPTH_MAX = 200             # lists and maps within each other
-INT_MIN, INT_MAX = -2**63, 2**64 - 1
+DEPTH_MAX = 200  # lists and maps within each other
+INT_MIN, INT_MAX = -(2**63), 2**64 - 1
 _CUT = "the data ends in the middle of a value"
 _DOUBLE = struct.Struct(">d")
 _SINGLE = struct.Struct(">f")
@@ -50,16 +50,20 @@ def _pack(value: object, add: Callable[[bytes], None], depth: int) -> None:
         add(_head(len(data), 0, 0, (0xC4, 0xC5, 0xC6)))
         add(data)
     elif not isinstance(value, (list, tuple, dict)):
-        raise TypeError("zatt can store only strings, bytes, numbers, booleans, None, lists and "
-                        f"dicts, not {type(value).__name__}: {value!r:.80}")
+        raise TypeError(
+            "zatt can store only strings, bytes, numbers, booleans, None, lists and "
+            f"dicts, not {type(value).__name__}: {value!r:.80}"
+        )
     elif not depth:
         raise MalformedError(f"lists and dicts can be nested at most {DEPTH_MAX} levels deep")
     elif isinstance(value, dict):
         add(map_head(len(value)))
         for key, its in value.items():
             if isinstance(key, (list, tuple, dict)):
-                raise TypeError(f"the dict key {key!r:.80} could not be read back, because zatt "
-                                "stores a tuple as a list: use a string or a number as the key")
+                raise TypeError(
+                    f"the dict key {key!r:.80} could not be read back, because zatt "
+                    "stores a tuple as a list: use a string or a number as the key"
+                )
             _pack(key, add, depth - 1)
             _pack(its, add, depth - 1)
     else:
@@ -87,11 +91,12 @@ def _pack_int(value: int) -> bytes:
         return bytes((value & 0xFF,))
     if not INT_MIN <= value <= INT_MAX:
         raise OverflowError("zatt can store only integers from -2**63 to 2**64 - 1")
-    place = 0           # 1, 2, 4 or 8 bytes
+    place = 0  # 1, 2, 4 or 8 bytes
     while not (value < 1 << (8 << place) if value > 0 else value >= -1 << ((8 << place) - 1)):
         place += 1
     return bytes(((0xCC if value > 0 else 0xD0) + place,)) + value.to_bytes(
-        1 << place, "big", signed=value < 0)
+        1 << place, "big", signed=value < 0
+    )
 
 
 # --- reading
@@ -192,10 +197,10 @@ def _extent(data: bytes | bytearray, at: int) -> tuple[int, int, int] | None:
     begin = at + 1 + width
     if begin > len(data):
         return None
-    size = int.from_bytes(data[at + 1:begin], "big")
+    size = int.from_bytes(data[at + 1 : begin], "big")
     if mark >= 0xDC:
         return begin, 0, size * (2 if mark >= 0xDE else 1)
-    return begin, size + (0xC7 <= mark <= 0xC9), 0      # an extension has one more, its type
+    return begin, size + (0xC7 <= mark <= 0xC9), 0  # an extension has one more, its type
 
 
 class Incoming:
@@ -203,8 +208,8 @@ class Incoming:
 
     def __init__(self) -> None:
         self.data = bytearray()
-        self._at = 0            # where the next value within it begins
-        self._missing = 1       # how many have not begun yet
+        self._at = 0  # where the next value within it begins
+        self._missing = 1  # how many have not begun yet
 
     def add(self, piece: bytes) -> bool:
         """Whether the value is whole now. Looks at each byte once."""

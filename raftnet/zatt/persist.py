@@ -25,34 +25,38 @@ _ACTIONS = ("change", "delete")
 class Persisted(NamedTuple):
     """What was read."""
 
-    data: dict[Any, Any]        # without the key `cluster`
-    damage: str                 # what could not be read, and where; "": nothing
+    data: dict[Any, Any]  # without the key `cluster`
+    damage: str  # what could not be read, and where; "": nothing
 
 
 def read(directory: str) -> Persisted:
     """Raises MalformedError where no dictionary is there, or its oldest part is damaged."""
-    if os.path.isfile(directory):       # one of the two was named
+    if os.path.isfile(directory):  # one of the two was named
         directory = os.path.dirname(directory)
     compact, log = (_content(directory, name) for name in (_COMPACT, _LOG))
     if compact is None and log is None:
-        inner = [name for name in _folders(directory)
-                 if os.path.exists(os.path.join(directory, name, _LOG))]
+        inner = [
+            name
+            for name in _folders(directory)
+            if os.path.exists(os.path.join(directory, name, _LOG))
+        ]
         raise MalformedError(
             f"{directory} contains no zatt data: expected a directory with a file named {_COMPACT} "
-            f"or {_LOG}"
-            + (f", such as {os.path.join(directory, inner[0])}" if inner else ""))
+            f"or {_LOG}" + (f", such as {os.path.join(directory, inner[0])}" if inner else "")
+        )
     data: dict[Any, Any] = {}
     if compact is not None:
         path = os.path.join(directory, _COMPACT)
         try:
             found = messagepack.unpack(compact)
         except MalformedError as error:
-            raise MalformedError(f"{path} is damaged: {error}; import another node's directory "
-                                 "instead"
-                                 ) from error
+            raise MalformedError(
+                f"{path} is damaged: {error}; import another node's directory instead"
+            ) from error
         if not isinstance(found, dict) or not isinstance(found.get("data"), dict):
-            raise MalformedError(f"{path} contains no dictionary; import another node's directory "
-                                 "instead")
+            raise MalformedError(
+                f"{path} contains no dictionary; import another node's directory instead"
+            )
         data |= found["data"]
     damage = "the file is missing" if log is None else _replay(log, data)
     data.pop(CLUSTER, None)
@@ -100,8 +104,9 @@ def _count(head: bytes) -> int | None:
         return None
     if 0x90 <= head[0] <= 0x9F:
         return head[0] & 0x0F
-    return {0xDC: int.from_bytes(head[1:3], "big"),
-            0xDD: int.from_bytes(head[1:5], "big")}.get(head[0])
+    return {0xDC: int.from_bytes(head[1:3], "big"), 0xDD: int.from_bytes(head[1:5], "big")}.get(
+        head[0]
+    )
 
 
 def _change(entry: object, data: dict[Any, Any]) -> None:
@@ -110,8 +115,8 @@ def _change(entry: object, data: dict[Any, Any]) -> None:
         raise MalformedError("the entry is not a dictionary update")
     key = change["key"]
     if isinstance(key, (list, dict)):
-        return                  # a tuple as a key, which zatt has lost too
+        return  # a tuple as a key, which zatt has lost too
     if change["action"] == "delete":
-        data.pop(key, None)     # perhaps again
+        data.pop(key, None)  # perhaps again
     else:
         data[key] = change.get("value")

@@ -21,12 +21,12 @@ from raftnet.errors import MalformedError
 from raftnet.wire.reservedkeys import ZATT_PREFIX
 from raftnet.zatt import messagepack
 
-CLUSTER = "cluster"         # this key is not stored
+CLUSTER = "cluster"  # this key is not stored
 PREFIX = ZATT_PREFIX
 KEY_BYTES_MAX = WireConfig().queue_name_bytes_max - len(PREFIX)
 VALUE_BYTES_MAX = WireConfig().message_bytes_max
-_OTHER = "="                # before a key that is no text, and once more before a text with it
-_PACKED = b"\xc1"           # begins neither a text nor a value of MessagePack
+_OTHER = "="  # before a key that is no text, and once more before a text with it
+_PACKED = b"\xc1"  # begins neither a text nor a value of MessagePack
 _INT = re.compile(r"-?\d+")
 _Pair = tuple[object, object]
 
@@ -46,24 +46,27 @@ def key_name(key: object) -> bytes:
         raise TypeError(f"a key must be a string or a number, not {key!r:.80}")
     name = text.encode()
     if len(name) > KEY_BYTES_MAX:
-        raise MalformedError(f"the key {text[:20]!r}... is too long: {len(name)} bytes (maximum: "
-                             f"{KEY_BYTES_MAX}); shorten it, and store the rest in the value")
+        raise MalformedError(
+            f"the key {text[:20]!r}... is too long: {len(name)} bytes (maximum: "
+            f"{KEY_BYTES_MAX}); shorten it, and store the rest in the value"
+        )
     return PREFIX + name
 
 
 def _number_text(number: float) -> str:
     """The same for numbers that are equal, as 1, 1.0 and True are one key of a dict."""
-    if isinstance(number, float) and (not number.is_integer()
-                                      or not messagepack.INT_MIN <= number < messagepack.INT_MAX):
+    if isinstance(number, float) and (
+        not number.is_integer() or not messagepack.INT_MIN <= number < messagepack.INT_MAX
+    ):
         return repr(float(number))
-    messagepack.pack(int(number))       # OverflowError
+    messagepack.pack(int(number))  # OverflowError
     return str(int(number))
 
 
 def key_of(name: bytes) -> object:
     """The key that is stored there. Raises MalformedError where somebody else's is."""
     try:
-        text = name[len(PREFIX):].decode()
+        text = name[len(PREFIX) :].decode()
         if not text.startswith(_OTHER):
             if text != CLUSTER:
                 return text
@@ -99,7 +102,7 @@ def _is_json(value: object, depth: int) -> bool:
     if isinstance(value, int):
         return messagepack.INT_MIN <= value <= messagepack.INT_MAX
     if isinstance(value, float):
-        return value - value == 0       # neither infinite nor no number
+        return value - value == 0  # neither infinite nor no number
     if not depth:
         return False
     if isinstance(value, dict):
@@ -139,7 +142,7 @@ def read_all(listed: Iterable[tuple[bytes, int, bytes]]) -> dict[object, object]
         try:
             found[key_of(name)] = read_value(data)
         except MalformedError:
-            continue            # somebody else's
+            continue  # somebody else's
     return found
 
 

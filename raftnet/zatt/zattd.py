@@ -12,14 +12,17 @@ def main() -> NoReturn:
     for number in (signal.SIGINT, signal.SIGTERM):
         signal.signal(number, lambda number, frame: os._exit(0))
     from raftnet.loading import permanent_objects
+
     try:
         with permanent_objects():
             from raftnet.zatt.command import run
     except ModuleNotFoundError as error:
         if error.name not in ("fcntl", "resource", "termios"):
             raise
-        sys.exit("zattd: a node requires Linux, macOS or WSL; only the client library raftnet.zatt "
-                 "works on this system")
+        sys.exit(
+            "zattd: a node requires Linux, macOS or WSL; only the client library raftnet.zatt "
+            "works on this system"
+        )
     run(sys.argv[1:])
 
 

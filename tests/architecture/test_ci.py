@@ -13,21 +13,36 @@ from tools.processes import ROOT
 @unittest.skipUnless(sys.platform == "linux" and shutil.which("bash"), "needs Linux and bash")
 class ChoosingTest(unittest.TestCase):
     def run_with(self, *words, **variables):
-        done = subprocess.run(["bash", f"{ROOT}/.ci/run", *words], capture_output=True, text=True,
-                              env=os.environ | variables, timeout=60, check=False)
+        done = subprocess.run(
+            ["bash", f"{ROOT}/.ci/run", *words],
+            capture_output=True,
+            text=True,
+            env=os.environ | variables,
+            timeout=60,
+            check=False,
+        )
         return done.returncode, done.stdout.splitlines(), done.stderr
 
     def test_words_choose_checks_with_their_needs(self):
-        self.assertEqual(self.run_with("--list", "BOTO3", "exactly once"),
-                         (0, ["SQS with boto3 (needs boto3)", "exactly once"], ""))
+        self.assertEqual(
+            self.run_with("--list", "BOTO3", "exactly once"),
+            (0, ["SQS with boto3 (needs boto3)", "exactly once"], ""),
+        )
         self.assertGreater(len(self.run_with("--list")[1]), 50)
 
     def test_quick_is_five_checks_and_the_named_ones(self):
-        quick = ["simulated clusters 1 to 10", "ruff (needs dev)", "mypy (needs dev)",
-                 "the suite (needs strace zsh)", "counts (needs strace)"]
+        quick = [
+            "simulated clusters 1 to 10",
+            "ruff (needs dev)",
+            "mypy (needs dev)",
+            "the suite (needs strace zsh)",
+            "counts (needs strace)",
+        ]
         self.assertEqual(self.run_with("--list", "--quick"), (0, quick, ""))
-        self.assertEqual(self.run_with("--quick", "ruff", "exactly once", "--list"),
-                         (0, [*quick, "exactly once"], ""))
+        self.assertEqual(
+            self.run_with("--quick", "ruff", "exactly once", "--list"),
+            (0, [*quick, "exactly once"], ""),
+        )
 
     def test_it_fails_without_the_history(self):
         with tempfile.TemporaryDirectory() as empty:
@@ -45,8 +60,14 @@ class ChoosingTest(unittest.TestCase):
 class IdleChecksTest(unittest.TestCase):
     def verdict(self, limit_s, command):
         script = f'. .ci/checks.sh; LIMIT_S={limit_s}; when_idle idle sh -c "$1"; finish'
-        done = subprocess.run(["bash", "-c", script, "bash", command], cwd=ROOT, text=True,
-                              capture_output=True, timeout=600, check=False)
+        done = subprocess.run(
+            ["bash", "-c", script, "bash", command],
+            cwd=ROOT,
+            text=True,
+            capture_output=True,
+            timeout=600,
+            check=False,
+        )
         return done.stdout.splitlines()[-1]
 
     def test_only_cpu_time_counts_towards_the_limit(self):

@@ -10,9 +10,18 @@ ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__)
 MANUAL = "raftnet/docs"
 WALK = "raftnet/README.md"
 # Words that readers search for, and the page that has a section about each.
-TERMS = {"retry": "queues", "timeout": "python", "in flight": "queues", "at least once": "queues",
-         "idempotent": "queues", "lock": "keys", "transaction": "keys", "quorum": "operations",
-         "tls": "security", "backup": "operations"}
+TERMS = {
+    "retry": "queues",
+    "timeout": "python",
+    "in flight": "queues",
+    "at least once": "queues",
+    "idempotent": "queues",
+    "lock": "keys",
+    "transaction": "keys",
+    "quorum": "operations",
+    "tls": "security",
+    "backup": "operations",
+}
 
 
 def read(path: str, root: str = ROOT) -> str:
@@ -25,8 +34,11 @@ def paths(*ends: str) -> Iterator[str]:
     yield from (name for name in os.listdir(ROOT) if name.endswith(ends))
     for top in ("raftnet", "tests", "tools"):
         for folder, _, names in os.walk(os.path.join(ROOT, top)):
-            yield from (os.path.relpath(os.path.join(folder, name), ROOT)
-                        for name in names if name.endswith(ends))
+            yield from (
+                os.path.relpath(os.path.join(folder, name), ROOT)
+                for name in names
+                if name.endswith(ends)
+            )
 
 
 def headings(text: str) -> list[str]:
@@ -68,12 +80,18 @@ class DocumentsTest(unittest.TestCase):
         self.assertEqual(found, [])
 
     def test_cited_headings_are_there(self):
-        known = {os.path.basename(path).removesuffix(".md"): headings(read(path))
-                 for path in paths(".md") if path.startswith(MANUAL)}
+        known = {
+            os.path.basename(path).removesuffix(".md"): headings(read(path))
+            for path in paths(".md")
+            if path.startswith(MANUAL)
+        }
         known["protocol"] = headings(read("protocol.md"))
-        citations = {(path, *citation) for path in paths(".py", ".txt")
-                     if "architecture" not in path
-                     for citation in cited(read(path), "|".join(known))}
+        citations = {
+            (path, *citation)
+            for path in paths(".py", ".txt")
+            if "architecture" not in path
+            for citation in cited(read(path), "|".join(known))
+        }
         self.assertGreater(len({page for _, page, _ in citations}), 2)
         self.assertEqual([each for each in citations if each[2] not in known[each[1]]], [])
 
@@ -82,17 +100,28 @@ class DocumentsTest(unittest.TestCase):
             with self.subTest(term):
                 titles = " | ".join(headings(read(f"{MANUAL}/{page}.md")))
                 self.assertRegex(titles.lower(), rf"\b{term}")
-                row = next(line for line in read("README.md").splitlines()
-                           if line.startswith("|") and f"{MANUAL}/{page}.md)" in line)
+                row = next(
+                    line
+                    for line in read("README.md").splitlines()
+                    if line.startswith("|") and f"{MANUAL}/{page}.md)" in line
+                )
                 self.assertRegex(row.lower(), rf"\b{term}")
 
     def test_troubleshooting_quotes_real_messages(self):
-        literals = "\n".join(node.value for path in paths(".py") if path.startswith("raftnet")
-                             for node in ast.walk(ast.parse(read(path)))
-                             if isinstance(node, ast.Constant) and isinstance(node.value, str))
+        literals = "\n".join(
+            node.value
+            for path in paths(".py")
+            if path.startswith("raftnet")
+            for node in ast.walk(ast.parse(read(path)))
+            if isinstance(node, ast.Constant) and isinstance(node.value, str)
+        )
         table = read(f"{MANUAL}/operations.md").partition("## Troubleshooting\n")[2]
-        quoted = {part.strip() for cell in re.findall(r"(?m)^\| (`[^|]+)\|", table)
-                  for text in re.findall("`([^`]+)`", cell) for part in text.split("...")}
+        quoted = {
+            part.strip()
+            for cell in re.findall(r"(?m)^\| (`[^|]+)\|", table)
+            for text in re.findall("`([^`]+)`", cell)
+            for part in text.split("...")
+        }
         self.assertGreater(len(quoted), 30)
         self.assertEqual({part for part in quoted if part not in literals}, set())
 
@@ -100,23 +129,30 @@ class DocumentsTest(unittest.TestCase):
         self.assertLessEqual(len(read("README.md").splitlines()), 160)
 
     def test_functions_on_the_walk_are_there(self):
-        known = set()       # (class or module, function)
+        known = set()  # (class or module, function)
         for path in paths(".py"):
             if path.startswith("raftnet"):
                 module = os.path.basename(path).removesuffix(".py")
                 for part in re.split(r"^(?=class |def )", read(path), flags=re.MULTILINE):
                     owner = re.match(r"class (\w+)", part)
-                    known |= {(owner[1] if owner else module, name)
-                              for name in re.findall(r"(?m)^ *(?:async )?def (\w+)\(", part)}
-        named = {each for each in re.findall(r"`(\w+)\.(\w+)`", read(WALK))
-                 if each[1] not in ("py", "md")}
+                    known |= {
+                        (owner[1] if owner else module, name)
+                        for name in re.findall(r"(?m)^ *(?:async )?def (\w+)\(", part)
+                    }
+        named = {
+            each
+            for each in re.findall(r"`(\w+)\.(\w+)`", read(WALK))
+            if each[1] not in ("py", "md")
+        }
         self.assertGreater(len(named), 20)
         self.assertEqual(named - known, set())
 
     def test_the_rules_find_what_they_are_for(self):
         self.assertEqual(len(faults("a.md", "# A b\n[x](nothing.md) [y](#a-c) [z](#a-b)")), 2)
-        self.assertEqual(cited("(Raft 7; design.md, One turn\n# of the loop)", "design|keys"),
-                         [("design", "One turn of the loop")])
+        self.assertEqual(
+            cited("(Raft 7; design.md, One turn\n# of the loop)", "design|keys"),
+            [("design", "One turn of the loop")],
+        )
 
 
 if __name__ == "__main__":

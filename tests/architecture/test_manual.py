@@ -33,8 +33,12 @@ def sections(page):
 
 def places(pattern, pages):
     """Return the sections of these pages that match."""
-    return {(os.path.basename(page), heading) for page in pages
-            for heading, text in sections(page).items() if re.search(pattern, text)}
+    return {
+        (os.path.basename(page), heading)
+        for page in pages
+        for heading, text in sections(page).items()
+        if re.search(pattern, text)
+    }
 
 
 class ManualTest(unittest.TestCase):
@@ -52,12 +56,16 @@ class ManualTest(unittest.TestCase):
                 self.assertIn(answer, sections(page)[heading])
 
     def test_commands_work_in_an_installation(self):
-        pages = ["README.md", "protocol.md", *glob.glob(f"{MANUAL}/**/*.md", root_dir=ROOT,
-                                                        recursive=True)]
+        pages = [
+            "README.md",
+            "protocol.md",
+            *glob.glob(f"{MANUAL}/**/*.md", root_dir=ROOT, recursive=True),
+        ]
         pages.remove(DEMONSTRATION)
-        self.assertEqual(places(r"python3\s+\S*mqclient\.py", pages),
-                         {("README.md", "quick-start"),
-                          ("README.md", "nodes-crashes-and-the-protocol")})
+        self.assertEqual(
+            places(r"python3\s+\S*mqclient\.py", pages),
+            {("README.md", "quick-start"), ("README.md", "nodes-crashes-and-the-protocol")},
+        )
 
     def test_no_shell_command_has_a_comment(self):
         """An interactive zsh would pass its words on as arguments."""
@@ -77,13 +85,19 @@ class ManualTest(unittest.TestCase):
             self.assertTrue(description.lower() in read(path), path)
 
     def test_state_versions_are_only_under_upgrade(self):
-        self.assertEqual(places(r"(?i)state[\s_]version|of\sthe\sreplicated\sstate",
-                                ["README.md", *PAGES]),
-                         {("upgrading.md", "state-versions"), ("upgrading.md", "older-releases")})
+        self.assertEqual(
+            places(r"(?i)state[\s_]version|of\sthe\sreplicated\sstate", ["README.md", *PAGES]),
+            {("upgrading.md", "state-versions"), ("upgrading.md", "older-releases")},
+        )
 
     def test_no_table_cell_holds_a_paragraph(self):
-        cells = [cell for page in ("README.md", *GUIDES) for line in read(page).splitlines()
-                 if line.startswith("|") for cell in line.split(" | ")]
+        cells = [
+            cell
+            for page in ("README.md", *GUIDES)
+            for line in read(page).splitlines()
+            if line.startswith("|")
+            for cell in line.split(" | ")
+        ]
         self.assertEqual([cell for cell in cells if len(cell.split()) > 30], [])
 
 

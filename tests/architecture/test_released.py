@@ -6,16 +6,19 @@ import unittest
 
 from tools.processes import ROOT
 
-INTERFACE, RELEASED = (runpy.run_path(f"{ROOT}/.ci/{name}.py")
-                       for name in ("interface", "released"))
+INTERFACE, RELEASED = (
+    runpy.run_path(f"{ROOT}/.ci/{name}.py") for name in ("interface", "released")
+)
 
 
 def interface(function=lambda a, b=1, *, c=2: None, options=("--sent",)):
     parser = argparse.ArgumentParser()
     for option in options:
         parser.add_argument(option)
-    return {"names": {"f": INTERFACE["parameters"](function)} if function else {},
-            "options": list(INTERFACE["options"](parser, "tool"))}
+    return {
+        "names": {"f": INTERFACE["parameters"](function)} if function else {},
+        "options": list(INTERFACE["options"](parser, "tool")),
+    }
 
 
 def breaks(**changes):
@@ -28,9 +31,14 @@ class BreaksTest(unittest.TestCase):
             self.assertEqual(breaks(function=function, options=("--sent", "--other")), [])
 
     def test_changed_parameters(self):
-        for function in (lambda b=1, a=0, *, c=2: None, lambda a, b, *, c=2: None,
-                         lambda a, *, b=1, c=2: None, lambda a, /, b=1, *, c=2: None,
-                         lambda a, b=1: None, lambda a, b=1, *, c=2, d: None):
+        for function in (
+            lambda b=1, a=0, *, c=2: None,
+            lambda a, b, *, c=2: None,
+            lambda a, *, b=1, c=2: None,
+            lambda a, /, b=1, *, c=2: None,
+            lambda a, b=1: None,
+            lambda a, b=1, *, c=2, d: None,
+        ):
             self.assertEqual(breaks(function=function), ["f has other parameters"])
 
     def test_names_options_and_abbreviations_that_are_gone(self):

@@ -9,12 +9,23 @@ from pathlib import Path
 from raftnet.wire.reservedkeys import FAMILIES, ZATT_PREFIX, Protection
 
 PACKAGE = Path(__file__).resolve().parents[2] / "raftnet"
-WORDS = {Protection.NEVER: "no", Protection.ALWAYS: "always",
-         Protection.WHILE_NEEDED: "while needed"}
-EXAMPLES = {"QUEUE": "q", "APP": "q", "celery/": "q/", "ID": "1",
-            "held/RANDOM": "held/" + "f" * 20,
-            "RANDOM": "f" * 8, "HASH": "f" * 8, "DIGEST": "d" * 18, "NAME": "colour",
-            "OFFSET": "f" * 12}
+WORDS = {
+    Protection.NEVER: "no",
+    Protection.ALWAYS: "always",
+    Protection.WHILE_NEEDED: "while needed",
+}
+EXAMPLES = {
+    "QUEUE": "q",
+    "APP": "q",
+    "celery/": "q/",
+    "ID": "1",
+    "held/RANDOM": "held/" + "f" * 20,
+    "RANDOM": "f" * 8,
+    "HASH": "f" * 8,
+    "DIGEST": "d" * 18,
+    "NAME": "colour",
+    "OFFSET": "f" * 12,
+}
 ANY_FOLDER = "|".join(re.escape(family.folder) for family in FAMILIES)
 # A literal starts with a folder if it is joined to the name of a queue.
 SPELLING = re.compile(rf"(?:%[bs])?(?:{ANY_FOLDER})(?:%\w+)?")
@@ -34,7 +45,7 @@ def examples_of_manual():
 
 def spellings_in(source):
     """Return the literals of a source file that spell the folder of a reserved key."""
-    if not re.search(ANY_FOLDER, source):       # parsing every file is slow
+    if not re.search(ANY_FOLDER, source):  # parsing every file is slow
         return []
     literals = []
     for node in ast.walk(ast.parse(source)):
@@ -59,9 +70,10 @@ class ReservedKeysTest(unittest.TestCase):
         for path in PACKAGE.rglob("*.py"):
             if literals := spellings_in(path.read_text("utf-8")):
                 spelled[path.relative_to(PACKAGE).as_posix()] = literals
-        self.assertCountEqual(spelled.pop("wire/reservedkeys.py"),
-                              [family.folder for family in FAMILIES])
-        self.assertEqual(spelled, {"web/api/schedules.py": ["/schedules"]})     # an HTTP route
+        self.assertCountEqual(
+            spelled.pop("wire/reservedkeys.py"), [family.folder for family in FAMILIES]
+        )
+        self.assertEqual(spelled, {"web/api/schedules.py": ["/schedules"]})  # an HTTP route
 
     def test_the_usual_spellings_are_noticed(self):
         for source in ('f"{queue}/held/{name}"', 'b"%b/jobs/%d" % (queue, id)', 'name + b"/stop/"'):

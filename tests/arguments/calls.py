@@ -47,7 +47,7 @@ class PublicCall(NamedTuple):
     name: str
     parameters: list[str]
     required: list[str]
-    positional: list[str]       # these cannot be passed by name
+    positional: list[str]  # these cannot be passed by name
 
     @property
     def title(self):
@@ -79,7 +79,7 @@ def _functions():
 
 
 def _is_method(member):
-    return inspect.isroutine(member) and callable(member)       # a cached_property is a routine too
+    return inspect.isroutine(member) and callable(member)  # a cached_property is a routine too
 
 
 def _described(owner, name, function):

@@ -59,7 +59,7 @@ _ROWS = {
     "local address who": (ADDRESS, special),
     "status.address": (ADDRESS, or_none(special)),
     "addresses": (Live("addresses"), special),
-    "remove.who": ("00000000000000a1", special),        # the only node cannot be removed
+    "remove.who": ("00000000000000a1", special),  # the only node cannot be removed
     "path": ("backup-file", text),
     "nobody redirected progress say setup": (ignore, function),
     "around": ([hook], listed),
@@ -68,7 +68,6 @@ _ROWS = {
     "role": ("read", special),
     "order": ("name", special),
     "statistics.after": (Live("queue_statistics"), special),
-
     # names and messages
     "name queue topic to key prefix part after consumer reason find": ("mail", text),
     "lock.name leadership.key": ("report", text),
@@ -93,7 +92,6 @@ _ROWS = {
     "state": ("delayed", special),
     "item": (Live("item"), lambda value: None if not value else NOTHING),
     "parse_float": (Decimal, function),
-
     # numbers
     "limit": (2, limit),
     "count priority preview requests_max prefetch processes concurrency max_jobs "
@@ -103,7 +101,6 @@ _ROWS = {
     "rate": (500, time),
     "overflow": ("dead-letter", count),
     "expired": ("drop", count),
-
     # times
     "delay_s delay ttl_s ttl keep_s keep lease_s seconds grace_s time_limit_s start_limit_s "
     "history_s expires every_s every dedup_window backoff backoff_max time_limit soft_limit "
@@ -114,19 +111,16 @@ _ROWS = {
     "at": (datetime.now(UTC) + timedelta(days=1), special),
     "cron": ("0 0 29 2 *", special),
     "zone": ("UTC", special),
-
     # flags
     "redirect refusals batch_groups auto_ack running leased burst tracebacks preload learner wait "
     "has_ready fold_dead force paused on_commit qualified_names typed skip_missed eager raises "
     "errors": (True, flag),
-
     # transactions
     "operations_": ([{"put": "colour", "value": "blue"}], special),
     "when": ([{"kv": "colour", "absent": True}], listed),
     "condition": ({"present": True}, special),
     "settings": ({"max_messages": 500}, special),
     "enqueue dequeue lease put get delete peek size purge configure cancel promote": ("post", text),
-
     # tasks and workflows
     "function": (double, function),
     "on_failure": (ignore, function),
@@ -143,10 +137,10 @@ EXAMPLES = {key: row for keys, row in _ROWS.items() for key in keys.split()}
 NEEDED = {
     "message": "Queue.enqueue Queue.submit Queue.schedule",
     "messages": "Queue.enqueue_batch Queue.enqueue_command Queue.enqueue_many Queue.enqueue_stream "
-                "Transaction.enqueue",
+    "Transaction.enqueue",
     "value": "Client.kv_put Transaction.put",
     "key": "Client.watch",
-    "from_index": "Client.watch",       # so that there is an event
+    "from_index": "Client.watch",  # so that there is an event
     "every_s": "Queue.schedule",
     "every": "App.schedule App.set_schedule",
     "history_s": "Client.work Queue.work",

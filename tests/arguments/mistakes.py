@@ -7,8 +7,8 @@ value that `meaning` returns. A value without a meaning must be refused.
 import math
 from pathlib import Path
 
-OMITTED = object()      # the call without this argument
-NOTHING = object()      # the value has no meaning
+OMITTED = object()  # the call without this argument
+NOTHING = object()  # the value has no meaning
 
 
 def other_forms(example):

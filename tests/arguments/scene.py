@@ -23,10 +23,10 @@ from tests.arguments.examples import double
 from tests.support.secretfiles import secret_file
 from tools.processes import LocalCluster
 
-_RANDOM = re.compile(rb"[0-9a-f]{16}")      # the owner of a lock, or the nonce of an event
+_RANDOM = re.compile(rb"[0-9a-f]{16}")  # the owner of a lock, or the nonce of an event
 _TAKERS = ("dequeue", "dequeue_many", "dequeue_pieces", "lease", "lease_pieces", "consume", "pop")
-_VARYING = ("create_token", "pop")      # their commands have a random number or a version
-_OWN_QUEUES = {"configure": "configured", "inspect": "inspected"}       # by the method's name
+_VARYING = ("create_token", "pop")  # their commands have a random number or a version
+_OWN_QUEUES = {"configure": "configured", "inspect": "inspected"}  # by the method's name
 
 
 @contextlib.asynccontextmanager
@@ -36,8 +36,14 @@ async def open_scene():
         cluster = stack.enter_context(LocalCluster(1, secret=secret_file())).start()
         (address,) = cluster.addresses
         # A client without arguments must reach this node, and no other.
-        stack.enter_context(mock.patch.dict(os.environ, RAFTNET_URL="", RAFTNET_SERVERS=address,
-                                            RAFTNET_SECRET_FILE=secret_file()))
+        stack.enter_context(
+            mock.patch.dict(
+                os.environ,
+                RAFTNET_URL="",
+                RAFTNET_SERVERS=address,
+                RAFTNET_SECRET_FILE=secret_file(),
+            )
+        )
         stack.enter_context(contextlib.chdir(stack.enter_context(tempfile.TemporaryDirectory())))
         # No pool is started. Its checked options stand for its effect.
         pools = stack.enter_context(mock.patch.object(WorkerPool, "run", autospec=True))
@@ -88,14 +94,14 @@ class Scene:
             self._next_index = entry.index + 1
             if entry.kind == EntryKind.BATCH:
                 found += filter(_is_of_a_call, commands.decode_batch(entry.payload))
-        return [_RANDOM.sub(b"", body[requests.REQUEST_HEAD_BYTES:]) for body in found]
+        return [_RANDOM.sub(b"", body[requests.REQUEST_HEAD_BYTES :]) for body in found]
 
     async def effect(self, call, subject, arguments):
         """Make the call, and return a value that describes what it did."""
         try:
             result = await _finished(self._make(call, subject, dict(arguments)))
             result = await _finished(self._use(call, subject, result))
-        except (RefusedError, JobError) as error:       # an answer of the cluster
+        except (RefusedError, JobError) as error:  # an answer of the cluster
             result = repr(error)
         written = self.new_requests()
         if written and call.name in _TAKERS:
@@ -106,8 +112,13 @@ class Scene:
 
     def _refill(self):
         """Replace the messages and the key that a call has taken."""
-        self.client.execute([{"purge": "other"}, {"enqueue": "other", "messages": ["a", "b", "c"]},
-                             {"put": "mail", "value": "some text"}])
+        self.client.execute(
+            [
+                {"purge": "other"},
+                {"enqueue": "other", "messages": ["a", "b", "c"]},
+                {"put": "mail", "value": "some text"},
+            ]
+        )
         self.new_requests()
 
     # --- making a call
@@ -132,7 +143,7 @@ class Scene:
             case "TaskJob":
                 subject = self.job
             case "App" | "TestCluster" | "Workflow" | "Module" | "Reject" | "Retry":
-                subject = None      # each call has its own, or none
+                subject = None  # each call has its own, or none
             case _:
                 raise LookupError(f"add an instance of {call.owner} to {__name__}")
         self._refill()
@@ -157,7 +168,7 @@ class Scene:
                 return _in_test_cluster(invoke)
             case "Watching":
                 return _with_watch(subject.watch("mail"), invoke)
-            case "App" if call.name == "aenqueue":      # it keeps its asyncio client
+            case "App" if call.name == "aenqueue":  # it keeps its asyncio client
                 return invoke(self.app)
             case "App":
                 self._new_app = App("tasks")
@@ -182,7 +193,7 @@ class Scene:
                     return self._new_app.task(double).enqueue(1).state()
             case "Task.using":
                 if result.options.get("unique") is None and "at" not in result.options:
-                    result.enqueue(1)       # with those two, its request differs each time
+                    result.enqueue(1)  # with those two, its request differs each time
                 return {name: value for name, value in result.options.items() if value is not None}
             case "Client.queue":
                 return result.name
@@ -220,9 +231,11 @@ class Scene:
 
 def _is_of_a_call(body):
     """Return whether a logged request is neither the leader's own nor the end of a session."""
-    operation = body[requests.REQUEST_HEAD_BYTES + 4:][:1]
-    return (not body.startswith(requests.INTERNAL_SESSION)
-            and operation not in (b"", bytes([Operation.CLOSE])))
+    operation = body[requests.REQUEST_HEAD_BYTES + 4 :][:1]
+    return not body.startswith(requests.INTERNAL_SESSION) and operation not in (
+        b"",
+        bytes([Operation.CLOSE]),
+    )
 
 
 async def _awaited(result):
@@ -268,7 +281,7 @@ async def _use_app(app):
 
 
 async def _use_task(app, task):
-    if not hasattr(task, "enqueue"):        # it is the decorator
+    if not hasattr(task, "enqueue"):  # it is the decorator
         task = task(double)
     with app.testing() as cluster:
         task.enqueue()

@@ -28,8 +28,12 @@ class PlainArgumentsTest(unittest.TestCase):
 
     def test_a_single_string_is_not_a_list_of_messages(self):
         queue = self.queue
-        for method in (queue.enqueue_batch, queue.enqueue_many, queue.enqueue_stream,
-                       queue.enqueue_command):
+        for method in (
+            queue.enqueue_batch,
+            queue.enqueue_many,
+            queue.enqueue_stream,
+            queue.enqueue_command,
+        ):
             for text in TEXTS:
                 with self.assertRaisesRegex(MalformedError, r"^messages must be a list.*write \["):
                     method(text)
@@ -49,8 +53,11 @@ class PlainArgumentsTest(unittest.TestCase):
 
     def test_a_single_string_is_not_a_list_of_addresses(self):
         (address,) = self.cluster.addresses
-        for call in (lambda: self.client.set_members(address), lambda: Client(Endpoint(address)),
-                     lambda: self.client.endpoint.at(address)):
+        for call in (
+            lambda: self.client.set_members(address),
+            lambda: Client(Endpoint(address)),
+            lambda: self.client.endpoint.at(address),
+        ):
             with self.assertRaisesRegex(MalformedError, "(addresses|servers) must be a"):
                 call()
 
@@ -97,9 +104,13 @@ class PlainArgumentsTest(unittest.TestCase):
 
     def test_no_error_shows_a_token(self):
         token = format_url(self.cluster.addresses, secret().credential("ada", 1))
-        for call in (lambda: self.queue.size(local=token), lambda: Client([token, 1]),
-                     lambda: self.client.set_members(token), lambda: Client(token.encode()),
-                     lambda: Client(self.cluster.addresses, secret=token.encode())):
+        for call in (
+            lambda: self.queue.size(local=token),
+            lambda: Client([token, 1]),
+            lambda: self.client.set_members(token),
+            lambda: Client(token.encode()),
+            lambda: Client(self.cluster.addresses, secret=token.encode()),
+        ):
             with self.assertRaises(MalformedError) as caught:
                 call()
             self.assertNotIn(token.partition("@")[0][-12:], str(caught.exception))

@@ -61,7 +61,7 @@ class Trial:
     async def faults(self):
         """Return a line for each value that the call mishandles."""
         example, kind = self.example(self.parameter)
-        await self.effect(example)      # raises if the example is not valid
+        await self.effect(example)  # raises if the example is not valid
         start = f"{self.call.owner}.{self.call.name}({self.parameter}="
         faults = []
         for value in wrong_values(example, kind):

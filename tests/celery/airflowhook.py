@@ -16,6 +16,6 @@ def _start_fault(**_arguments):
     try:
         fault = (home / "fault").rename(home / "started-fault")
     except FileNotFoundError:
-        return      # there is none, or another process has started it
+        return  # there is none, or another process has started it
     pid, signal_number = fault.read_text("utf-8").split()
     os.kill(int(pid), int(signal_number))

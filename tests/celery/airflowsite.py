@@ -43,18 +43,26 @@ class Site(contextlib.ExitStack):
         (self._port,) = free_ports(1)
         self._processes = {}
         self._headers = {"Content-Type": "application/json"}
-        self.variables = {name: value for name, value in own_environment().items()
-                          if not name.startswith(("AIRFLOW", "CELERY", "OTEL"))}
+        self.variables = {
+            name: value
+            for name, value in own_environment().items()
+            if not name.startswith(("AIRFLOW", "CELERY", "OTEL"))
+        }
 
     def install(self):
         """Install raftnet, the DAG and the hook."""
         packages = self.home / "packages"
-        subprocess.run([sys.executable, "-m", "pip", "install", "--quiet", "--target", packages,
-                        ROOT], check=True, timeout=LIMIT_S)
+        subprocess.run(
+            [sys.executable, "-m", "pip", "install", "--quiet", "--target", packages, ROOT],
+            check=True,
+            timeout=LIMIT_S,
+        )
         programs = [str(packages / "bin"), os.path.dirname(sys.executable), os.environ["PATH"]]
         self.variables |= {"PATH": os.pathsep.join(programs), "PYTHONPATH": str(packages)}
-        for source, target in (("airflowdag.py", "dags/stages.py"),
-                               ("airflowhook.py", "config/airflow_local_settings.py")):
+        for source, target in (
+            ("airflowdag.py", "dags/stages.py"),
+            ("airflowhook.py", "config/airflow_local_settings.py"),
+        ):
             (self.home / target).parent.mkdir()
             shutil.copy(Path(__file__).with_name(source), self.home / target)
 
@@ -66,9 +74,14 @@ class Site(contextlib.ExitStack):
         for name, arguments in COMPONENTS.items():
             with (self.home / f"{name}.log").open("wb") as log:
                 self._processes[name] = subprocess.Popen(
-                    ["airflow", *arguments], env=self.variables, cwd=self.home, stdout=log,
-                    stderr=log, start_new_session=True,
-                    preexec_fn=die_with_parent)     # noqa: PLW1509  # it only calls prctl
+                    ["airflow", *arguments],
+                    env=self.variables,
+                    cwd=self.home,
+                    stdout=log,
+                    stderr=log,
+                    start_new_session=True,
+                    preexec_fn=die_with_parent,  # noqa: PLW1509  # it only calls prctl
+                )
             self.callback(kill, self._processes[name])
         self._wait(lambda: port_is_taken(f"{HOST}:{self._port}"), "the API server listens")
         self._headers["Authorization"] = f"Bearer {self._request('/auth/token')['access_token']}"
@@ -81,7 +94,8 @@ class Site(contextlib.ExitStack):
         return {
             "AIRFLOW_HOME": str(self.home),
             "AIRFLOW__DATABASE__SQL_ALCHEMY_CONN": (
-                f"postgresql+psycopg://{postgres.USER}@/postgres?host={socket_folder}"),
+                f"postgresql+psycopg://{postgres.USER}@/postgres?host={socket_folder}"
+            ),
             "AIRFLOW__API__HOST": HOST,
             "AIRFLOW__API__PORT": str(self._port),
             "AIRFLOW__API__BASE_URL": f"http://{HOST}:{self._port}",
@@ -94,8 +108,15 @@ class Site(contextlib.ExitStack):
 
     def shell(self, command, **variables):
         """Return the output of a command, which must succeed."""
-        done = subprocess.run(["bash", "-ec", command], env=self.variables | variables, text=True,
-                              cwd=self.home, capture_output=True, timeout=LIMIT_S, check=False)
+        done = subprocess.run(
+            ["bash", "-ec", command],
+            env=self.variables | variables,
+            text=True,
+            cwd=self.home,
+            capture_output=True,
+            timeout=LIMIT_S,
+            check=False,
+        )
         assert done.returncode == 0, f"{command}\n{done.stdout}{done.stderr}"
         return done.stdout
 

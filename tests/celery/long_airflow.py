@@ -17,13 +17,16 @@ from tools.processes import LocalCluster, wait_until
 
 PAGE = "raftnet/docs/airflow.md"
 PAGE_NODES = "10.0.0.1:5001,10.0.0.2:5001,10.0.0.3:5001"
-TASKS = 6       # in airflowdag.py
+TASKS = 6  # in airflowdag.py
 
 
 def block_under(heading, beginning):
     """Return the block of the page that has this heading and these first words."""
-    (block,) = (block for block in blocks.read(PAGE)
-                if block.heading == heading and block.text.startswith(beginning))
+    (block,) = (
+        block
+        for block in blocks.read(PAGE)
+        if block.heading == heading and block.text.startswith(beginning)
+    )
     return block
 
 
@@ -58,12 +61,13 @@ class Recipe(unittest.TestCase):
 
     def token_settings(self):
         (step,) = blocks.steps(block_under("A token", "$ raftnet"))
-        url = self.site.shell(step.command, RAFTNET_SERVERS=self.nodes,
-                              RAFTNET_SECRET_FILE=secret_file())
+        url = self.site.shell(
+            step.command, RAFTNET_SERVERS=self.nodes, RAFTNET_SECRET_FILE=secret_file()
+        )
         return exported(block_under("A token", "export").text.replace(step.shown, url))
 
     def check_faults(self):
-        first = self.cluster.nodes[0]       # which every new process dials first
+        first = self.cluster.nodes[0]  # which every new process dials first
         self.check_health()
 
         self.make_leader(first)
@@ -91,8 +95,10 @@ class Recipe(unittest.TestCase):
     def make_leader(self, node):
         def have_all_caught_up():
             leader = self.cluster.leader(LIMIT_S).wait_ready(LIMIT_S)
-            return all(member.reachable and member.match_index >= leader.commit_index
-                       for member in leader.members)
+            return all(
+                member.reachable and member.match_index >= leader.commit_index
+                for member in leader.members
+            )
 
         wait_until(have_all_caught_up, LIMIT_S, "all nodes have confirmed the leader's log")
         with Client(self.cluster.endpoint, LIMIT_S) as operator:

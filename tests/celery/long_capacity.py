@@ -1,6 +1,6 @@
 """Celery with many countdowns, with full memory, and with shards.
 
-    python -m unittest tests.celery.long_capacity
+python -m unittest tests.celery.long_capacity
 """
 
 import unittest

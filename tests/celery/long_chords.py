@@ -1,6 +1,6 @@
 """The count of a chord's members, in seeded interleavings of reads and transactions.
 
-    python -m unittest tests.celery.long_chords
+python -m unittest tests.celery.long_chords
 """
 
 import random
@@ -52,8 +52,9 @@ class Interleavings(unittest.TestCase):
 
     def count_all(self, chance, prefix, size):
         """Deliver each member twice, and let the deliveries take their steps in a random order."""
-        deliveries = [Delivery(self.client, prefix, str(number % size))
-                      for number in range(2 * size)]
+        deliveries = [
+            Delivery(self.client, prefix, str(number % size)) for number in range(2 * size)
+        ]
         running = list(deliveries)
         while running:
             delivery = chance.choice(running)

@@ -26,8 +26,8 @@ WORKERS = 2
 CONCURRENCY = 2
 PREFETCH_MULTIPLIER = 4
 LONG_TASK_LEASES = 10
-FAULTS_END_AT = 0.7     # of the tasks
-GATED_FROM = 0.9        # of the chords; these cannot end before the outage has begun
+FAULTS_END_AT = 0.7  # of the tasks
+GATED_FROM = 0.9  # of the chords; these cannot end before the outage has begun
 
 
 class CrashTest:
@@ -103,22 +103,25 @@ class CrashTest:
         redelivered_chords = {run.name.partition(".")[0] for run in runs if run.is_redelivered}
         for name, its_runs in by_name.items():
             first_deliveries = sum(not run.is_redelivered for run in its_runs)
-            may_be_republished = (name.endswith(".body")
-                                  and name.partition(".")[0] in redelivered_chords)
+            may_be_republished = (
+                name.endswith(".body") and name.partition(".")[0] in redelivered_chords
+            )
             assert first_deliveries <= 1 or may_be_republished, its_runs
 
         # A worker holds its prefetch, and as many acknowledgements may be on their way.
         held_max = 2 * CONCURRENCY * PREFETCH_MULTIPLIER
         redeliveries = sum(run.is_redelivered for run in runs)
         assert redeliveries <= (self.killed_workers + WORKERS) * held_max, redeliveries
-        print(f"{len(by_name)} tasks, {self.killed_workers} killed workers: none lost, "
-              f"{redeliveries} redelivered, {len(runs) - len(by_name)} repeated")
+        print(
+            f"{len(by_name)} tasks, {self.killed_workers} killed workers: none lost, "
+            f"{redeliveries} redelivered, {len(runs) - len(by_name)} repeated"
+        )
 
     def check_long_task(self):
         """Also show that each worker has recovered."""
         assert all(worker.poll() is None for worker in self.workers), self.project.log()
         self.project.forget_notes()
-        tasks = WORKERS * CONCURRENCY * PREFETCH_MULTIPLIER     # so that every process gets one
+        tasks = WORKERS * CONCURRENCY * PREFETCH_MULTIPLIER  # so that every process gets one
         results = [shop.note.delay(str(number), "gate") for number in range(tasks)]
         self.project.wait_for_notes(WORKERS * CONCURRENCY)
         time.sleep(LONG_TASK_LEASES * self.arguments.lease)
@@ -143,9 +146,15 @@ def main():
     print(f"seed {arguments.seed}")
 
     options = {"lease_s": arguments.lease, "timeout_s": arguments.timeout}
-    with (LocalCluster(3) as cluster,
-          Project(url_of(cluster.start()), broker_transport_options=options, task_acks_late=True,
-                  worker_prefetch_multiplier=PREFETCH_MULTIPLIER) as project):
+    with (
+        LocalCluster(3) as cluster,
+        Project(
+            url_of(cluster.start()),
+            broker_transport_options=options,
+            task_acks_late=True,
+            worker_prefetch_multiplier=PREFETCH_MULTIPLIER,
+        ) as project,
+    ):
         try:
             CrashTest(arguments, cluster, project).run()
         except BaseException:

@@ -45,7 +45,8 @@ class FiguresCase(unittest.TestCase):
         self.queues = [self.prefix + "celery"]
         options["global_keyprefix"] = self.prefix
         self.project = self.enterContext(
-            Project(url or url_of(whole.cluster), broker_transport_options=options))
+            Project(url or url_of(whole.cluster), broker_transport_options=options)
+        )
 
     def start_worker(self, *options, **keywords):
         return self.project.start_worker(*options, module="tests.celery.billing", **keywords)
@@ -106,24 +107,39 @@ class Pools(FiguresCase):
 
     def check_pool(self, pool, slots):
         self.begin()
-        self.addCleanup(self.forget_figures)        # the next test has the headline to itself
+        self.addCleanup(self.forget_figures)  # the next test has the headline to itself
         worker = self.start_worker("--pool", pool)
         self.addCleanup(kill, worker)
         results = [billing.charge.delay(number) for number in range(FAILURES)]
         self.assertRegex(self.wait_for_amber("charge"), r"KeyError: 'customer \d+' \(billing.py:")
 
-        results += [add.delay(1, 2), billing.nap.delay(0.2), third_time_lucky.delay(),
-                    billing.fetch.delay(), billing.postpone.delay()]
+        results += [
+            add.delay(1, 2),
+            billing.nap.delay(0.2),
+            third_time_lucky.delay(),
+            billing.fetch.delay(),
+            billing.postpone.delay(),
+        ]
         billing.skip.delay()
         for result in results:
             result.get(LIMIT_S, propagate=False)
-        self.assertEqual(Counter(result.state for result in results),
-                         {"FAILURE": FAILURES + 1, "SUCCESS": 4})
-        self.check_outcomes({
-            ("charge", "failed"): FAILURES, ("add", "done"): 1, ("nap", "done"): 1,
-            ("third_time_lucky", "retry"): 2, ("third_time_lucky", "done"): 1,
-            ("fetch", "retry"): 1, ("fetch", "failed"): 1,
-            ("postpone", "retry"): 1, ("postpone", "done"): 1, ("skip", "done"): 1})
+        self.assertEqual(
+            Counter(result.state for result in results), {"FAILURE": FAILURES + 1, "SUCCESS": 4}
+        )
+        self.check_outcomes(
+            {
+                ("charge", "failed"): FAILURES,
+                ("add", "done"): 1,
+                ("nap", "done"): 1,
+                ("third_time_lucky", "retry"): 2,
+                ("third_time_lucky", "done"): 1,
+                ("fetch", "retry"): 1,
+                ("fetch", "failed"): 1,
+                ("postpone", "retry"): 1,
+                ("postpone", "done"): 1,
+                ("skip", "done"): 1,
+            }
+        )
         self.check_totals()
         self.assertGreaterEqual(self.task("nap").total_s, 0.2)
         self.assertEqual(sum(each.failed for each in self.task("third_time_lucky").periods), 0)
@@ -169,8 +185,9 @@ class Endings(FiguresCase):
         self.until(lambda: any(job.task_id == revoked.id for job in self.running()))
         revoked.revoke(terminate=True)
         self.check_outcomes({("hang", "failed"): 1, ("hang", "cancelled"): 1})
-        self.assertEqual(self.task("hang").reason,
-                         "TimeLimitExceeded: the hard time limit is 0.3 s")
+        self.assertEqual(
+            self.task("hang").reason, "TimeLimitExceeded: the hard time limit is 0.3 s"
+        )
         self.assertEqual(self.running(), [])
 
     def test_greenlets_that_are_stopped(self):
@@ -185,8 +202,14 @@ class Endings(FiguresCase):
         billing.crash.delay()
         for number in range(4):
             add.delay(number, 1)
-        self.check_outcomes({("hang", "failed"): 1, ("hang", "cancelled"): 1,
-                             ("crash", "failed"): 1, ("add", "done"): 4})
+        self.check_outcomes(
+            {
+                ("hang", "failed"): 1,
+                ("hang", "cancelled"): 1,
+                ("crash", "failed"): 1,
+                ("add", "done"): 4,
+            }
+        )
         self.assertIn("WorkerLostError", self.task("crash").reason)
         self.check_totals()
         self.assertEqual(len(self.figures().records), 1)
@@ -243,7 +266,7 @@ class Settings(FiguresCase):
     def test_tasks_run_while_memory_is_full(self):
         cluster = self.enterContext(LocalCluster(1, arguments=["--memory", "64M"])).start()
         self.begin(self.enterContext(Client(cluster.endpoint)), url_of(cluster))
-        for number in range(20):        # so many names that the figures are no small write
+        for number in range(20):  # so many names that the figures are no small write
             note.apply_async([number], shadow=f"note {number}")
         with self.assertRaises(RefusedError):
             for number in itertools.count():
@@ -253,7 +276,7 @@ class Settings(FiguresCase):
         worker.terminate()
         self.assertEqual(worker.wait(LIMIT_S), 0)
         self.assertEqual(sorted(map(int, self.project.notes())), list(range(20)))
-        self.assertLess(self.outcomes().total(), 20)        # the last write was refused
+        self.assertLess(self.outcomes().total(), 20)  # the last write was refused
         self.assertNotRegex(self.project.log(), "Traceback|raftnet cannot")
 
 
@@ -272,18 +295,25 @@ class Views(FiguresCase, BrowserShopCase):
             billing.charge.delay(number)
         self.check_outcomes({("charge", "failed"): 10})
         self.check_commands(early, late)
-        self.assertRegex(self.whole.ask("metrics")[1], r'raftnet_task_attempts_total{.*'
-                         r'queue="celery",task="charge",pool=".*",outcome="failed"} 10\n')
+        self.assertRegex(
+            self.whole.ask("metrics")[1],
+            r"raftnet_task_attempts_total{.*"
+            r'queue="celery",task="charge",pool=".*",outcome="failed"} 10\n',
+        )
         self.check_dashboard(early, late)
 
     def check_commands(self, early, late):
         said = launch.mqclient(self.servers, "why").stdout
         self.assertRegex(said, r"(?s)task\s+charge.*10\s+of\s+10.*logs\s+of\s+the\s+Celery")
         self.assertNotRegex(said, "cancel|retrying")
-        self.project.start("events", "--dump")      # a consumer that runs no tasks
-        self.until(lambda: any("celeryev" in row["queue"] and row["waiting"]
-                               for row in self.json("stats")["queues"]))
-        self.assertEqual(self.cli("tasks").stderr, "")      # nothing is missing
+        self.project.start("events", "--dump")  # a consumer that runs no tasks
+        self.until(
+            lambda: any(
+                "celeryev" in row["queue"] and row["waiting"]
+                for row in self.json("stats")["queues"]
+            )
+        )
+        self.assertEqual(self.cli("tasks").stderr, "")  # nothing is missing
         running = {row["task_id"]: row["arguments"] for row in self.json("tasks", "--running")}
         self.assertEqual(running, {early.id: None, late.id: "'late', 'gate'"})
         (pool,) = self.json("tasks", "--pools")
@@ -292,8 +322,10 @@ class Views(FiguresCase, BrowserShopCase):
         folder = self.enterContext(tempfile.TemporaryDirectory())
         programs.unpack(programs.VERSION_0_3_0, folder)
         rows = json.loads(launch.mqclient(self.servers, "tasks", "--json", root=folder).stdout)
-        self.assertEqual([(row["task"], row["failed"], row["running"]) for row in rows],
-                         [("charge", 10, 0), ("late_note", 0, 1), ("note", 0, 1)])
+        self.assertEqual(
+            [(row["task"], row["failed"], row["running"]) for row in rows],
+            [("charge", 10, 0), ("late_note", 0, 1), ("note", 0, 1)],
+        )
 
     def check_dashboard(self, early, late):
         self.page = page = self.enterContext(Browser()).open(self.whole.url)

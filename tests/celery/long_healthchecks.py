@@ -1,7 +1,7 @@
 """Health checks leave nothing behind, and the dashboard hides Celery's own queues.
 
-    python -m unittest tests.celery.long_healthchecks.Few
-    python -m unittest tests.celery.long_healthchecks.Many      2,000 pings
+python -m unittest tests.celery.long_healthchecks.Few
+python -m unittest tests.celery.long_healthchecks.Many      2,000 pings
 """
 
 import json
@@ -28,11 +28,11 @@ POLL_S = 0.5
 
 
 class Traces(NamedTuple):
-    rows: list[str]                 # of the dashboard
-    count: int                      # that it shows above them
-    series: set[tuple]              # of queues
+    rows: list[str]  # of the dashboard
+    count: int  # that it shows above them
+    series: set[tuple]  # of queues
     keys: set[str]
-    node_rows: list[set[str]]       # of each node's statistics
+    node_rows: list[set[str]]  # of each node's statistics
 
 
 class Few(unittest.TestCase):
@@ -45,8 +45,9 @@ class Few(unittest.TestCase):
         self.client = self.enterContext(Client(self.cluster.endpoint))
         self.plots = os.path.join(self.cluster.directory, "plots")
         self.web = self.enterContext(launch.Web(self.cluster, "--plots", self.plots)).start()
-        self.project = self.enterContext(Project(
-            url_of(self.cluster), broker_transport_options={"global_keyprefix": PREFIX}))
+        self.project = self.enterContext(
+            Project(url_of(self.cluster), broker_transport_options={"global_keyprefix": PREFIX})
+        )
 
     def get(self, path):
         with urlopen(f"http://{self.web.address}/{path}", timeout=LIMIT_S) as response:
@@ -64,11 +65,19 @@ class Few(unittest.TestCase):
     def traces(self):
         page = json.loads(self.get("page/queues?order=name"))
         metrics = exposition.read(self.get("metrics"))
-        series = {(name, labels) for name, family in metrics.items() for labels in family.samples
-                  if name.startswith("raftnet_queue_")}
-        return Traces([row["name"] for row in page["queues"]], page["count"], series,
-                      set(self.client.kv),
-                      [set(self.node_rows(address)) for address in self.cluster.addresses])
+        series = {
+            (name, labels)
+            for name, family in metrics.items()
+            for labels in family.samples
+            if name.startswith("raftnet_queue_")
+        }
+        return Traces(
+            [row["name"] for row in page["queues"]],
+            page["count"],
+            series,
+            set(self.client.kv),
+            [set(self.node_rows(address)) for address in self.cluster.addresses],
+        )
 
     def wait_for_traces(self, expected):
         """The reply and the binding of a killed probe take a moment to expire."""
@@ -89,27 +98,40 @@ class Few(unittest.TestCase):
         drained.dequeue()
         note.apply_async(["ran"], ignore_result=True)
         self.project.wait_for_notes(1)
-        wait_until(lambda: any("/raftnet.pools/" in key for key in self.client.kv), LIMIT_S,
-                   "the worker has published its figures")
+        wait_until(
+            lambda: any("/raftnet.pools/" in key for key in self.client.kv),
+            LIMIT_S,
+            "the worker has published its figures",
+        )
         return worker
 
     def ping(self):
         variables = {"SHOP_SETTINGS": json.dumps(self.project.settings)}
-        subprocess.run([sys.executable, "-m", "tests.celery.probes", str(self.FORKED_PINGS)],
-                       env=own_environment() | variables, cwd=ROOT, check=True)
+        subprocess.run(
+            [sys.executable, "-m", "tests.celery.probes", str(self.FORKED_PINGS)],
+            env=own_environment() | variables,
+            cwd=ROOT,
+            check=True,
+        )
         for _ in range(self.COMMAND_LINES):
             self.ping_from_the_command_line()
 
     def ping_from_the_command_line(self):
-        self.project.run("inspect", "ping", "--timeout", str(LIMIT_S),
-                         "--destination", "celery@shop")
+        self.project.run(
+            "inspect", "ping", "--timeout", str(LIMIT_S), "--destination", "celery@shop"
+        )
 
     def leave_before_the_reply(self, worker):
         """One probe gives up, and another is killed. Only then does the worker reply."""
         worker.send_signal(signal.SIGSTOP)
         probe = self.project.start(
-            "inspect", "ping", "--timeout", str(LIMIT_S), control_queue_expires=1,
-            broker_transport_options={"global_keyprefix": PREFIX, "lease_s": 1})
+            "inspect",
+            "ping",
+            "--timeout",
+            str(LIMIT_S),
+            control_queue_expires=1,
+            broker_transport_options={"global_keyprefix": PREFIX, "lease_s": 1},
+        )
         self.wait_for_consumer(".reply.")
         self.assertEqual(self.project.app.control.ping(timeout=0.01), [])
         kill(probe)
@@ -119,8 +141,11 @@ class Few(unittest.TestCase):
 
     def test_rows_series_and_keys_stay_the_same(self):
         worker = self.start_application()
-        wait_until(lambda: all(DRAINED in rows for rows in self.traces().node_rows), LIMIT_S,
-                   "the followers are up to date")
+        wait_until(
+            lambda: all(DRAINED in rows for rows in self.traces().node_rows),
+            LIMIT_S,
+            "the followers are up to date",
+        )
         before = self.traces()
         self.assertEqual((before.rows, before.count), (["shop/celery", DRAINED], 2))
 

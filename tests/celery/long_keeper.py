@@ -1,6 +1,6 @@
 """The renewal of a Celery worker's leases while requests fail, on fake nodes.
 
-    python -m unittest tests.celery.long_keeper
+python -m unittest tests.celery.long_keeper
 """
 
 from unittest import mock
@@ -12,7 +12,7 @@ from raftnet.client import Client, ErrorCode, RefusedError
 from raftnet.wire.operations import Operation
 from tests.client.failingleader import FailingLeaderCase
 
-_TIMEOUT_S = 1      # the shortest that the transport allows
+_TIMEOUT_S = 1  # the shortest that the transport allows
 
 
 class Renewals(FailingLeaderCase):
@@ -21,8 +21,9 @@ class Renewals(FailingLeaderCase):
         self.client = self.enterContext(Client(self.addresses, _TIMEOUT_S))
         errors = []
         self.addCleanup(self.assertEqual, errors, [])
-        cluster = Cluster(self.client, "", lease_s, has_redis_priorities=False,
-                          publishes_figures=False)
+        cluster = Cluster(
+            self.client, "", lease_s, has_redis_priorities=False, publishes_figures=False
+        )
         self.keeper = LeaseKeeper(cluster, errors.append)
         self.addCleanup(self.keeper.join)
         self.addCleanup(self.keeper.close)

@@ -1,6 +1,6 @@
 """The examples of docs/celery.md and README.md, as they are printed.
 
-    python -m unittest tests.celery.long_manual
+python -m unittest tests.celery.long_manual
 """
 
 import re
@@ -18,8 +18,11 @@ from tests.documents import blocks
 from tools.processes import ROOT, LocalCluster, die_with_parent, own_environment
 
 PAGE = "raftnet/docs/celery.md"
-PROGRAMS = {"python3": sys.executable, "raftnet": f"{sys.executable} -m raftnet",
-            "celery": f"{sys.executable} -m celery"}
+PROGRAMS = {
+    "python3": sys.executable,
+    "raftnet": f"{sys.executable} -m raftnet",
+    "celery": f"{sys.executable} -m celery",
+}
 PRODUCER = """
 from celery import Celery
 print(Celery({}).send_task("tasks.add", (4, 5)).get())
@@ -42,9 +45,16 @@ def install_entry_points(folder):
 class Examples(unittest.TestCase):
     def shell(self, command, **options):
         program, _, arguments = command.partition(" ")
-        return subprocess.Popen(f"exec {PROGRAMS[program]} {arguments}", shell=True, text=True,
-                                cwd=self.folder, env=self.variables, start_new_session=True,
-                                preexec_fn=die_with_parent, **options)      # noqa: PLW1509
+        return subprocess.Popen(
+            f"exec {PROGRAMS[program]} {arguments}",
+            shell=True,
+            text=True,
+            cwd=self.folder,
+            env=self.variables,
+            start_new_session=True,
+            preexec_fn=die_with_parent,  # noqa: PLW1509
+            **options,
+        )
 
     def output(self, command, source=None):
         process = self.shell(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
@@ -57,8 +67,11 @@ class Examples(unittest.TestCase):
         cluster = self.enterContext(LocalCluster(1)).start()
         self.folder = Path(self.enterContext(tempfile.TemporaryDirectory(prefix="raftnet-")))
         metadata = install_entry_points(self.folder)
-        self.variables = own_environment() | {"PYTHONPATH": ROOT, "C_FORCE_ROOT": "1",
-                                              "RAFTNET_SERVERS": cluster.addresses[0]}
+        self.variables = own_environment() | {
+            "PYTHONPATH": ROOT,
+            "C_FORCE_ROOT": "1",
+            "RAFTNET_SERVERS": cluster.addresses[0],
+        }
         tasks, session, settings = blocks.read(PAGE)
         (self.folder / "tasks.py").write_text(tasks.text, "utf-8")
         (self.folder / "celeryconfig.py").write_text(settings.text, "utf-8")
@@ -76,7 +89,7 @@ class Examples(unittest.TestCase):
         with mock.patch.dict(self.variables, urls):
             self.assertEqual(self.output("python3 -", PRODUCER.format("")), "9\n")
 
-        shutil.rmtree(metadata)     # the page's settings need no installation
+        shutil.rmtree(metadata)  # the page's settings need no installation
         source = PRODUCER.format('config_source="celeryconfig"')
         self.assertEqual(self.output("python3 -", source), "9\n")
 

@@ -1,6 +1,6 @@
 """An outage only delays the tasks of a real worker, and a requeued task waits for its backoff.
 
-    python -m unittest tests.celery.long_outages
+python -m unittest tests.celery.long_outages
 """
 
 import contextlib
@@ -40,18 +40,21 @@ class WorkerCase(unittest.TestCase):
     def begin(self, concurrency, **options):
         prefix = f"{self._testMethodName}/"
         options |= {"global_keyprefix": prefix}
-        self.project = self.enterContext(
-            Project(url_of(cluster), broker_transport_options=options))
+        self.project = self.enterContext(Project(url_of(cluster), broker_transport_options=options))
         self.queue = client.queue(prefix + "celery")
-        self.worker = self.project.start_worker("--loglevel", "info", concurrency=concurrency,
-                                                module=troubles.__name__)
+        self.worker = self.project.start_worker(
+            "--loglevel", "info", concurrency=concurrency, module=troubles.__name__
+        )
 
     def wait_for_log(self, text):
         wait_until(lambda: text in self.project.log(), LIMIT_S, f"the log says {text!r}")
 
     def wait_for_messages(self, state, count):
-        wait_until(lambda: getattr(self.queue.describe(), state) == count, LIMIT_S,
-                   f"{count} messages are {state}")
+        wait_until(
+            lambda: getattr(self.queue.describe(), state) == count,
+            LIMIT_S,
+            f"{count} messages are {state}",
+        )
 
 
 class Leases(WorkerCase):
@@ -65,7 +68,7 @@ class Leases(WorkerCase):
 
         with outage():
             self.wait_for_log("cannot acknowledge tasks or renew their leases")
-            self.worker.send_signal(signal.SIGSTOP)     # so that no renewal is in time
+            self.worker.send_signal(signal.SIGSTOP)  # so that no renewal is in time
         self.wait_for_messages("ready", 4)
         self.worker.send_signal(signal.SIGCONT)
         self.project.open_gate("gate")
@@ -83,8 +86,9 @@ class TimeLimits(WorkerCase):
 
     def has_reached_a_hard_limit(self):
         """Celery stores the failure before it logs it."""
-        return re.search(r"MainProcess\] (raftnet cannot store a result|Hard time limit)",
-                         self.project.log())
+        return re.search(
+            r"MainProcess\] (raftnet cannot store a result|Hard time limit)", self.project.log()
+        )
 
     def test_an_outage_postpones_soft_limits(self):
         self.begin(concurrency=6, timeout_s=2)
@@ -99,10 +103,12 @@ class TimeLimits(WorkerCase):
         with outage():
             self.project.open_gate("down")
             self.wait_for_waiting_processes(6)
-            for pid in pids:    # as the pool does at a soft limit, but at a known moment
+            for pid in pids:  # as the pool does at a soft limit, but at a known moment
                 os.kill(int(pid), signal.SIGUSR1)
-        self.assertEqual([result.get(LIMIT_S) for result in (plain, chained, joined, retried)],
-                         ["finished", "finished", ["finished"], "retried"])
+        self.assertEqual(
+            [result.get(LIMIT_S) for result in (plain, chained, joined, retried)],
+            ["finished", "finished", ["finished"], "retried"],
+        )
         with self.assertRaisesRegex(ValueError, "own error"):
             failed.get(LIMIT_S)
 

@@ -1,6 +1,6 @@
 """The commits and connections that results cost, and waits in an outage, on one real node.
 
-    python -m unittest tests.celery.long_roundtrips
+python -m unittest tests.celery.long_roundtrips
 """
 
 import contextlib
@@ -99,8 +99,9 @@ class Commits(ShopCase):
         self.store_as_another_program(self.name, states.SUCCESS)
         for request in (None, None, Context(retries=1)):
             self.backend.store_result(self.name, None, "PROGRESS", request=request)
-            self.assertEqual(self.backend.get_task_meta(self.name, cache=False)["status"],
-                             states.SUCCESS)
+            self.assertEqual(
+                self.backend.get_task_meta(self.name, cache=False)["status"], states.SUCCESS
+            )
 
     def test_any_other_change_is_replaced(self):
         self.backend.mark_as_started(self.name)
@@ -155,11 +156,13 @@ class Connections(ShopCase):
     def test_a_slow_task_and_a_slow_chain(self):
         self.assert_opens_none_again(lambda: self.get_after_a_tick(note.s("slow", self.name)))
         self.assert_opens_none_again(
-            lambda: self.get_after_a_tick(note.s("slow", self.name) | echo.s()))
+            lambda: self.get_after_a_tick(note.s("slow", self.name) | echo.s())
+        )
 
     def test_a_group(self):
         self.assert_opens_none_again(
-            lambda: self.get_after_a_tick(group(note.s("slow", self.name), echo.s(1))))
+            lambda: self.get_after_a_tick(group(note.s("slow", self.name), echo.s(1)))
+        )
 
     def test_a_task_that_never_starts(self):
         def time_out():
@@ -172,8 +175,11 @@ class Connections(ShopCase):
         all_watch = threading.Barrier(THREADS, timeout=LIMIT_S)
 
         def wait(_number):
-            list(project.app.backend.get_many([self.name], max_iterations=2,
-                                              on_interval=all_watch.wait))
+            list(
+                project.app.backend.get_many(
+                    [self.name], max_iterations=2, on_interval=all_watch.wait
+                )
+            )
 
         with ThreadPoolExecutor(THREADS) as threads:
             self.assert_opens_none_again(lambda: list(threads.map(wait, range(THREADS))))
@@ -190,8 +196,8 @@ class Connections(ShopCase):
         ready = self.backend.get_many(task_ids, LIMIT_S)
         next(ready)
         self.backend.mark_as_done(task_ids[1], 1)
-        next(ready)     # from the watch
-        self.backend.get_state(self.name)       # connects for the requests beside the watch
+        next(ready)  # from the watch
+        self.backend.get_state(self.name)  # connects for the requests beside the watch
         pid = os.fork()
         if not pid:
             status = 1
@@ -230,21 +236,25 @@ class Outages(unittest.TestCase):
 
     def setUp(self):
         self.project = self.enterContext(
-            Project(url_of(cluster), broker_transport_options={"timeout_s": 1}))
+            Project(url_of(cluster), broker_transport_options={"timeout_s": 1})
+        )
         self.enterContext(mock.patch.object(failures.log, "warning"))
         self.node = cluster.nodes[0]
         self.addCleanup(self.node.resume)
 
     def waits(self):
         """Start a canvas of each kind, and return its wait with the value that it must return."""
+
         def steps():
             return chain(add.s(1, 2), add.s(3), add.s(4))
 
-        return {"chain": (steps().delay().get, 10),
-                "wait": (steps().delay().wait, 10),
-                "chord": (chord([add.s(1, 2), add.s(3, 4)], echo.s()).delay().get, [3, 7]),
-                "group": (group(steps(), steps()).delay().get, [10, 10]),
-                "join": (group(steps(), steps()).delay().join, [10, 10])}
+        return {
+            "chain": (steps().delay().get, 10),
+            "wait": (steps().delay().wait, 10),
+            "chord": (chord([add.s(1, 2), add.s(3, 4)], echo.s()).delay().get, [3, 7]),
+            "group": (group(steps(), steps()).delay().get, [10, 10]),
+            "join": (group(steps(), steps()).delay().join, [10, 10]),
+        }
 
     def test_a_wait_outlasts_an_outage(self):
         waits = self.waits()
@@ -257,16 +267,26 @@ class Outages(unittest.TestCase):
             pause_after(*arguments)
 
         self.node.suspend()
-        with (mock.patch.object(failures, "pause_after", note_and_pause),
-              ThreadPoolExecutor(len(waits) + 1) as threads):
+        with (
+            mock.patch.object(failures, "pause_after", note_and_pause),
+            ThreadPoolExecutor(len(waits) + 1) as threads,
+        ):
             futures = {name: threads.submit(wait, LIMIT_S) for name, (wait, _) in waits.items()}
             failure = threads.submit(failed.get, LIMIT_S)
             everything = [*futures.values(), failure]
-            wait_until(lambda: len(waiting_threads) == len(everything)
-                       or any(future.done() for future in everything), LIMIT_S, "all reads fail")
+            wait_until(
+                lambda: (
+                    len(waiting_threads) == len(everything)
+                    or any(future.done() for future in everything)
+                ),
+                LIMIT_S,
+                "all reads fail",
+            )
             self.node.resume()
-        self.assertEqual({name: future.result() for name, future in futures.items()},
-                         {name: value for name, (_, value) in waits.items()})
+        self.assertEqual(
+            {name: future.result() for name, future in futures.items()},
+            {name: value for name, (_, value) in waits.items()},
+        )
         self.assertIsInstance(failure.exception(), ValueError)
 
     def test_a_wait_ends_at_its_own_timeout_but_a_state_raises(self):

@@ -1,6 +1,6 @@
 """Celery's messages of more than 1 MiB, with real workers of this version and of 0.3.0.
 
-    python -m unittest tests.celery.long_sizes
+python -m unittest tests.celery.long_sizes
 """
 
 import os
@@ -36,15 +36,25 @@ def setUpModule():
 class SizeCase(unittest.TestCase):
     def begin(self, **settings):
         self.prefix = f"{self._testMethodName}/"
-        self.project = self.enterContext(Project(
-            url_of(cluster), broker_transport_options={"global_keyprefix": self.prefix},
-            **settings))
+        self.project = self.enterContext(
+            Project(
+                url_of(cluster),
+                broker_transport_options={"global_keyprefix": self.prefix},
+                **settings,
+            )
+        )
         self.app = self.project.app
         self.queue = client.queue(self.prefix + "celery")
 
     def start_worker(self, name, *options, **keywords):
-        return self.project.start_worker("--hostname", f"{name}@shop", *options, concurrency=1,
-                                         module=troubles.__name__, **keywords)
+        return self.project.start_worker(
+            "--hostname",
+            f"{name}@shop",
+            *options,
+            concurrency=1,
+            module=troubles.__name__,
+            **keywords,
+        )
 
     def start_and_run_a_task(self, name, *options, queue="celery", mingle=False):
         self.project.forget_notes()
@@ -95,14 +105,18 @@ class Workers(SizeCase):
 
         members = group(echo.si(f"{number:0400}").set(queue="other") for number in range(2000))
         (echo.si("first") | members).delay()
-        wait_until(lambda: client.queue(self.prefix + "other").size().messages == 2000, LIMIT_S,
-                   "the chain has published its group")
+        wait_until(
+            lambda: client.queue(self.prefix + "other").size().messages == 2000,
+            LIMIT_S,
+            "the chain has published its group",
+        )
 
         note.delay("running", "gate")
         self.project.wait_for_notes(1)
         measure.delay(LARGE)
-        reserved = wait_until(lambda: self.inspect("one").reserved()["one@shop"], LIMIT_S,
-                              "the task is reserved")
+        reserved = wait_until(
+            lambda: self.inspect("one").reserved()["one@shop"], LIMIT_S, "the task is reserved"
+        )
         self.assertEqual([task["args"] for task in reserved], [[LARGE]])
 
         for seed in range(2):
@@ -136,8 +150,9 @@ class Workers(SizeCase):
         folder = self.enterContext(tempfile.TemporaryDirectory(prefix="raftnet-"))
         programs.unpack(programs.VERSION_0_3_0, folder)
         self.begin()
-        self.start_worker("old", "--pool", "solo",
-                          variables={"PYTHONPATH": os.pathsep.join([folder, ROOT])})
+        self.start_worker(
+            "old", "--pool", "solo", variables={"PYTHONPATH": os.pathsep.join([folder, ROOT])}
+        )
         self.assertIn(folder, troubles.source.delay().get(LIMIT_S))
         self.assertEqual(measure.delay(LARGE).get(LIMIT_S), len(LARGE))
         self.assertEqual(measure.delay(LARGE, retry_with="small").get(LIMIT_S), 5)

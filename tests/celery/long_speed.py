@@ -30,9 +30,9 @@ NOTE_BYTES = len("x\n")
 
 
 class Figures(NamedTuple):
-    published_per_s: float      # by one thread
+    published_per_s: float  # by one thread
     drained_per_s: float
-    round_trip_ms: float        # the median of delay().get()
+    round_trip_ms: float  # the median of delay().get()
 
 
 @contextlib.contextmanager
@@ -108,8 +108,12 @@ def main():
     ours = []
     theirs = []
     released = []
-    with (on_raftnet() as our_project, on_redis() as their_project,
-          on_raftnet() as old_project, released_worker() as variables):
+    with (
+        on_raftnet() as our_project,
+        on_redis() as their_project,
+        on_raftnet() as old_project,
+        released_worker() as variables,
+    ):
         old_worker = start_worker(old_project, arguments.concurrency, variables)
         our_worker = start_worker(our_project, arguments.concurrency)
         their_worker = start_worker(their_project, arguments.concurrency)
@@ -124,13 +128,16 @@ def main():
         their_figures = [getattr(run, name) for run in theirs]
         pairs = [our / their for our, their in zip(our_figures, their_figures, strict=True)]
         ratios[name] = statistics.median(pairs)
-        print(f"{name}: raftnet {statistics.median(our_figures):.4g}, "
-              f"Redis {statistics.median(their_figures):.4g}, ratio {ratios[name]:.2f} "
-              f"({min(pairs):.2f} to {max(pairs):.2f})")
+        print(
+            f"{name}: raftnet {statistics.median(our_figures):.4g}, "
+            f"Redis {statistics.median(their_figures):.4g}, ratio {ratios[name]:.2f} "
+            f"({min(pairs):.2f} to {max(pairs):.2f})"
+        )
     timelimits.at_least("Celery drains a backlog, beside Redis", ratios["drained_per_s"], 0.9)
     timelimits.at_most("delay().get(), beside Redis", ratios["round_trip_ms"], 1.5)
-    shares = [our.drained_per_s / old.drained_per_s
-              for our, old in zip(ours, released, strict=True)]
+    shares = [
+        our.drained_per_s / old.drained_per_s for our, old in zip(ours, released, strict=True)
+    ]
     timelimits.at_least("Celery drains a backlog, beside 0.3.0", statistics.median(shares), 0.95)
 
 

@@ -1,6 +1,6 @@
 """Celery's features on a real cluster: three nodes with a secret, and a token with a prefix.
 
-    python -m unittest tests.celery.long_tasks
+python -m unittest tests.celery.long_tasks
 """
 
 import pickle
@@ -40,9 +40,14 @@ def setUpModule():
     url = client.create_token("shop", prefix=PREFIX)
     token = url.removeprefix("raftnet://").partition("@")[0]
     project = unittest.enterModuleContext(
-        Project(url, broker_transport_options={"global_keyprefix": PREFIX}))
-    project.start_worker("--task-events", "--hostname", "first@shop",
-                         queues="celery,other,mail,audit,left,right,everyone")
+        Project(url, broker_transport_options={"global_keyprefix": PREFIX})
+    )
+    project.start_worker(
+        "--task-events",
+        "--hostname",
+        "first@shop",
+        queues="celery,other,mail,audit,left,right,everyone",
+    )
     add.delay(1, 1).get(LIMIT_S)
 
 
@@ -80,11 +85,17 @@ class Results(ShopCase):
         reads = []
         for task_ids in (["alone"], ["first", "second"]):
             reads.clear()
-            with (mock.patch.object(results, "read_many", wraps=results.read_many) as read_many,
-                  mock.patch.object(results, "TICK_S", 0.3)):
-                list(project.app.backend.get_many(
-                    task_ids, max_iterations=4,
-                    on_interval=lambda: reads.append(read_many.call_count)))
+            with (
+                mock.patch.object(results, "read_many", wraps=results.read_many) as read_many,
+                mock.patch.object(results, "TICK_S", 0.3),
+            ):
+                list(
+                    project.app.backend.get_many(
+                        task_ids,
+                        max_iterations=4,
+                        on_interval=lambda: reads.append(read_many.call_count),
+                    )
+                )
             self.assertEqual(reads, [reads[0]] * 3)
 
     def test_progress_reaches_on_message(self):
@@ -132,8 +143,9 @@ class Canvas(ShopCase):
         result = chord(members, echo.s()).delay()
         self.assertEqual(result.get(LIMIT_S), list(range(30)))
         key = f"celery/chord-state/{result.parent.id}"
-        wait_until(lambda: self.keys(key) == [f"{PREFIX}{key}/state"], LIMIT_S,
-                   "the members are deleted")
+        wait_until(
+            lambda: self.keys(key) == [f"{PREFIX}{key}/state"], LIMIT_S, "the members are deleted"
+        )
 
     def test_the_body_can_read_every_members_result(self):
         for _ in range(10):
@@ -178,7 +190,7 @@ class Canvas(ShopCase):
         queue.enqueue(queue.peek()[0].data)
         queue.unpause()
         project.wait_for_notes(3)
-        echo.delay(1).get(LIMIT_S)      # the one free process has finished both deliveries
+        echo.delay(1).get(LIMIT_S)  # the one free process has finished both deliveries
         project.open_gate(self.gate)
         self.assertEqual(result.get(LIMIT_S), ["twice", "slow"])
         self.assertEqual(project.notes().count("body"), 1)
@@ -239,7 +251,7 @@ class Routing(ShopCase):
         note.apply_async(("routed",), exchange=exchange, routing_key=routing_key, declare=[])
         for name in queues:
             wait_until_empty(client.queue(PREFIX + name))
-        for name in queues:     # with early acknowledgements, an empty queue is not enough
+        for name in queues:  # with early acknowledgements, an empty queue is not enough
             group(echo.s(1), echo.s(2)).apply_async(queue=name).get(LIMIT_S)
         copies = len(project.notes())
         project.forget_notes()
@@ -297,8 +309,13 @@ class Control(ShopCase):
         self.assertEqual(self.keys("celery/exchange-bindings/celeryev/"), [])
 
     def test_no_report_shows_the_token(self):
-        reports = [project.run("report"), self.inspect().conf(), self.inspect().stats(),
-                   project.log(), project.app.backend.as_uri()]
+        reports = [
+            project.run("report"),
+            self.inspect().conf(),
+            self.inspect().stats(),
+            project.log(),
+            project.app.backend.as_uri(),
+        ]
         for report in reports:
             self.assertNotIn(token.partition(".")[2], str(report))
         for report in reports[:4]:
@@ -307,8 +324,10 @@ class Control(ShopCase):
 
 class Refusals(unittest.TestCase):
     def assert_refused(self, error, pattern, url, **options):
-        with (Project(url, broker_transport_options=options),
-              self.assertRaisesRegex(error, pattern) as caught):
+        with (
+            Project(url, broker_transport_options=options),
+            self.assertRaisesRegex(error, pattern) as caught,
+        ):
             add.delay(1, 2)
         self.assertNotIn("\n", str(caught.exception))
         self.assertNotIn(token.partition(".")[2][:-1], str(caught.exception))
@@ -319,8 +338,11 @@ class Refusals(unittest.TestCase):
         self.assert_refused(OperationalError, "cannot connect: .*token", url)
 
     def test_a_missing_prefix(self):
-        self.assert_refused(OperationalError, "set the transport option global_keyprefix",
-                            project.settings["broker_url"])
+        self.assert_refused(
+            OperationalError,
+            "set the transport option global_keyprefix",
+            project.settings["broker_url"],
+        )
 
     def test_invalid_settings(self):
         url = project.settings["broker_url"]
@@ -332,8 +354,11 @@ class Refusals(unittest.TestCase):
     def test_a_database_or_virtual_host(self):
         for url in (project.settings["broker_url"], "raftnet://127.0.0.1:5001", "raftnet://"):
             for path in ("/0", "/shop"):
-                self.assert_refused(exceptions.ImproperlyConfigured,
-                                    f"ends with '{path}'.*global_keyprefix", url + path)
+                self.assert_refused(
+                    exceptions.ImproperlyConfigured,
+                    f"ends with '{path}'.*global_keyprefix",
+                    url + path,
+                )
 
 
 class SettingsForTls(unittest.TestCase):

@@ -33,7 +33,7 @@ from tools.processes import (
 
 FILES = [f"t/integration/test_{name}.py" for name in ("tasks", "canvas", "inspect")]
 PLUGINS = ["pytest_rerunfailures", "celery.contrib.pytest", "tests.celery.upstreamplugin"]
-RUN_LIMIT_S = 3600      # for one system
+RUN_LIMIT_S = 3600  # for one system
 
 # The condition with which a test skips itself unless the backend's name is Redis. Conditions
 # without `not` relax a test for Redis, and stay as they are.
@@ -43,8 +43,9 @@ _NAME_CHECK = re.compile(r"if not [\w.]+\.result_backend\.startswith\(.*redis.*\
 def unpack(sdist: Path, folder: Path) -> Path:
     """Unpack Celery's source, and remove its tests' checks of the backend's name. Returns the
     source's directory."""
-    subprocess.run(["tar", "--extract", "--no-same-owner", "--file", sdist, "--directory", folder],
-                   check=True)
+    subprocess.run(
+        ["tar", "--extract", "--no-same-owner", "--file", sdist, "--directory", folder], check=True
+    )
     source = folder / sdist.name.removesuffix(".tar.gz")
     for name in FILES:
         path = source / name
@@ -54,13 +55,23 @@ def unpack(sdist: Path, folder: Path) -> Path:
 
 
 @contextlib.contextmanager
-def started(command: list[str], folder: Path, environment: dict[str, str],
-            log: Path) -> Iterator[subprocess.Popen[bytes]]:
+def started(
+    command: list[str], folder: Path, environment: dict[str, str], log: Path
+) -> Iterator[subprocess.Popen[bytes]]:
     """Run a command in its own process group, and kill the group at the end."""
-    with log.open("wb") as output, subprocess.Popen(
-            command, cwd=folder, env=environment, stdin=subprocess.DEVNULL, stdout=output,
-            stderr=output, start_new_session=True,
-            preexec_fn=die_with_parent) as process:     # noqa: PLW1509  # it only calls prctl
+    with (
+        log.open("wb") as output,
+        subprocess.Popen(
+            command,
+            cwd=folder,
+            env=environment,
+            stdin=subprocess.DEVNULL,
+            stdout=output,
+            stderr=output,
+            start_new_session=True,
+            preexec_fn=die_with_parent,  # noqa: PLW1509  # it only calls prctl
+        ) as process,
+    ):
         try:
             yield process
         finally:
@@ -70,19 +81,22 @@ def started(command: list[str], folder: Path, environment: dict[str, str],
 
 def pytest_environment(url: str, redis_port: int, folder: Path) -> dict[str, str]:
     """Return the variables for tests whose broker and backend are at `url`."""
-    inherited = {name: value for name, value in own_environment().items()
-                 if not name.startswith(("CELERY_", "PYTEST_", "NO_WORKER"))}
+    inherited = {
+        name: value
+        for name, value in own_environment().items()
+        if not name.startswith(("CELERY_", "PYTEST_", "NO_WORKER"))
+    }
     return inherited | {
         "TEST_BROKER": url,
         "TEST_BACKEND": url,
-        "CELERY_BROKER_URL": url,       # for an app without settings, instead of amqp://localhost
-        "REDIS_HOST": HOST,             # the tests' scratch pad, on both systems
+        "CELERY_BROKER_URL": url,  # for an app without settings, instead of amqp://localhost
+        "REDIS_HOST": HOST,  # the tests' scratch pad, on both systems
         "REDIS_PORT": str(redis_port),
-        "WORKER_LOGLEVEL": "INFO",      # some tests read the worker's log
+        "WORKER_LOGLEVEL": "INFO",  # some tests read the worker's log
         "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1",
         "PYTHONPATH": ROOT,
         "PYTHONUNBUFFERED": "1",
-        "TMPDIR": str(folder),          # some tests leave files behind
+        "TMPDIR": str(folder),  # some tests leave files behind
     }
 
 
@@ -104,9 +118,20 @@ def run(system: str, source: Path, selection: str, logs: Path) -> None:
             servers += cluster.addresses
             environment = pytest_environment("raftnet://", port, source)
             environment["RAFTNET_SERVERS"] = ",".join(cluster.addresses)
-        command = [sys.executable, "-m", "pytest", "--verbose", "--tb=short", "--durations=20",
-                   f"--system={system}", f"--results={results}", f"--servers={','.join(servers)}",
-                   "-k", selection, *FILES]
+        command = [
+            sys.executable,
+            "-m",
+            "pytest",
+            "--verbose",
+            "--tb=short",
+            "--durations=20",
+            f"--system={system}",
+            f"--results={results}",
+            f"--servers={','.join(servers)}",
+            "-k",
+            selection,
+            *FILES,
+        ]
         for plugin in PLUGINS:
             command += ["-p", plugin]
         process = stack.enter_context(started(command, source, environment, log))
@@ -126,27 +151,46 @@ def compare(redis: dict[str, Result], raftnet: dict[str, Result]) -> int:
         sys.exit("the stored Redis results lack some of these tests: run again with --only redis")
     comparison = upstreamreport.Comparison(redis, raftnet)
     upstreamreport.print_comparison(comparison)
-    timelimits.at_least("Celery's integration tests that pass on raftnet", comparison.percent,
-                        upstreamreport.LEAST_PERCENT, "%")
+    timelimits.at_least(
+        "Celery's integration tests that pass on raftnet",
+        comparison.percent,
+        upstreamreport.LEAST_PERCENT,
+        "%",
+    )
     if comparison.problems:
         return 1
     return 0
 
 
 def parse_arguments() -> argparse.Namespace:
-    parser = argparse.ArgumentParser(prog="python -m tests.celery.long_upstream",
-                                     description=__doc__.splitlines()[0])
+    parser = argparse.ArgumentParser(
+        prog="python -m tests.celery.long_upstream", description=__doc__.splitlines()[0]
+    )
     parser.add_argument("sdist", type=Path, metavar="SDIST", help="celery-VERSION.tar.gz")
-    parser.add_argument("--only", choices=("raftnet", "redis"),
-                        help="run on one system; raftnet is compared with the results in --logs")
-    parser.add_argument("-k", dest="selection", default="", metavar="EXPR",
-                        help="run only the tests that match, as in pytest")
-    parser.add_argument("--logs", type=Path, metavar="DIR",
-                        help="keep logs and results here; a run replaces those of its system")
+    parser.add_argument(
+        "--only",
+        choices=("raftnet", "redis"),
+        help="run on one system; raftnet is compared with the results in --logs",
+    )
+    parser.add_argument(
+        "-k",
+        dest="selection",
+        default="",
+        metavar="EXPR",
+        help="run only the tests that match, as in pytest",
+    )
+    parser.add_argument(
+        "--logs",
+        type=Path,
+        metavar="DIR",
+        help="keep logs and results here; a run replaces those of its system",
+    )
     arguments = parser.parse_args()
     if not arguments.sdist.is_file() or not arguments.sdist.match("celery-*.tar.gz"):
-        parser.error(f"{arguments.sdist} is not a file celery-VERSION.tar.gz: get one with "
-                     "`pip download --no-deps --no-binary celery celery`")
+        parser.error(
+            f"{arguments.sdist} is not a file celery-VERSION.tar.gz: get one with "
+            "`pip download --no-deps --no-binary celery celery`"
+        )
     if not shutil.which("redis-server"):
         parser.error("redis-server is missing: install it, or add its directory to PATH")
     has_redis_results = arguments.logs and (arguments.logs / "redis.jsonl").exists()
@@ -157,7 +201,7 @@ def parse_arguments() -> argparse.Namespace:
 
 def main() -> int:
     arguments = parse_arguments()
-    signal.signal(signal.SIGTERM, signal.default_int_handler)       # stop the servers then too
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # stop the servers then too
     with tempfile.TemporaryDirectory(prefix="raftnet-") as temporary:
         folder = Path(temporary)
         logs = (arguments.logs or folder).resolve()

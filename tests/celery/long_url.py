@@ -27,8 +27,14 @@ from tools.processes import (
 SOURCE = ("raftnet", ".ci", "pyproject.toml", "README.md", "protocol.md")
 OTHER_PYTHONS = os.environ.get("RAFTNET_TESTS_CELERY_PYTHONS", "").split(os.pathsep)
 PYTHONS = [sys.executable, *filter(None, OTHER_PYTHONS)]
-FIRST_IMPORTS = ("kombu", "kombu.serialization", "kombu.transport", "celery", "raftnet.celery",
-                 "raftnet.kombuplugin")
+FIRST_IMPORTS = (
+    "kombu",
+    "kombu.serialization",
+    "kombu.transport",
+    "celery",
+    "raftnet.celery",
+    "raftnet.kombuplugin",
+)
 
 # Each fork begins with another import. That is cheaper than a new Python for each.
 IMPORT_ORDERS = """
@@ -70,10 +76,23 @@ print(Celery().send_task("outlasts_outages").get(timeout=120))
 def setUpModule():
     global site, url
     folder = Path(unittest.enterModuleContext(tempfile.TemporaryDirectory(prefix="raftnet-")))
-    subprocess.run(["cp", "-R", *SOURCE, folder], cwd=ROOT, check=True)     # other checks build too
-    subprocess.run([sys.executable, "-m", "build", "--wheel", "--no-isolation",
-                    "--skip-dependency-check", "--outdir", "."],
-                   cwd=folder, check=True, capture_output=True, timeout=LIMIT_S)
+    subprocess.run(["cp", "-R", *SOURCE, folder], cwd=ROOT, check=True)  # other checks build too
+    subprocess.run(
+        [
+            sys.executable,
+            "-m",
+            "build",
+            "--wheel",
+            "--no-isolation",
+            "--skip-dependency-check",
+            "--outdir",
+            ".",
+        ],
+        cwd=folder,
+        check=True,
+        capture_output=True,
+        timeout=LIMIT_S,
+    )
     (wheel,) = folder.glob("*.whl")
     site = folder / "site"
     shutil.unpack_archive(wheel, site, "zip")
@@ -96,8 +115,15 @@ class InstalledCase(unittest.TestCase):
                     self.doCleanups()
 
     def output(self, *arguments):
-        done = subprocess.run([self.python, *arguments], cwd=self.folder, env=self.variables,
-                              capture_output=True, text=True, timeout=LIMIT_S, check=False)
+        done = subprocess.run(
+            [self.python, *arguments],
+            cwd=self.folder,
+            env=self.variables,
+            capture_output=True,
+            text=True,
+            timeout=LIMIT_S,
+            check=False,
+        )
         self.assertEqual(done.returncode, 0, done.stderr)
         return done.stdout
 
@@ -127,10 +153,25 @@ class Workers(InstalledCase):
         log = self.folder / "log"
         with log.open("wb") as output:
             worker = subprocess.Popen(
-                [self.python, "-m", "celery", "-A", "unaware", *celery_options, "worker",
-                 "--concurrency", "1", *options],
-                cwd=self.folder, env=self.variables, stdout=output, stderr=output,
-                start_new_session=True, preexec_fn=die_with_parent)     # noqa: PLW1509
+                [
+                    self.python,
+                    "-m",
+                    "celery",
+                    "-A",
+                    "unaware",
+                    *celery_options,
+                    "worker",
+                    "--concurrency",
+                    "1",
+                    *options,
+                ],
+                cwd=self.folder,
+                env=self.variables,
+                stdout=output,
+                stderr=output,
+                start_new_session=True,
+                preexec_fn=die_with_parent,  # noqa: PLW1509
+            )
         self.addCleanup(kill, worker)
         report = self.folder / "main.json"
         wait_until(lambda: report.exists() or worker.poll() is not None, LIMIT_S, "it is ready")
@@ -139,11 +180,23 @@ class Workers(InstalledCase):
 
     def test_the_url_alone(self):
         def check():
-            report = self.start_worker(["-b", url, "--result-backend", "raftnet://"],
-                                       "--hostname", "bare@url")
+            report = self.start_worker(
+                ["-b", url, "--result-backend", "raftnet://"], "--hostname", "bare@url"
+            )
             self.assertEqual(report, {"is_main_process": True, "mingles": True, "backend": url})
-            pong = self.output("-m", "celery", "-b", url, "inspect", "ping", "--json",
-                               "--destination", "bare@url", "--timeout", str(LIMIT_S))
+            pong = self.output(
+                "-m",
+                "celery",
+                "-b",
+                url,
+                "inspect",
+                "ping",
+                "--json",
+                "--destination",
+                "bare@url",
+                "--timeout",
+                str(LIMIT_S),
+            )
             self.assertEqual(json.loads(pong), {"bare@url": {"ok": "pong"}})
             self.variables |= {"CELERY_BROKER_URL": url, "CELERY_RESULT_BACKEND": "raftnet://"}
             self.assertEqual(self.output("-c", PRODUCER), "True\n")
@@ -160,17 +213,22 @@ class Workers(InstalledCase):
 
     def test_a_transports_path_in_the_url(self):
         """With gevent, Celery loads such a transport after it has sent worker_init."""
+
         def check():
             if self.output("-c", "import kombu; print(kombu.VERSION >= (5, 7))") == "True\n":
-                return      # it refuses such URLs
-            report = self.start_worker(["-b", f"raftnet.celery:Transport+{url}",
-                                        "--result-backend", "raftnet://"], "--pool", "gevent")
+                return  # it refuses such URLs
+            report = self.start_worker(
+                ["-b", f"raftnet.celery:Transport+{url}", "--result-backend", "raftnet://"],
+                "--pool",
+                "gevent",
+            )
             self.assertEqual(report, {"is_main_process": True, "mingles": True, "backend": url})
 
         self.each_python(check)
 
     def test_the_backend_with_another_broker(self):
         """Celery loads the backend only for the worker's banner."""
+
         def check():
             report = self.start_worker(["-b", "memory://", "--result-backend", url])
             self.assertEqual(report, {"is_main_process": True, "mingles": False, "backend": url})

@@ -1,6 +1,6 @@
 """Celery's workers and connections as they start, stop and die, on one real node.
 
-    python -m unittest tests.celery.long_workers
+python -m unittest tests.celery.long_workers
 """
 
 import os
@@ -37,7 +37,8 @@ class OwnPrefixCase(unittest.TestCase):
         self.prefix = f"{self._testMethodName[:100]}/"
         options = {"global_keyprefix": self.prefix} | (options or {})
         self.project = self.enterContext(
-            Project(url_of(cluster), broker_transport_options=options, **settings))
+            Project(url_of(cluster), broker_transport_options=options, **settings)
+        )
         self.app = self.project.app
         self.enterContext(mock.patch.dict(failures._warned_at, clear=True))
         self.queue = client.queue(self.prefix + "celery")
@@ -85,8 +86,9 @@ class Workers(OwnPrefixCase):
 
         def is_full():
             counts = [self.queue.describe(), other.describe()]
-            return (sum(found.leased for found in counts) == 3
-                    and not any(found.waiting for found in counts))
+            return sum(found.leased for found in counts) == 3 and not any(
+                found.waiting for found in counts
+            )
 
         wait_until(is_full, LIMIT_S, "both queues share one prefetch, and no lease waits")
         worker.terminate()
@@ -98,8 +100,9 @@ class Workers(OwnPrefixCase):
         returned = self.queue.lease(1, 10) + other.lease(1, 10)
         self.assertEqual(len(returned), 11 - len(self.project.notes()))
         self.assertEqual({message.deliveries for message in returned}, {1})
-        self.assertEqual(list(client.kv_list(self.prefix + "celery/exchange-bindings/celery.pid")),
-                         [])
+        self.assertEqual(
+            list(client.kv_list(self.prefix + "celery/exchange-bindings/celery.pid")), []
+        )
 
     def test_an_early_acknowledgement_and_a_task_that_outlasts_its_lease(self):
         self.begin({"lease_s": 2})
@@ -134,8 +137,9 @@ class Workers(OwnPrefixCase):
         first = self.project.start_worker("--pool", "solo", "--hostname", "same@name")
         add.delay(1, 2).get(LIMIT_S)
         self.app.control.revoke("unwanted", reply=True, timeout=LIMIT_S, limit=1)
-        second = self.project.start_worker("--pool", "solo", "--hostname", "other@name",
-                                           queues="other", mingle=True)
+        second = self.project.start_worker(
+            "--pool", "solo", "--hostname", "other@name", queues="other", mingle=True
+        )
         add.apply_async((1, 2), queue="other").get(LIMIT_S)
         revoked = self.app.control.inspect(["other@name"], timeout=LIMIT_S).revoked()
         self.assertEqual(revoked, {"other@name": ["unwanted"]})
@@ -218,8 +222,11 @@ class Connections(OwnPrefixCase):
                 raise failures.pop()
             return ack(*arguments)
 
-        with (mock.patch.object(Client, "ack", fail_once), self.assertLogs("raftnet"),
-              self.app.connection() as connection):
+        with (
+            mock.patch.object(Client, "ack", fail_once),
+            self.assertLogs("raftnet"),
+            self.app.connection() as connection,
+        ):
             connection.SimpleQueue("celery").get(timeout=LIMIT_S).ack()
             wait_until_empty(self.queue)
 
@@ -277,8 +284,11 @@ class Connections(OwnPrefixCase):
             self.queue.purge(leased=True)
             return ack(*arguments)
 
-        with (mock.patch.object(Client, "ack", ack_after_the_deletion),
-              self.assertNoLogs("raftnet"), self.app.connection() as connection):
+        with (
+            mock.patch.object(Client, "ack", ack_after_the_deletion),
+            self.assertNoLogs("raftnet"),
+            self.app.connection() as connection,
+        ):
             queue = connection.SimpleQueue("celery", no_ack=True)
             queue.put("pong")
             self.assertEqual(queue.get(timeout=LIMIT_S).payload, "pong")
@@ -321,8 +331,10 @@ class Connections(OwnPrefixCase):
             order.append(message.payload[0][0])
             message.ack()
 
-        with (self.app.connection() as connection,
-              connection.Consumer(shop.QUEUES[:2], on_message=on_message, prefetch_count=1)):
+        with (
+            self.app.connection() as connection,
+            connection.Consumer(shop.QUEUES[:2], on_message=on_message, prefetch_count=1),
+        ):
             while len(order) < 40:
                 connection.drain_events(timeout=LIMIT_S)
         self.assertEqual(set(order[:20]), {"celery", "other"})
@@ -366,16 +378,22 @@ class Connections(OwnPrefixCase):
         with self.app.connection() as connection:
             for _ in range(3):
                 self.app.control.ping(timeout=0.01, connection=connection)
-            wait_until(lambda: len(set(threading.enumerate()) - threads) <= 1, LIMIT_S,
-                       "only the thread that renews bindings is left")
+            wait_until(
+                lambda: len(set(threading.enumerate()) - threads) <= 1,
+                LIMIT_S,
+                "only the thread that renews bindings is left",
+            )
             self.assertLessEqual(len(connection.default_channel._keepers), 1)
 
     def test_an_error_in_a_thread_reaches_the_event_loop(self):
         self.begin()
         for owner, method in ((Client, "ack"), (LeaseKeeper, "hold")):
             add.delay(1, 2)
-            with (mock.patch.object(owner, method, side_effect=MemoryError),
-                  self.app.connection() as connection, self.assertRaises(MemoryError)):
+            with (
+                mock.patch.object(owner, method, side_effect=MemoryError),
+                self.app.connection() as connection,
+                self.assertRaises(MemoryError),
+            ):
                 connection.SimpleQueue("celery").get(timeout=LIMIT_S).ack()
                 connection.drain_events(timeout=LIMIT_S)
 
@@ -394,8 +412,14 @@ class Connections(OwnPrefixCase):
 
     def test_without_a_cluster_a_publish_fails_and_a_wait_times_out(self):
         url = f"raftnet://127.0.0.1:{free_ports(1)[0]}"
-        with (Project(url, broker_transport_options={"timeout_s": 1, "max_retries": 0},
-                      task_publish_retry=False) as project, self.assertLogs("raftnet")):
+        with (
+            Project(
+                url,
+                broker_transport_options={"timeout_s": 1, "max_retries": 0},
+                task_publish_retry=False,
+            ) as project,
+            self.assertLogs("raftnet"),
+        ):
             with self.assertRaisesRegex(OperationalError, "127.0.0.1"):
                 add.delay(1, 2)
             with self.assertRaises(exceptions.TimeoutError):

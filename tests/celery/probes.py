@@ -17,7 +17,7 @@ def ping():
 
 
 def main():
-    app.amqp, app.control       # noqa: B018  # loads their modules
+    app.amqp, app.control  # noqa: B018  # loads their modules
     for _ in range(int(sys.argv[1])):
         probe = multiprocessing.get_context("fork").Process(target=ping)
         probe.start()

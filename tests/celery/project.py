@@ -30,8 +30,12 @@ def url_of(cluster):
 def secured_cluster(nodes, folder):
     """Run a cluster with a new secret file in the folder."""
     secret = os.path.join(folder, "cluster.secret")
-    subprocess.run([sys.executable, "-m", "raftnet", "secret", "new", secret], cwd=ROOT, check=True,
-                   capture_output=True)
+    subprocess.run(
+        [sys.executable, "-m", "raftnet", "secret", "new", secret],
+        cwd=ROOT,
+        check=True,
+        capture_output=True,
+    )
     with LocalCluster(nodes, arguments=STEADY_LEADER, secret=secret) as cluster:
         yield cluster.start()
 
@@ -45,44 +49,67 @@ class Project(contextlib.ExitStack):
         self._notes = self.folder / "notes"
         self._notes.touch()
         self._log = self.enter_context((self.folder / "log").open("ab"))
-        self.settings = {"broker_url": broker_url, "result_backend": "raftnet://",
-                         "shop_notes": str(self._notes)} | settings
+        self.settings = {
+            "broker_url": broker_url,
+            "result_backend": "raftnet://",
+            "shop_notes": str(self._notes),
+        } | settings
         self.app = self.enter_context(shop.make_app(self.settings))
         self.app.set_default()
 
     def start(self, *arguments, module="tests.celery.shop", variables=None, **settings):
         """Start `celery ARGUMENTS` in its own process group."""
         process = subprocess.Popen(
-            self._command(module, arguments), env=self._variables(settings) | (variables or {}),
-            cwd=self.folder, stdout=self._log, stderr=self._log, start_new_session=True,
-            preexec_fn=die_with_parent)     # noqa: PLW1509  # it only calls prctl
+            self._command(module, arguments),
+            env=self._variables(settings) | (variables or {}),
+            cwd=self.folder,
+            stdout=self._log,
+            stderr=self._log,
+            start_new_session=True,
+            preexec_fn=die_with_parent,  # noqa: PLW1509  # it only calls prctl
+        )
         self.callback(kill, process)
         return process
 
     def start_worker(self, *options, queues="celery", concurrency=2, mingle=False, **keywords):
         if not mingle:
-            options += ("--without-mingle",)        # which always waits for a second
-        return self.start("worker", "--queues", queues, "--concurrency", str(concurrency), *options,
-                          **keywords)
+            options += ("--without-mingle",)  # which always waits for a second
+        return self.start(
+            "worker", "--queues", queues, "--concurrency", str(concurrency), *options, **keywords
+        )
 
     def run(self, *arguments):
         """Return the output of `celery ARGUMENTS`, which must succeed."""
-        return subprocess.run(self._command("tests.celery.shop", arguments),
-                              env=self._variables({}), cwd=self.folder, stdout=subprocess.PIPE,
-                              text=True, timeout=LIMIT_S, check=True).stdout
+        return subprocess.run(
+            self._command("tests.celery.shop", arguments),
+            env=self._variables({}),
+            cwd=self.folder,
+            stdout=subprocess.PIPE,
+            text=True,
+            timeout=LIMIT_S,
+            check=True,
+        ).stdout
 
     def run_raftnet(self, cluster, *arguments):
         """Run `raftnet ARGUMENTS`, which must succeed."""
-        subprocess.run([sys.executable, "-m", "raftnet", "-s", cluster.addresses[0], *arguments],
-                       env=self._variables({}), stdout=self._log, stderr=self._log,
-                       timeout=LIMIT_S, check=True)
+        subprocess.run(
+            [sys.executable, "-m", "raftnet", "-s", cluster.addresses[0], *arguments],
+            env=self._variables({}),
+            stdout=self._log,
+            stderr=self._log,
+            timeout=LIMIT_S,
+            check=True,
+        )
 
     def _command(self, module, arguments):
         return [sys.executable, "-Wignore", "-m", "celery", "-A", module, *arguments]
 
     def _variables(self, settings):
-        return own_environment() | {"PYTHONPATH": ROOT, "C_FORCE_ROOT": "1",
-                                    "SHOP_SETTINGS": json.dumps(self.settings | settings)}
+        return own_environment() | {
+            "PYTHONPATH": ROOT,
+            "C_FORCE_ROOT": "1",
+            "SHOP_SETTINGS": json.dumps(self.settings | settings),
+        }
 
     def log(self):
         """Return the output of all processes."""

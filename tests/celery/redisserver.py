@@ -13,10 +13,25 @@ START_S = 120.0
 def redis_server(*options):
     """Run redis-server on a free port, and yield its port."""
     (port,) = free_ports(1)
-    with (tempfile.TemporaryDirectory(prefix="raftnet-") as folder,
-          subprocess.Popen(["redis-server", "--bind", HOST, "--port", str(port), "--dir", folder,
-                            "--save", "", *options], stdout=subprocess.DEVNULL,
-                           preexec_fn=die_with_parent) as server):      # noqa: PLW1509
+    with (
+        tempfile.TemporaryDirectory(prefix="raftnet-") as folder,
+        subprocess.Popen(
+            [
+                "redis-server",
+                "--bind",
+                HOST,
+                "--port",
+                str(port),
+                "--dir",
+                folder,
+                "--save",
+                "",
+                *options,
+            ],
+            stdout=subprocess.DEVNULL,
+            preexec_fn=die_with_parent,  # noqa: PLW1509
+        ) as server,
+    ):
         try:
             wait_until(lambda: port_is_taken(f"{HOST}:{port}"), START_S, "redis-server listens")
             yield port

@@ -19,13 +19,15 @@ from kombu.common import Broadcast
 import raftnet.celery  # noqa: F401
 
 POLL_S = 0.02
-QUEUES = [Queue("celery", routing_key="celery"),
-          Queue("other", Exchange("work"), routing_key="work.other"),
-          Queue("mail", Exchange("news", "topic"), routing_key="*.mail"),
-          Queue("audit", Exchange("news", "topic"), routing_key="#"),
-          Queue("left", Exchange("both", "fanout")),
-          Queue("right", Exchange("both", "fanout")),
-          Broadcast("everyone")]
+QUEUES = [
+    Queue("celery", routing_key="celery"),
+    Queue("other", Exchange("work"), routing_key="work.other"),
+    Queue("mail", Exchange("news", "topic"), routing_key="*.mail"),
+    Queue("audit", Exchange("news", "topic"), routing_key="#"),
+    Queue("left", Exchange("both", "fanout")),
+    Queue("right", Exchange("both", "fanout")),
+    Broadcast("everyone"),
+]
 
 
 def make_app(settings):
@@ -106,7 +108,7 @@ class Run(NamedTuple):
 def _record_run(name):
     is_redelivered = current_task.request.delivery_info["redelivered"]
     write_note(json.dumps(Run(name, is_redelivered)._asdict()))
-    time.sleep(POLL_S)      # so that a kill is likely to interrupt a task
+    time.sleep(POLL_S)  # so that a kill is likely to interrupt a task
 
 
 @shared_task(name="record")

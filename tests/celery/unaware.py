@@ -34,10 +34,14 @@ def report_on_main_process(sender, **_arguments):
     backend_url = None
     if app.conf.result_backend:
         backend_url = "raftnet://" + ",".join(app.backend._client.servers)
-    write_report("main.json", {
-        "is_main_process": workerprocess().is_main_process(),
-        "mingles": any(step.alias == "Mingle" for step in sender.steps),
-        "backend": backend_url})
+    write_report(
+        "main.json",
+        {
+            "is_main_process": workerprocess().is_main_process(),
+            "mingles": any(step.alias == "Mingle" for step in sender.steps),
+            "backend": backend_url,
+        },
+    )
 
 
 def report_on_pool_process(**_arguments):

@@ -20,7 +20,7 @@ from tests.celery.upstreamresults import Outcome, Result
 # For each of setup, call and teardown, instead of the tests' `timeout` markers. The longest test
 # waits for 150 s on any system.
 PHASE_LIMIT_S = 200
-REPEAT_S = 5        # a subtest catches the failure, and the next subtest may hang too
+REPEAT_S = 5  # a subtest catches the failure, and the next subtest may hang too
 RERUNS = 2
 
 
@@ -40,6 +40,7 @@ def pytest_configure(config: pytest.Config) -> None:
 def _allow_only(servers: list[str]) -> None:
     """Refuse connections to other addresses, such as the default ports of Redis and RabbitMQ.
     The worker's forked processes inherit the hook."""
+
     def check(event: str, arguments: tuple[Any, ...]) -> None:
         if event != "socket.connect":
             return
@@ -67,6 +68,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 def _limit_phase() -> Generator[None, None, None]:
     """Fail a phase that takes too long. pytest-timeout would stop its timer at a test's first
     failure, after which the teardown or a rerun could wait forever."""
+
     def fail(*_: object) -> None:
         pytest.fail(f"not finished after {PHASE_LIMIT_S} s")
 
@@ -120,7 +122,7 @@ def _result(test: str, reports: list[pytest.TestReport]) -> Result:
     for report in reports:
         if report.skipped and hasattr(report, "wasxfail"):
             return Result(test, Outcome.XFAILED, report.wasxfail)
-        if isinstance(report.longrepr, tuple):      # a skip: its file, line and reason
+        if isinstance(report.longrepr, tuple):  # a skip: its file, line and reason
             return Result(test, Outcome.SKIPPED, report.longrepr[2].removeprefix("Skipped: "))
     return Result(test, Outcome.PASSED)
 

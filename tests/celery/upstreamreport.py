@@ -78,8 +78,11 @@ class Comparison:
     def failures(self) -> list[str]:
         """The tests that fail on raftnet, and the counted tests that it skips or xfails."""
         missed = set(self.counted) - set(self.passed)
-        return [test for test, result in self.raftnet.items()
-                if test in missed or result.outcome in _FAILURES]
+        return [
+            test
+            for test, result in self.raftnet.items()
+            if test in missed or result.outcome in _FAILURES
+        ]
 
     @property
     def problems(self) -> list[str]:
@@ -147,7 +150,8 @@ def print_comparison(comparison: Comparison) -> None:
     counted = len(comparison.counted)
     print(f"\nPassed on Redis:       {passed_on_redis}")
     print(f"Of those, need Redis:  {passed_on_redis - counted}")
-    print(f"Passed on raftnet:     {len(comparison.passed)} of {counted}, "
-          f"{comparison.percent:.1f} %")
+    print(
+        f"Passed on raftnet:     {len(comparison.passed)} of {counted}, {comparison.percent:.1f} %"
+    )
     for problem in comparison.problems:
         print(f"FAILED: {problem}")

@@ -19,10 +19,10 @@ class Outcome(enum.StrEnum):
 
 @dataclasses.dataclass(frozen=True)
 class Result:
-    test: str           # such as test_canvas.py::test_chord::test_generator[3]
+    test: str  # such as test_canvas.py::test_chord::test_generator[3]
     outcome: Outcome
-    reason: str = ""    # one line: the error, or the reason for a skip or an xfail
-    earlier_errors: tuple[str, ...] = ()    # of the attempts before a rerun
+    reason: str = ""  # one line: the error, or the reason for a skip or an xfail
+    earlier_errors: tuple[str, ...] = ()  # of the attempts before a rerun
 
 
 def append(path: Path, result: Result) -> None:

@@ -34,8 +34,9 @@ class CommandLineCase(unittest.TestCase):
 
     def start(self, *words, **options) -> subprocess.Popen:
         """mqclient with the follower as its server, so that every command is redirected."""
-        return launch.start(self, [], *words, **options,
-                            env=os.environ | {"RAFTNET_SERVERS": self.follower.address})
+        return launch.start(
+            self, [], *words, **options, env=os.environ | {"RAFTNET_SERVERS": self.follower.address}
+        )
 
     @staticmethod
     def reap(process: subprocess.Popen) -> None:
@@ -49,9 +50,12 @@ class CommandLineCase(unittest.TestCase):
         with tempfile.TemporaryFile("w+") as file:
             file.buffer.write(given)
             file.seek(0)
-            with (mock.patch.object(sys, "stdin", file),
-                  mock.patch.object(sys, "stdout", out), mock.patch.object(sys, "stderr", err),
-                  mock.patch.dict(os.environ, RAFTNET_SERVERS=self.follower.address)):
+            with (
+                mock.patch.object(sys, "stdin", file),
+                mock.patch.object(sys, "stdout", out),
+                mock.patch.object(sys, "stderr", err),
+                mock.patch.dict(os.environ, RAFTNET_SERVERS=self.follower.address),
+            ):
                 try:
                     status = main(words)
                 except SystemExit as error:
@@ -66,13 +70,15 @@ class CommandLineCase(unittest.TestCase):
     def run_on_terminal(self, *words: str, stderr=None) -> tuple[int, str]:
         """(exit status, all that a terminal gets) of the command line, run in this process."""
         reads, writes = os.openpty()
-        with (open(reads, "rb", buffering=0) as terminal,
-              open(writes, "w", encoding="utf-8") as shown,
-              mock.patch.object(sys, "stdout", shown),
-              mock.patch.object(sys, "stderr", stderr or shown),
-              mock.patch.dict(os.environ, RAFTNET_SERVERS=self.follower.address)):
+        with (
+            open(reads, "rb", buffering=0) as terminal,
+            open(writes, "w", encoding="utf-8") as shown,
+            mock.patch.object(sys, "stdout", shown),
+            mock.patch.object(sys, "stderr", stderr or shown),
+            mock.patch.dict(os.environ, RAFTNET_SERVERS=self.follower.address),
+        ):
             status = main(list(words))
-            shown.write("\0")           # the end
+            shown.write("\0")  # the end
             shown.flush()
             found = b""
             while not found.endswith(b"\0"):

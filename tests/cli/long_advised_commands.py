@@ -53,9 +53,11 @@ COVERED: set[str] = set()
 @functools.cache
 def trees() -> dict[str, ast.Module]:
     """Return the parsed modules that talk to operators, by path within the package."""
-    return {path.relative_to(PACKAGE).as_posix(): ast.parse(path.read_text("utf-8"))
-            for folder in ("client", "report", "cli", "web")
-            for path in (PACKAGE / folder).rglob("*.py")}
+    return {
+        path.relative_to(PACKAGE).as_posix(): ast.parse(path.read_text("utf-8"))
+        for folder in ("client", "report", "cli", "web")
+        for path in (PACKAGE / folder).rglob("*.py")
+    }
 
 
 @functools.cache
@@ -83,9 +85,13 @@ def runs(*functions: str):
         @functools.wraps(test)
         def checked(self):
             test(self)
-            self.assertLessEqual({(function, line) for function in functions
-                                  for line in call_sites()[function]}, self.pasted)
+            self.assertLessEqual(
+                {(function, line) for function in functions for line in call_sites()[function]},
+                self.pasted,
+            )
+
         return checked
+
     return decorate
 
 
@@ -101,9 +107,11 @@ class PastingCase(unittest.TestCase):
         bytecode.share(self.home, ROOT)
         (self.home / "python3").symlink_to(sys.executable)
         # A command that does not name its cluster reaches no node.
-        self.environment = os.environ | {"PATH": f"{self.home}{os.pathsep}{os.environ['PATH']}",
-                                         "RAFTNET_SERVERS": self.free_address()}
-        self.built: dict[str, set[tuple[str, int]]] = defaultdict(set)     # call sites, by command
+        self.environment = os.environ | {
+            "PATH": f"{self.home}{os.pathsep}{os.environ['PATH']}",
+            "RAFTNET_SERVERS": self.free_address(),
+        }
+        self.built: dict[str, set[tuple[str, int]]] = defaultdict(set)  # call sites, by command
         self.pasted: set[tuple[str, int]] = set()
         for name in BUILDERS:
             builder = getattr(advice, name)
@@ -113,11 +121,13 @@ class PastingCase(unittest.TestCase):
 
     def recording(self, builder):
         """Wrap a builder so that it records each command and its call site."""
+
         def record(*arguments, **options):
             command, caller = builder(*arguments, **options), inspect.currentframe().f_back
             path = Path(caller.f_code.co_filename).relative_to(PACKAGE).as_posix()
             self.built[command].add((f"{path}:{caller.f_code.co_name}", caller.f_lineno))
             return command
+
         return record
 
     @staticmethod
@@ -133,9 +143,11 @@ class PastingCase(unittest.TestCase):
 
     def advised(self, servers: list[str], kind: str) -> str:
         """Wait for a finding, and return its command, which the dashboard must offer unchanged."""
+
         def look():
             findings = why.explain(why.look_around(endpoint_of(servers), WAIT_S))
             return next((finding for finding in findings if finding.kind == kind), None)
+
         finding = wait_until(look, WAIT_S, kind)
         command = self.command_in(finding.line)
         self.assertEqual([each for _, each in finding_object(finding)["steps"] if each], [command])
@@ -150,22 +162,36 @@ class PastingCase(unittest.TestCase):
         self.pasted |= self.built[command]
         for word, value in filled.items():
             command = command.replace(word.replace("_", "-"), value)
-        process = subprocess.Popen(["sh", "-c", f"exec {command}"], cwd=self.home,
-                                   env=self.environment, stdin=subprocess.DEVNULL,
-                                   stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+        process = subprocess.Popen(
+            ["sh", "-c", f"exec {command}"],
+            cwd=self.home,
+            env=self.environment,
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.DEVNULL,
+        )
         self.addCleanup(process.wait, WAIT_S)
         self.addCleanup(process.terminate)
         return process
 
     def wait_for_members(self, addresses: list[str]) -> ClusterView:
         """Wait until exactly these nodes are the running members of one cluster."""
+
         def look():
             view = ClusterView(why.look_around(endpoint_of(addresses), WAIT_S))
-            running = sorted(member.address for member in view.members
-                             if member.node_id in view.nodes and (member.voter or member.stays))
+            running = sorted(
+                member.address
+                for member in view.members
+                if member.node_id in view.nodes and (member.voter or member.stays)
+            )
             is_done = view.leader and view.leader.membership_index <= view.leader.commit_index
-            return is_done and len(view.members) == len(running) and (
-                running == sorted(addresses)) and view
+            return (
+                is_done
+                and len(view.members) == len(running)
+                and (running == sorted(addresses))
+                and view
+            )
+
         return wait_until(look, WAIT_S, f"the members are {addresses}")
 
 
@@ -177,8 +203,13 @@ class FoundingTest(PastingCase):
         def three_ports():
             (first,) = free_ports(1)
             servers = [f"127.0.0.1:{first + step}" for step in range(3)]
-            return (reserve_port(first + 1) and reserve_port(first + 2)
-                    and not any(map(port_is_taken, servers)) and servers)
+            return (
+                reserve_port(first + 1)
+                and reserve_port(first + 2)
+                and not any(map(port_is_taken, servers))
+                and servers
+            )
+
         servers = wait_until(three_ports, WAIT_S, "three free ports in a row")
         self.paste(self.advised(servers, "nobody_answers"), __nodes="--no-web --nodes")
         self.wait_for_members(servers)
@@ -219,8 +250,10 @@ class GrowingTest(PastingCase):
 
     def replace(self, node, command: str) -> None:
         """Stop a node and paste the command. The stopped node's files must stay as they are."""
+
         def files():
             return {path: path.read_bytes() for path in Path(node.arguments[2]).iterdir()}
+
         node.kill()
         before = files()
         self.paste(command)
@@ -237,8 +270,11 @@ class GrowingTest(PastingCase):
         self.paste(command, NEW_ADDRESS=self.new)
         self.assert_grown()
 
-    @runs("report/findings.py:target_not_reached", "client/admin/progress.py:target_text",
-          "client/admin/changes.py:_ask_newcomer")
+    @runs(
+        "report/findings.py:target_not_reached",
+        "client/admin/progress.py:target_text",
+        "client/admin/changes.py:_ask_newcomer",
+    )
     def test_a_wanted_node_that_does_not_run(self):
         refusal = self.say(self.servers, "add", self.new)
         self.say(self.servers, "members", "--no-wait", "--set", f"{self.servers[0]},{self.new}")

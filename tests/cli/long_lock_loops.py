@@ -18,7 +18,7 @@ from tests.support import launch
 from tests.thorough import runs
 from tools.processes import LocalCluster, wait_until
 
-ROUNDS = runs(60, 200)      # in .ci/run, and in .ci/measure
+ROUNDS = runs(60, 200)  # in .ci/run, and in .ci/measure
 KILL_ROUND, FREEZE_ROUND = ROUNDS * 3 // 10, ROUNDS * 6 // 10
 LIMIT_S = 300
 # Logs its fencing number, and runs until stdin is closed. Its child ignores SIGTERM.
@@ -34,8 +34,20 @@ class LockLoops(unittest.TestCase):
         self.over = threading.Event()
 
     def start(self, *options):
-        return launch.start(self, self.cluster.addresses, "lock", "job", *options, "--", "sh", "-c",
-                            SCRIPT, self.log.name, stdin=subprocess.PIPE, text=True)
+        return launch.start(
+            self,
+            self.cluster.addresses,
+            "lock",
+            "job",
+            *options,
+            "--",
+            "sh",
+            "-c",
+            SCRIPT,
+            self.log.name,
+            stdin=subprocess.PIPE,
+            text=True,
+        )
 
     def check_log(self, at_least):
         lines = self.log.read().split()
@@ -56,14 +68,14 @@ class LockLoops(unittest.TestCase):
             self.faults.append("killed")
         if number == FREEZE_ROUND:
             process.send_signal(signal.SIGSTOP)
-            before = len(self.completed)        # two earlier rounds may still be counted
+            before = len(self.completed)  # two earlier rounds may still be counted
             wait_until(lambda: len(self.completed) > before + 2, LIMIT_S, "other holders")
             process.send_signal(signal.SIGCONT)
             self.assert_lost(process)
             self.faults.append("frozen")
             return
         errors = process.communicate(timeout=LIMIT_S)[1]
-        if process.returncode:                  # allowed only if the machine stalls for seconds
+        if process.returncode:  # allowed only if the machine stalls for seconds
             self.assertRegex(errors, "not renewed in time|--ttl 10 is too short")
             self.assertLess(number, 2 * ROUNDS)
         else:

@@ -25,7 +25,7 @@ _STEERING = re.compile(r"\x1b\[[\d;?]*[a-zA-Z]|\x1b[=>]|\x1b\][^\x07]*\x07|[\x07
 def wait_until_asleep(pid: int) -> None:
     """Until the process waits for something, so it has handled the signals sent to it."""
     deadline = time.monotonic() + LIMIT_S
-    while os.path.exists("/proc/self/stat"):        # elsewhere nobody tells
+    while os.path.exists("/proc/self/stat"):  # elsewhere nobody tells
         with open(f"/proc/{pid}/stat") as file:
             if file.read().rpartition(")")[2].split()[0] == "S":
                 break
@@ -40,11 +40,12 @@ class Typed:
         self._terminal, inside = pty.openpty()
         fcntl.ioctl(inside, termios.TIOCSWINSZ, struct.pack("HHHH", 24, 80, 0, 0))
         options = {"stdin": inside, "stdout": inside, "stderr": inside} | options
-        self.process = subprocess.Popen([sys.executable, "-ISc", _WITH_KEYS, *command],
-                                        start_new_session=True, **options)
+        self.process = subprocess.Popen(
+            [sys.executable, "-ISc", _WITH_KEYS, *command], start_new_session=True, **options
+        )
         os.close(inside)
         self._read = b""
-        self._seen = 0              # of `shown`, by wait_for
+        self._seen = 0  # of `shown`, by wait_for
 
     def __enter__(self) -> Self:
         return self
@@ -72,15 +73,15 @@ class Typed:
         deadline = time.monotonic() + LIMIT_S
         while True:
             shown = self.shown
-            found = re.search(pattern, shown[self._seen:])
+            found = re.search(pattern, shown[self._seen :])
             if found:
                 begin, self._seen = self._seen, self._seen + found.end()
-                return shown[begin:self._seen]
+                return shown[begin : self._seen]
             if not select.select([self._terminal], [], [], max(0, deadline - time.monotonic()))[0]:
                 raise AssertionError(f"{pattern!r} never came; shown is:\n{shown}")
             try:
                 data = os.read(self._terminal, 65536)
-            except OSError:             # Linux says so where nobody has it open any more
+            except OSError:  # Linux says so where nobody has it open any more
                 data = b""
             if not data:
                 raise AssertionError(f"it ended, and {pattern!r} never came; shown is:\n{shown}")

@@ -39,17 +39,26 @@ def all_parsers(parser: argparse.ArgumentParser = PARSER) -> Iterator[argparse.A
 class OutOfTheParsers(unittest.TestCase):
     def test_commands_options_choices(self):
         for line, found in (
-                ("deq", ["dequeue "]), ("-s h:1 --timeout 5 deq", ["dequeue "]),
-                ("remove", ["remove "]), ("dequeue --w", ["--wait "]), ("dequeue -- --w", []),
-                ("dequeue --wait ", []), ("dequeue --lease --w", []), ("kv p", ["put "]),
-                ("kv put --if-a", ["--if-absent "]), ("configure --ov re", ["refuse "]),
-                ("configure --overflow=de", ["--overflow=dead-letter "]), ("nonsense ", []),
-                ("watch p", ["prefix "]), ("completion z", ["zsh "]), ("dequeue x", []),
-                ("completion bash --c", [])):
+            ("deq", ["dequeue "]),
+            ("-s h:1 --timeout 5 deq", ["dequeue "]),
+            ("remove", ["remove "]),
+            ("dequeue --w", ["--wait "]),
+            ("dequeue -- --w", []),
+            ("dequeue --wait ", []),
+            ("dequeue --lease --w", []),
+            ("kv p", ["put "]),
+            ("kv put --if-a", ["--if-absent "]),
+            ("configure --ov re", ["refuse "]),
+            ("configure --overflow=de", ["--overflow=dead-letter "]),
+            ("nonsense ", []),
+            ("watch p", ["prefix "]),
+            ("completion z", ["zsh "]),
+            ("dequeue x", []),
+            ("completion bash --c", []),
+        ):
             with self.subTest(line):
                 self.assertEqual(offered(line), found)
-        self.assertEqual(len(offered("")), len(parsers.commands_of(PARSER))
-                         - len(UNLISTED))
+        self.assertEqual(len(offered("")), len(parsers.commands_of(PARSER)) - len(UNLISTED))
 
     def test_the_servers_on_the_line_are_asked(self):
         for words in (["-s", "h:1", "size"], ["size", "--servers=h:1"], ["--se=h:1", "size"]):
@@ -61,17 +70,42 @@ class OutOfTheParsers(unittest.TestCase):
             for name in ("a b/list.json", "a c", ".hidden"):
                 with open(os.path.join(folder, name), "w", encoding="utf-8"):
                     pass
-            self.assertEqual(offered(f"execute {folder}/"),
-                             [f"{folder}/a\\ b/", f"{folder}/a\\ c "])
+            self.assertEqual(
+                offered(f"execute {folder}/"), [f"{folder}/a\\ b/", f"{folder}/a\\ c "]
+            )
             self.assertEqual(offered(f"execute '{folder}/a b/l"), [f"'{folder}/a b/list.json' "])
             self.assertEqual(offered(f"backup {folder}/.h"), [f"{folder}/.hidden "])
             self.assertEqual(offered(f"backup {folder}/none/"), [])
 
     def test_what_each_argument_takes_is_known(self):
         """A new one with a name in the cluster has one of these words in its help."""
-        plain = {"MESSAGE", "TIME", "SIZE", "COUNT", "N", "TOKEN", "ID", "0..7", "NAME", "RECEIPT",
-                 "TEXT", "INDEX", "VALUE", "OLD", "NEW", "V", "MODULE:FUNCTION", "COMMAND",
-                 "NEW_NAME", "GROUP", "RATE", "RULE", "CURSOR", "ENDPOINT", "EVENT"}
+        plain = {
+            "MESSAGE",
+            "TIME",
+            "SIZE",
+            "COUNT",
+            "N",
+            "TOKEN",
+            "ID",
+            "0..7",
+            "NAME",
+            "RECEIPT",
+            "TEXT",
+            "INDEX",
+            "VALUE",
+            "OLD",
+            "NEW",
+            "V",
+            "MODULE:FUNCTION",
+            "COMMAND",
+            "NEW_NAME",
+            "GROUP",
+            "RATE",
+            "RULE",
+            "CURSOR",
+            "ENDPOINT",
+            "EVENT",
+        }
         for parser in all_parsers():
             for action in parser._actions:
                 if action.nargs != 0 and action.choices is None and action.help != "==SUPPRESS==":
@@ -94,14 +128,22 @@ class OutOfTheCluster(CommandLineCase):
     def test_queues_keys_and_nodes(self):
         nodes = [f"{node.address} " for node in (self.leader, self.follower)]
         for line, found in (
-                ("size -q jobs:p", ["jobs:pay "]), ("size -q m", ["my\\ queue "]),
-                ("size -q 'm", ["'my queue' "]), ("size -q 队", ["队列 "]), ("size -q new", []),
-                ("cancel -q jobs:p", ["jobs:pay "]),
-                ("inspect --state re", ["ready ", "retrying "]),
-                ("redrive --to jobs:m", ["jobs:mail "]), ("kv get cos", ["cost "]),
-                ("kv get cost ", []), ("watch queue my", ["my\\ queue "]),
-                ("watch key col", ["colour "]), ("kv list c", ["colour ", "cost "]),
-                ("transfer ", nodes), ("members --set h:1,", [f"h:1,{node}" for node in nodes])):
+            ("size -q jobs:p", ["jobs:pay "]),
+            ("size -q m", ["my\\ queue "]),
+            ("size -q 'm", ["'my queue' "]),
+            ("size -q 队", ["队列 "]),
+            ("size -q new", []),
+            ("cancel -q jobs:p", ["jobs:pay "]),
+            ("inspect --state re", ["ready ", "retrying "]),
+            ("redrive --to jobs:m", ["jobs:mail "]),
+            ("kv get cos", ["cost "]),
+            ("kv get cost ", []),
+            ("watch queue my", ["my\\ queue "]),
+            ("watch key col", ["colour "]),
+            ("kv list c", ["colour ", "cost "]),
+            ("transfer ", nodes),
+            ("members --set h:1,", [f"h:1,{node}" for node in nodes]),
+        ):
             with self.subTest(line):
                 self.assertEqual(offered(line, self.names), found)
 
@@ -119,11 +161,17 @@ class OutOfTheCluster(CommandLineCase):
     def test_at_the_prompt(self):
         prompt, _ = self.prompt()
         for line, text, found in (
-                ("deq", "deq", ["dequeue "]), ("exi", "exi", ["exit "]),
-                ("help en", "en", ["enqueue "]), ("help comp", "comp", ["compat "]),
-                ("help kv g", "g", ["get "]), ("help al", "al", ["all "]),
-                ("help clu", "clu", ["cluster "]), ("al", "al", []),
-                ("compl", "compl", []), ("size -q 'my qu", "qu", ["queue' "])):
+            ("deq", "deq", ["dequeue "]),
+            ("exi", "exi", ["exit "]),
+            ("help en", "en", ["enqueue "]),
+            ("help comp", "comp", ["compat "]),
+            ("help kv g", "g", ["get "]),
+            ("help al", "al", ["all "]),
+            ("help clu", "clu", ["cluster "]),
+            ("al", "al", []),
+            ("compl", "compl", []),
+            ("size -q 'my qu", "qu", ["queue' "]),
+        ):
             prompt._names = self.names
             self.assertEqual(prompt.completions(line, text), found)
 
@@ -135,30 +183,37 @@ class Helping(CommandLineCase):
         self.assertEqual(set(placed), set(parsers.commands_of(PARSER)) - UNLISTED)
         lines = self.run_in_process("help")[1].splitlines()
         self.assertLess(len(lines), 24)
-        for line in (*lines, *PARSER.format_help().splitlines(),
-                     *PARSER.format_full_help().splitlines()):
+        for line in (
+            *lines,
+            *PARSER.format_help().splitlines(),
+            *PARSER.format_full_help().splitlines(),
+        ):
             self.assertLessEqual(width(line), 79, line)
         with_summaries = self.run_in_process("help all")[1]
         for name in set(parsers.commands_of(parsers.build_prompt_parser())) - UNLISTED:
-            self.assertEqual(any(line.startswith(f"  {name} ") for line in lines),
-                             name in catalog.EVERYDAY, name)
+            self.assertEqual(
+                any(line.startswith(f"  {name} ") for line in lines), name in catalog.EVERYDAY, name
+            )
             self.assertIn(placed[name][2], with_summaries)
 
     def test_did_you_mean(self):
         for words, text in (
-                (["enqeue", "x"], "'enqeue' is not a command; did you mean enqueue?"),
-                (["push", "x"], "did you mean enqueue?"), (["get", "a"], "did you mean kv get?"),
-                (["nonsense"], "is not a command; `python3 mqclient.py help` lists the commands"),
-                (["kv", "gte", "x"], "'gte' is not a subcommand of kv; did you mean get?"),
-                (["kv", "set", "a", "b"], "'set' is not a subcommand of kv; did you mean put?"),
-                (["kv", "rm", "a"], "did you mean delete?"), (["set", "a"], "mean kv put?"),
-                (["help", "kv", "set"], "'set' is not a subcommand of kv; did you mean put?"),
-                (["help", "enqeue"], "'enqeue' is not a command; did you mean enqueue?"),
-                (["help", "compt"], "did you mean compat?"),
-                (["kv", "xyz"], "choose from get, put, delete, list, cas"),
-                (["size", "--lcoal", "h:1"], "did you mean --local?"),
-                (["dequeue", "wait", "5"], "did you mean --wait?"),
-                (["configure", "-q", "a", "--overflow", "refus"], "did you mean refuse?")):
+            (["enqeue", "x"], "'enqeue' is not a command; did you mean enqueue?"),
+            (["push", "x"], "did you mean enqueue?"),
+            (["get", "a"], "did you mean kv get?"),
+            (["nonsense"], "is not a command; `python3 mqclient.py help` lists the commands"),
+            (["kv", "gte", "x"], "'gte' is not a subcommand of kv; did you mean get?"),
+            (["kv", "set", "a", "b"], "'set' is not a subcommand of kv; did you mean put?"),
+            (["kv", "rm", "a"], "did you mean delete?"),
+            (["set", "a"], "mean kv put?"),
+            (["help", "kv", "set"], "'set' is not a subcommand of kv; did you mean put?"),
+            (["help", "enqeue"], "'enqeue' is not a command; did you mean enqueue?"),
+            (["help", "compt"], "did you mean compat?"),
+            (["kv", "xyz"], "choose from get, put, delete, list, cas"),
+            (["size", "--lcoal", "h:1"], "did you mean --local?"),
+            (["dequeue", "wait", "5"], "did you mean --wait?"),
+            (["configure", "-q", "a", "--overflow", "refus"], "did you mean refuse?"),
+        ):
             with self.subTest(words):
                 status, _, err = self.run_words(*words)
                 self.assertEqual(status, 2)
@@ -194,30 +249,50 @@ def cells(lines):
 
 class Tables(CommandLineCase):
     def test_wide_characters_line_up(self):
-        for text, wide in (("ab", 2), ("队列", 4), ("größe", 5), ("e\u0301", 1), ("🐇", 2),
-                           ("❤\ufe0f", 2), ("👩\u200d👩\u200d👧", 2), ("🇩🇪", 2),
-                           ("\u1100\u1161\u11a8", 2), ("ａ", 2), ("a\u200bb", 2)):
+        for text, wide in (
+            ("ab", 2),
+            ("队列", 4),
+            ("größe", 5),
+            ("e\u0301", 1),
+            ("🐇", 2),
+            ("❤\ufe0f", 2),
+            ("👩\u200d👩\u200d👧", 2),
+            ("🇩🇪", 2),
+            ("\u1100\u1161\u11a8", 2),
+            ("ａ", 2),
+            ("a\u200bb", 2),
+        ):
             self.assertEqual(width(text), wide, text)
-        self.assertEqual(columns([("队列", "1 "), ("e\u0301a", "2"), ("abcdef", "")]),
-                         ["队列    1 ", "e\u0301a      2", "abcdef"])
+        self.assertEqual(
+            columns([("队列", "1 "), ("e\u0301a", "2"), ("abcdef", "")]),
+            ["队列    1 ", "e\u0301a      2", "abcdef"],
+        )
 
     def test_members_are_sorted_and_fit_the_terminal(self):
         addresses = ["192.168.56.9:5001", "192.168.56.10:900", "192.168.56.10:5001"]
         with Client([self.leader.address]) as client:
             status = client.leader_status()
-        members = [replace(status.members[0], address=address, rtt_ms=1, rtt_slow_ms=2)
-                   for address in reversed(addresses)]
+        members = [
+            replace(status.members[0], address=address, rtt_ms=1, rtt_slow_ms=2)
+            for address in reversed(addresses)
+        ]
         status = replace(status, members=members, address=addresses[0], target=addresses)
         self.enterContext(unittest.mock.patch.object(Client, "leader_status", return_value=status))
         piped = self.run_words("members")[1].splitlines()
-        self.assertEqual(cells(piped)[0], ["ADDRESS", "NODE", "KIND", "MATCH", "SILENT",
-                                           "ROUND TRIP", "REACHABLE"])
+        self.assertEqual(
+            cells(piped)[0],
+            ["ADDRESS", "NODE", "KIND", "MATCH", "SILENT", "ROUND TRIP", "REACHABLE"],
+        )
         titles = ["ADDRESS", "NODE", "KIND", "MATCH", "LAST SEEN", "RTT", "REACHABLE"]
         for limit in (50, 80, 200):
-            with self.subTest(limit), unittest.mock.patch(
-                    "os.get_terminal_size", return_value=os.terminal_size((limit, 24))):
+            with (
+                self.subTest(limit),
+                unittest.mock.patch(
+                    "os.get_terminal_size", return_value=os.terminal_size((limit, 24))
+                ),
+            ):
                 shown = self.run_on_terminal("members")[1].splitlines()
-                lines = shown[next(at for at, line in enumerate(shown) if "KIND" in line):]
+                lines = shown[next(at for at, line in enumerate(shown) if "KIND" in line) :]
                 self.assertLessEqual(max(map(len, lines)), limit)
                 self.assertEqual([line.split()[0] for line in lines[1:4]], addresses)
                 self.assertRegex(lines[1], "voter, leader .* yes$" if limit > 50 else "leader")

@@ -7,8 +7,10 @@ from raftnet.client.queue import Queue
 from raftnet.errors import NoAnswerError
 from tests.cli.commandlines import CommandLineCase
 
-HINT = ("mqclient: the dead-letter queue of jobs holds 1 message: show with "
-        "`inspect -q jobs.dead`, retry with `redrive -q jobs.dead`\n")
+HINT = (
+    "mqclient: the dead-letter queue of jobs holds 1 message: show with "
+    "`inspect -q jobs.dead`, retry with `redrive -q jobs.dead`\n"
+)
 
 
 class DeadLetterHint(CommandLineCase):

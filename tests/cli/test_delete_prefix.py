@@ -31,17 +31,30 @@ class Command(JobsCase):
         self.assertEqual(self.run_words("kv", "delete", "--prefix", "a/", "--yes"), (3, "0\n", ""))
 
     def test_wrong_arguments_delete_nothing(self):
-        for text, *words in (("add --yes", "--prefix", "a"),
-                             ("only to --prefix", "a", "--yes"),
-                             ("combined", "--prefix", "a", "--yes", "--if-value", "")):
+        for text, *words in (
+            ("add --yes", "--prefix", "a"),
+            ("only to --prefix", "a", "--yes"),
+            ("combined", "--prefix", "a", "--yes", "--if-value", ""),
+        ):
             self.assert_one_line(2, text, "kv", "delete", *words)
         self.assertIn("empty", self.run_words("kv", "delete", "--prefix", "", "--yes")[2])
         self.assertEqual(len(self.client.kv), 12)
 
     def test_a_terminal_is_asked(self):
         for answer, shown, left in ("\n", "nothing was deleted", 12), ("y\n", r"[\r\n]10\r?\n", 2):
-            with Typed([sys.executable, "mqclient.py", "-s", self.leader.address, "kv", "delete",
-                        "--prefix", "a/"], cwd=ROOT) as typed:
+            with Typed(
+                [
+                    sys.executable,
+                    "mqclient.py",
+                    "-s",
+                    self.leader.address,
+                    "kv",
+                    "delete",
+                    "--prefix",
+                    "a/",
+                ],
+                cwd=ROOT,
+            ) as typed:
                 typed.wait_for(r"Delete 10 keys with the prefix a/, except .*\[y/N\] ")
                 typed.type(answer)
                 typed.wait_for(shown)
@@ -54,8 +67,10 @@ class Command(JobsCase):
         status, out, err = self.run_words("kv", "delete", "--prefix", "q", "--yes")
         self.assertEqual((status, out, list(self.client.kv)[12:]), (0, "3\n", kept))
         self.assertIn("kept 5 keys", err)
-        self.assertEqual(self.document("kv", "delete", "--prefix", "q", "--yes", "--force"),
-                         {"deleted": 5, "kept": 0})
+        self.assertEqual(
+            self.document("kv", "delete", "--prefix", "q", "--yes", "--force"),
+            {"deleted": 5, "kept": 0},
+        )
 
     def test_each_reserved_key_of_a_pending_job_is_kept_as_the_manual_says(self):
         kept = {key: word != "no" for key, word in examples_of_manual().items()}
@@ -76,14 +91,18 @@ class Command(JobsCase):
 
         with mock.patch.object(self.client, "execute", redrive_first):
             deletion.run()
-        self.assertEqual((deletion.deleted, deletion.kept, list(self.client.kv)[12:]),
-                         (2, 2, ["q/jobs/1", "q/jobs/3"]))
+        self.assertEqual(
+            (deletion.deleted, deletion.kept, list(self.client.kv)[12:]),
+            (2, 2, ["q/jobs/1", "q/jobs/3"]),
+        )
 
     def test_no_result_is_deleted_unless_all_workflows_can_be_read(self):
         self.put("q/jobs/1", value="done")
         with mock.patch.object(Client, "queues", side_effect=NoAnswerError("shard 2", True)):
-            self.assertIn("nothing was deleted",
-                          self.run_words("kv", "delete", "--prefix", "q/jobs/", "--yes")[2])
+            self.assertIn(
+                "nothing was deleted",
+                self.run_words("kv", "delete", "--prefix", "q/jobs/", "--yes")[2],
+            )
         self.assertIn("q/jobs/1", self.client.kv)
 
 

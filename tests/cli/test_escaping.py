@@ -10,11 +10,23 @@ from tools.processes import LocalCluster
 
 NAME = "a\x1b[2J\r\n\x7f\x9b\u202e\udcffz"
 LISTINGS = (
-    ["queues"], ["leases"], ["describe"], ["configure", "-q", "default"], ["inspect", "-q", NAME],
-    ["inspect", "--state", "leased"], ["inspect", "-q", "failed"], ["subscriptions"], ["schedules"],
-    ["kv", "list"], ["watch", "prefix", "a", "--from", "1", "--count", "1"], ["stats"], ["log"],
-    ["request_log"], ["configure", "-q", "other", "--dead-letter", NAME],
-    ["delete", "-q", "subscriber"])
+    ["queues"],
+    ["leases"],
+    ["describe"],
+    ["configure", "-q", "default"],
+    ["inspect", "-q", NAME],
+    ["inspect", "--state", "leased"],
+    ["inspect", "-q", "failed"],
+    ["subscriptions"],
+    ["schedules"],
+    ["kv", "list"],
+    ["watch", "prefix", "a", "--from", "1", "--count", "1"],
+    ["stats"],
+    ["log"],
+    ["request_log"],
+    ["configure", "-q", "other", "--dead-letter", NAME],
+    ["delete", "-q", "subscriber"],
+)
 
 
 class EscapingTest(commandlines.CommandLineCase):
@@ -40,7 +52,7 @@ class EscapingTest(commandlines.CommandLineCase):
 
     def assert_harmless(self, shown):
         self.assertIn("[2J", shown)
-        self.assertNotRegex(shown, r"(?m)^\\(x|u00)7f")        # the name's line feed
+        self.assertNotRegex(shown, r"(?m)^\\(x|u00)7f")  # the name's line feed
         self.assertTrue(shown.replace("\n", "").replace("\t", "").isprintable(), shown)
 
     def test_every_listing(self):
@@ -49,13 +61,17 @@ class EscapingTest(commandlines.CommandLineCase):
                 self.assert_harmless(self.run_on_terminal(*words)[1])
 
     def test_json_keeps_its_value(self):
-        for words in (["queues", "--json"], ["kv", "list", "--json"],
-                      ["execute", json.dumps([{"get": NAME}])]):
+        for words in (
+            ["queues", "--json"],
+            ["kv", "list", "--json"],
+            ["execute", json.dumps([{"get": NAME}])],
+        ):
             with self.subTest(words):
                 shown = self.run_on_terminal(*words)[1]
                 self.assertTrue(shown[:-1].isprintable(), shown)
-                self.assertEqual(json.loads(shown.splitlines()[-1]),
-                                 json.loads(self.run_words(*words)[1]))
+                self.assertEqual(
+                    json.loads(shown.splitlines()[-1]), json.loads(self.run_words(*words)[1])
+                )
 
     def test_the_prompt_and_its_errors(self):
         prompt, out = self.prompt()

@@ -13,21 +13,24 @@ DROPPED = "dropped until you set --dead-letter post.dead"
 class ExpiryHintTest(CommandLineCase):
     def configure(self, *options, queue="post"):
         """Return what the command says on stderr."""
-        status, _, err = self.run_words("configure", f"--queue={queue}", "-s", self.leader.address,
-                                        *options)
+        status, _, err = self.run_words(
+            "configure", f"--queue={queue}", "-s", self.leader.address, *options
+        )
         self.assertEqual(status, 0, err)
         return err
 
     def test_a_change_warns_only_if_expired_messages_lack_their_queue(self):
-        for options, warns in ((["--expired", "dead-letter"], True),
-                               (["--max-messages", "5"], False),
-                               (["--dead-letter", "late"], False),
-                               (["--expired", "dead-letter"], False),
-                               (["--dead-letter", ""], True),
-                               (["--expired", "drop"], False),
-                               (["--dead-letter", ""], False),
-                               (["--expired", "dead-letter", "--json"], True),
-                               (["--expired", "dead-letter", "--dead-letter", "late"], False)):
+        for options, warns in (
+            (["--expired", "dead-letter"], True),
+            (["--max-messages", "5"], False),
+            (["--dead-letter", "late"], False),
+            (["--expired", "dead-letter"], False),
+            (["--dead-letter", ""], True),
+            (["--expired", "drop"], False),
+            (["--dead-letter", ""], False),
+            (["--expired", "dead-letter", "--json"], True),
+            (["--expired", "dead-letter", "--dead-letter", "late"], False),
+        ):
             with self.subTest(options):
                 self.assertEqual(DROPPED in self.configure(*options), warns)
 
@@ -46,8 +49,9 @@ class ExpiryHintTest(CommandLineCase):
         for command in ("configure", "describe"):
             words = (command, "-q", "post")
             self.configure("--dead-letter", "")
-            self.assertRegex(self.run_on_terminal(*words)[1],
-                             rf"\nexpired\s+dead-letter \(but {DROPPED}\)\n")
+            self.assertRegex(
+                self.run_on_terminal(*words)[1], rf"\nexpired\s+dead-letter \(but {DROPPED}\)\n"
+            )
             self.assertIn("\nexpired\tdead-letter\n", self.run_words(*words)[1])
             self.configure("--dead-letter", "post.dead")
             self.assertRegex(self.run_on_terminal(*words)[1], r"\nexpired\s+dead-letter\n")

@@ -52,8 +52,15 @@ class Lines(GoingOn):
                 with self.subTest(before=before, how=how):
                     queue = f"{before} {how}"
                     self.leader.script += [None] * before + [how] * 99
-                    status, out, err = self.run_words("--timeout", "20" if before == 3 else "0.1",
-                                                      "enqueue", "-q", queue, "-", given=self.given)
+                    status, out, err = self.run_words(
+                        "--timeout",
+                        "20" if before == 3 else "0.1",
+                        "enqueue",
+                        "-q",
+                        queue,
+                        "-",
+                        given=self.given,
+                    )
                     self.leader.script.clear()
                     if before == 3:
                         self.assertEqual(status, 0)
@@ -76,7 +83,8 @@ class Lines(GoingOn):
                 first = 0
                 for cut in cuts:
                     body = requests.encode_request(
-                        session.session, first + 1, 0, [encode(x) for x in self.lines[first:cut]])
+                        session.session, first + 1, 0, [encode(x) for x in self.lines[first:cut]]
+                    )
                     self.cluster.apply(body)
                     first = cut
                 place = LinePlace(1, crc32(encode(b"")), session.session, 1, 2_400).sent_now()
@@ -84,7 +92,7 @@ class Lines(GoingOn):
                 status, out, err = self.run_words(*words, given=self.given)
                 self.assertEqual((status, len(out.split()), err), (0, 2_500, ""))
                 self.assertEqual(self.cluster.messages(b"Q"), self.lines)
-                status, _, err = self.run_words(*words, given=self.given)   # those replies are gone
+                status, _, err = self.run_words(*words, given=self.given)  # those replies are gone
                 self.assertEqual(self.cluster.messages(b"Q"), self.lines)
                 self.assertEqual(status, 1)
                 self.assertIn("it is no longer known whether lines 1 to 2400", err)
@@ -151,8 +159,8 @@ class Lines(GoingOn):
             file.seek(0)
             process = self.start("enqueue", "-", stdin=file)
             self.wait_until(lambda: len(self.cluster.messages()) > 1_000)
-            for _ in range(2):          # the second one waits for no answer
-                wait_until_asleep(process.pid)      # two that are pending are one
+            for _ in range(2):  # the second one waits for no answer
+                wait_until_asleep(process.pid)  # two that are pending are one
                 process.send_signal(signal.SIGINT)
             self.assertEqual(process.wait(20), 130)
         self.leader.script.clear()
@@ -168,8 +176,12 @@ class Lines(GoingOn):
             time.sleep(0.005)
 
     def test_places_as_text(self):
-        for place in (LinePlace(5), LinePlace(5, 0xab), LinePlace(7, 1, b"s" * 16, 3, 9, 5),
-                      LinePlace(7, 1, b"s" * 16, 3, 9, 5, 0)):
+        for place in (
+            LinePlace(5),
+            LinePlace(5, 0xAB),
+            LinePlace(7, 1, b"s" * 16, 3, 9, 5),
+            LinePlace(7, 1, b"s" * 16, 3, 9, 5, 0),
+        ):
             self.assertEqual(parse_line_place(str(place)), place)
         for text in ("0", "5:", "5:xyz", "5:0000000g", "5:00000001:00", "1:" * 5 + "1", "9" * 16):
             self.assertEqual(self.run_words("enqueue", "-", "--resume", text)[0], 2, text)
@@ -203,12 +215,13 @@ class Following(GoingOn):
                 self.fill(self.all)
                 self.leader.script += [None, fakenode.DEAF] + [fakenode.SILENT_BEFORE] * 99
                 with mock.patch("raftnet.client.core.session.RESEND_S", 0.1):
-                    status, out, err = self.run_words("--timeout", "0.1", "dequeue", "--follow",
-                                                      "--wait", "0.1", *more)
+                    status, out, err = self.run_words(
+                        "--timeout", "0.1", "dequeue", "--follow", "--wait", "0.1", *more
+                    )
                 self.assertEqual((status, len(out.split())), (4, 100))
                 self.leader.script.clear()
                 status, rest, _ = self.go_on(err)
-                wanted = self.all[:110 if more else None]
+                wanted = self.all[: 110 if more else None]
                 self.assertEqual((status, (out + rest).split()), (0, wanted))
 
     def ctrl_c_before_request(self, number: int) -> contextlib.AbstractContextManager:
@@ -219,6 +232,7 @@ class Following(GoingOn):
             if next(calls) == number:
                 raise KeyboardInterrupt
             return real(*arguments)
+
         return mock.patch.object(Queue, "dequeue_many", dequeue_many)
 
     def test_ctrl_c_between_two_requests_repeats_no_message(self):
@@ -234,6 +248,7 @@ class Following(GoingOn):
             yield from real(*arguments)
             if next(calls) == 1:
                 raise KeyboardInterrupt
+
         with mock.patch.object(Queue, "dequeue_pieces", dequeue_pieces):
             status, out, err = self.run_words("dequeue", "-n", "3")
         self.assertEqual((status, out.split()), (130, self.all[:3]))
@@ -242,8 +257,9 @@ class Following(GoingOn):
     def test_ctrl_c_before_a_resumed_request_keeps_its_token(self):
         self.leader.script += [fakenode.DEAF] + [fakenode.SILENT_BEFORE] * 99
         with mock.patch("raftnet.client.core.session.RESEND_S", 0.1):
-            status, out, err = self.run_words("--timeout", "0.1", "dequeue", "--follow",
-                                              "--wait", "0.1")
+            status, out, err = self.run_words(
+                "--timeout", "0.1", "dequeue", "--follow", "--wait", "0.1"
+            )
         self.assertEqual((status, out), (4, ""))
         self.leader.script.clear()
         with self.ctrl_c_before_request(1):
@@ -264,8 +280,9 @@ class Following(GoingOn):
         self.assertEqual(self.cluster.waits(), [])
 
     def test_a_message_that_was_on_its_way_when_ctrl_c_came(self):
-        for words in (["dequeue"], ["dequeue", "--follow"],
-                      ["dequeue", "--lease", "60"])[:runs(1, 3)]:
+        for words in (["dequeue"], ["dequeue", "--follow"], ["dequeue", "--lease", "60"])[
+            : runs(1, 3)
+        ]:
             with self.subTest(words):
                 self.fill(["x"] * 9)
                 before = self.cluster.messages()
@@ -275,17 +292,28 @@ class Following(GoingOn):
                 process.send_signal(signal.SIGINT)
                 out, err = process.communicate(timeout=120)
                 self.assertEqual(process.returncode, 130, err)
-                self.assertEqual(len(out.split()), len(before) - len(self.cluster.messages()) + (
-                    "--lease" in words), err)
+                self.assertEqual(
+                    len(out.split()),
+                    len(before) - len(self.cluster.messages()) + ("--lease" in words),
+                    err,
+                )
 
 
 class OnATerminal(GoingOn):
     def typed(self, command: str, **options) -> Typed:
         program = self.start("--version").args[:2]
-        return self.enterContext(Typed(
-            [*program, *shlex.split(command)], env=os.environ | {
-                "HOME": self.enterContext(tempfile.TemporaryDirectory()), "TERM": "xterm",
-                "RAFTNET_SERVERS": self.follower.address}, **options))
+        return self.enterContext(
+            Typed(
+                [*program, *shlex.split(command)],
+                env=os.environ
+                | {
+                    "HOME": self.enterContext(tempfile.TemporaryDirectory()),
+                    "TERM": "xterm",
+                    "RAFTNET_SERVERS": self.follower.address,
+                },
+                **options,
+            )
+        )
 
     def test_ctrl_c_ends_the_command_and_not_the_prompt(self):
         typed = self.typed("")
@@ -318,7 +346,7 @@ class OnATerminal(GoingOn):
             os.close(writes)
             self.assertEqual(typed.process.wait(20), 0)
             with contextlib.suppress(AssertionError):
-                typed.wait_for("\0")            # all that came
+                typed.wait_for("\0")  # all that came
             self.assertRegex(typed.shown, r"\r +\r$")
 
 

@@ -47,8 +47,9 @@ class Help(CommandLineCase):
             self.assertEqual(not command.examples, name in WITHOUT_EXAMPLES, name)
             for example in command.examples:
                 with self.subTest(example):
-                    self.assertIn(f"\n  {PROGRAM} {example}\n",
-                                  self.run_words("help", *name.split())[1])
+                    self.assertIn(
+                        f"\n  {PROGRAM} {example}\n", self.run_words("help", *name.split())[1]
+                    )
                     parsed = parser.parse_args(shlex.split(example.partition(" < ")[0]))
                     self.assertTrue(f"{parsed.command.name} ".startswith(f"{name} "))
 
@@ -58,8 +59,10 @@ class Help(CommandLineCase):
         self.assertNotIn(" < ", text)
 
     def test_the_usage_line_has_only_required_options(self):
-        self.assertEqual(self.run_words("help", "extend")[1].splitlines()[0],
-                         "usage: mqclient.py extend [OPTION...] --lease TIME RECEIPT [RECEIPT ...]")
+        self.assertEqual(
+            self.run_words("help", "extend")[1].splitlines()[0],
+            "usage: mqclient.py extend [OPTION...] --lease TIME RECEIPT [RECEIPT ...]",
+        )
 
     def test_the_first_screen_has_the_everyday_commands(self):
         text = self.run_words("help")[1]
@@ -75,14 +78,18 @@ class Help(CommandLineCase):
 
     def test_the_first_screen_names_every_option(self):
         text = self.run_words("help")[1]
-        self.assertEqual(set(re.findall(r"(?m)(?:^  |, )(--?[a-z][\w-]*)", text)),
-                         set(options_of(parsers.build_parser())))
+        self.assertEqual(
+            set(re.findall(r"(?m)(?:^  |, )(--?[a-z][\w-]*)", text)),
+            set(options_of(parsers.build_parser())),
+        )
 
     def test_help_all_has_every_command_option_and_exit_status(self):
         text = self.run_words("help", "all")[1]
         parser = parsers.build_parser()
-        self.assertCountEqual(listed(text.partition("\noptions:")[0]),
-                              ["cluster", "node", "web", *parsers.commands_of(parser)])
+        self.assertCountEqual(
+            listed(text.partition("\noptions:")[0]),
+            ["cluster", "node", "web", *parsers.commands_of(parser)],
+        )
         for words in (*options_of(parser), "zattd", "\n  4  timeout", "A TIME is"):
             self.assertIn(words, text)
 
@@ -93,14 +100,21 @@ class Help(CommandLineCase):
         self.assertIn("`help all` shows the other commands", text)
 
     def test_keep_stores_a_result_and_does_not_define_a_job(self):
-        for name, words in (("enqueue", "store the result of each message's job"),
-                            ("result", "A result is stored only if the message was enqueued with"),
-                            ("cancel", "A job with a stored result fails")):
+        for name, words in (
+            ("enqueue", "store the result of each message's job"),
+            ("result", "A result is stored only if the message was enqueued with"),
+            ("cancel", "A job with a stored result fails"),
+        ):
             self.assertIn(words, " ".join(self.run_words("help", name)[1].split()))
 
     def test_the_shell_completes_topics_only_after_help(self):
-        for line, found in (("raftnet help compa", ["compat "]), ("raftnet compa", []),
-                            ("raftnet help wor", ["work "]), ("raftnet help al", ["all "]),
-                            ("raftnet al", []), ("raftnet clu", ["cluster "]),
-                            ("raftnet help clu", ["cluster "])):
+        for line, found in (
+            ("raftnet help compa", ["compat "]),
+            ("raftnet compa", []),
+            ("raftnet help wor", ["work "]),
+            ("raftnet help al", ["all "]),
+            ("raftnet al", []),
+            ("raftnet clu", ["cluster "]),
+            ("raftnet help clu", ["cluster "]),
+        ):
             self.assertEqual(completion.answer(1, "", line, parsers.build_parser), found)

@@ -32,15 +32,36 @@ try:
 except ZeroDivisionError as error:
     print(ending_after(error, with_place=True).reason)
 """
-SLOW_MODULES = {"asyncio", "concurrent", "difflib", "hashlib", "logging", "multiprocessing",
-                "pathlib", "pickle", "readline", "ssl", "subprocess", "tempfile", "textwrap",
-                "traceback", "zoneinfo"}
+SLOW_MODULES = {
+    "asyncio",
+    "concurrent",
+    "difflib",
+    "hashlib",
+    "logging",
+    "multiprocessing",
+    "pathlib",
+    "pickle",
+    "readline",
+    "ssl",
+    "subprocess",
+    "tempfile",
+    "textwrap",
+    "traceback",
+    "zoneinfo",
+}
 
 
 def run_python(code: str, *words: str, **variables: str) -> subprocess.CompletedProcess:
     """Run the code without site-packages, whose hooks may import anything."""
-    return subprocess.run([sys.executable, "-S", "-c", code, *words], cwd=ROOT, text=True,
-                          env=os.environ | variables, capture_output=True, timeout=60, check=False)
+    return subprocess.run(
+        [sys.executable, "-S", "-c", code, *words],
+        cwd=ROOT,
+        text=True,
+        env=os.environ | variables,
+        capture_output=True,
+        timeout=60,
+        check=False,
+    )
 
 
 class TestShortCommand(CommandLineCase):
@@ -50,8 +71,11 @@ class TestShortCommand(CommandLineCase):
         modules, is_collecting, frozen = ast.literal_eval(done.stderr)
 
         def within(package):
-            return {name.removeprefix(f"{package}.") for name in modules
-                    if name.startswith(f"{package}.")}
+            return {
+                name.removeprefix(f"{package}.")
+                for name in modules
+                if name.startswith(f"{package}.")
+            }
 
         self.assertEqual(within("raftnet.cli.commands"), {"catalog", "helptopics", "messages"})
         self.assertEqual(within("raftnet.report"), {"jsonforms", "textrows"})
@@ -76,8 +100,9 @@ class TestLoading(unittest.TestCase):
 
     def test_a_worker_describes_a_failed_job_without_importing(self):
         done = run_python(FAILED_JOB)
-        self.assertEqual(done.stdout, "ZeroDivisionError: division by zero (<string>:7)\n",
-                         done.stderr)
+        self.assertEqual(
+            done.stdout, "ZeroDivisionError: division by zero (<string>:7)\n", done.stderr
+        )
 
     def test_the_collector_runs_again_after_a_failed_import(self):
         self.addCleanup(gc.enable if gc.isenabled() else gc.disable)

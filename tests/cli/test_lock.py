@@ -42,8 +42,12 @@ class Arguments(CommandLineCase):
                 self.assertRegex(err, r"\A[^\n]* lock backup -- ./backup.sh --full\n\Z")
 
     def test_invalid_values(self):
-        for line, text in (("a b", "unrecognized arguments: b"), ("''", "must not be empty"),
-                           ("a --ttl 0", "greater than 0"), ("a --wait soon", "'soon'")):
+        for line, text in (
+            ("a b", "unrecognized arguments: b"),
+            ("''", "must not be empty"),
+            ("a --ttl 0", "greater than 0"),
+            ("a --wait soon", "'soon'"),
+        ):
             with self.subTest(line):
                 status, _, err = self.run_words("lock", *shlex.split(line), "--", "true")
                 self.assertEqual(status, 2)
@@ -61,10 +65,15 @@ class Arguments(CommandLineCase):
         self.assertIn("run it from your shell", self.run_in_process("lock a -- true")[1])
 
     def test_completion(self):
-        for line, found in (("loc", ["lock "]), ("lock a --w", ["--wait "]), ("lock a -- --w", []),
-                            (f"lock a -- {MQCLIENT[:-2]}", [f"{MQCLIENT} "])):
-            self.assertEqual(completion.answer(1, "", f"raftnet {line}", parsers.build_parser),
-                             found)
+        for line, found in (
+            ("loc", ["lock "]),
+            ("lock a --w", ["--wait "]),
+            ("lock a -- --w", []),
+            (f"lock a -- {MQCLIENT[:-2]}", [f"{MQCLIENT} "]),
+        ):
+            self.assertEqual(
+                completion.answer(1, "", f"raftnet {line}", parsers.build_parser), found
+            )
 
 
 @unittest.skipUnless(sys.platform == "linux", "other systems do not find orphans")
@@ -78,8 +87,18 @@ class Running(unittest.TestCase):
         self.name = self.id().rpartition(".")[2]
 
     def line(self, *command, options=()):
-        return [MQCLIENT, "-s", self.server, "lock", self.name, "--ttl", "1h", *options, "--",
-                *command]
+        return [
+            MQCLIENT,
+            "-s",
+            self.server,
+            "lock",
+            self.name,
+            "--ttl",
+            "1h",
+            *options,
+            "--",
+            *command,
+        ]
 
     def start(self, line, **options):
         process = self.enterContext(subprocess.Popen([sys.executable, *line], **PIPES, **options))
@@ -96,24 +115,54 @@ class Running(unittest.TestCase):
         return process, process.stdout.readline()
 
     def test_the_command_gets_its_arguments_and_files_untouched(self):
-        words = ["-s", "a", "-s", "b", "-h", "--json", "--", "", "\udcff", "–q", "$HOME", "enqueue",
-                 "--ttl", "1", "s", "--resume", "a" * 32, ":1:" + "b" * 16, 'queue("x")', "->"]
+        words = [
+            "-s",
+            "a",
+            "-s",
+            "b",
+            "-h",
+            "--json",
+            "--",
+            "",
+            "\udcff",
+            "–q",
+            "$HOME",
+            "enqueue",
+            "--ttl",
+            "1",
+            "s",
+            "--resume",
+            "a" * 32,
+            ":1:" + "b" * 16,
+            'queue("x")',
+            "->",
+        ]
         reads, writes = os.pipe()
         os.write(writes, b"extra")
         os.close(writes)
         script = f'printf "%s|" "$@"; cat - /dev/fd/{reads}; echo oops >&2; exit 7'
-        process = self.start(self.line("sh", "-c", script, "sh", *words, options=["--json"]),
-                             pass_fds=[reads])
+        process = self.start(
+            self.line("sh", "-c", script, "sh", *words, options=["--json"]), pass_fds=[reads]
+        )
         os.close(reads)
-        self.assertEqual(self.finish(process, b"input"),
-                         (7, os.fsencode("|".join([*words, "inputextra"])), b"oops\n"))
+        self.assertEqual(
+            self.finish(process, b"input"),
+            (7, os.fsencode("|".join([*words, "inputextra"])), b"oops\n"),
+        )
         self.assertIsNone(self.client.kv_get(self.name))
 
     def test_the_command_gets_the_original_environment(self):
         for locale in ({}, {"LC_CTYPE": "C"}, {"LC_CTYPE": "C.UTF-8"}):
             with self.subTest(locale), forks.none():
-                given = {"PATH": os.defpath, "ODD": "\udcff=\n"} | locale | {
-                    name: value for name, value in os.environ.items() if name.startswith("PYTHON")}
+                given = (
+                    {"PATH": os.defpath, "ODD": "\udcff=\n"}
+                    | locale
+                    | {
+                        name: value
+                        for name, value in os.environ.items()
+                        if name.startswith("PYTHON")
+                    }
+                )
                 _, out, _ = self.finish(self.start(self.line("env", "-0"), env=given))
                 found = dict(each.split("=", 1) for each in os.fsdecode(out).split("\0")[:-1])
                 del found["RAFTNET_LOCK_NUMBER"]
@@ -121,19 +170,27 @@ class Running(unittest.TestCase):
 
     def test_without_proc_only_a_locale_that_python_has_set_is_removed(self):
         locale = {"LC_CTYPE": "UTF-8"}
-        for utf8_mode, given, expected in ((1, locale, {}), (0, locale, locale),
-                                           (1, locale | {"PYTHONUTF8": "1"}, None)):
-            with (mock.patch.dict(os.environ, given, clear=True),
-                  mock.patch.object(watchdog, "open", side_effect=FileNotFoundError, create=True),
-                  mock.patch.object(watchdog, "sys", version_info=(3, 11)) as system):
+        for utf8_mode, given, expected in (
+            (1, locale, {}),
+            (0, locale, locale),
+            (1, locale | {"PYTHONUTF8": "1"}, None),
+        ):
+            with (
+                mock.patch.dict(os.environ, given, clear=True),
+                mock.patch.object(watchdog, "open", side_effect=FileNotFoundError, create=True),
+                mock.patch.object(watchdog, "sys", version_info=(3, 11)) as system,
+            ):
                 system.flags.utf8_mode = utf8_mode
-                self.assertEqual(watchdog.original_environment(),
-                                 given if expected is None else expected)
+                self.assertEqual(
+                    watchdog.original_environment(), given if expected is None else expected
+                )
 
     def test_exit_statuses(self):
-        for command, status, text in ((["sh", "-c", "kill -KILL $$"], 137, rb""),
-                                      (["./missing"], 127, rb".*'./missing': No such file.*\n"),
-                                      ([ROOT], 126, rb".*Permission denied\n")):
+        for command, status, text in (
+            (["sh", "-c", "kill -KILL $$"], 137, rb""),
+            (["./missing"], 127, rb".*'./missing': No such file.*\n"),
+            ([ROOT], 126, rb".*Permission denied\n"),
+        ):
             with self.subTest(status):
                 found, out, err = self.finish(self.start(self.line(*command)))
                 self.assertEqual((found, out), (status, b""))
@@ -157,9 +214,11 @@ class Running(unittest.TestCase):
         self.assertRegex(err, rb"\A[^\n]*lost the lock [^\n]*deleted[^\n]*\n\Z")
 
     def test_signals_reach_the_command_which_keeps_the_lock(self):
-        process, _ = self.script("for s in TERM INT HUP; do trap \"echo $s\" $s; done; "
-                                 "exec 3<&0; (trap '' TERM INT HUP; echo; read x <&3) & "
-                                 "until wait; do :; done; exit 5")
+        process, _ = self.script(
+            'for s in TERM INT HUP; do trap "echo $s" $s; done; '
+            "exec 3<&0; (trap '' TERM INT HUP; echo; read x <&3) & "
+            "until wait; do :; done; exit 5"
+        )
         for name in ("TERM", "INT", "HUP"):
             process.send_signal(getattr(signal, f"SIG{name}"))
             self.assertEqual(process.stdout.readline().decode(), f"{name}\n")
@@ -193,10 +252,12 @@ class Running(unittest.TestCase):
         self.assertIn(b"watchdog", err)
 
     def test_the_terminal_belongs_to_the_command(self):
-        program = ("import signal; signal.pthread_sigmask(signal.SIG_BLOCK, {2, 15}); "
-                   "print('got', open('/dev/tty').readline())\n"
-                   "while (got := signal.sigwaitinfo({2, 15})).si_signo == 2: print('sender', "
-                   "got.si_pid)")
+        program = (
+            "import signal; signal.pthread_sigmask(signal.SIG_BLOCK, {2, 15}); "
+            "print('got', open('/dev/tty').readline())\n"
+            "while (got := signal.sigwaitinfo({2, 15})).si_signo == 2: print('sender', "
+            "got.si_pid)"
+        )
         lock = self.client.lock(self.name, "1h")
         lock.acquire()
         with Typed([sys.executable, *self.line(sys.executable, "-ISc", program)]) as terminal:
@@ -206,15 +267,17 @@ class Running(unittest.TestCase):
             terminal.wait_for("got hello")
             terminal.type("\x03")
             terminal.wait_for("sender 0\n")
-            terminal.process.terminate()        # a forwarded SIGINT would arrive before this
+            terminal.process.terminate()  # a forwarded SIGINT would arrive before this
             self.assertEqual(terminal.process.wait(LIMIT_S), 0)
             with self.assertRaisesRegex(AssertionError, "it ended"):
                 terminal.wait_for("sender")
 
     @only_thorough
     def test_ctrl_c_ends_the_wait(self):
-        with (self.client.lock(self.name, "1h"),
-              Typed([sys.executable, *self.line("true")]) as terminal):
+        with (
+            self.client.lock(self.name, "1h"),
+            Typed([sys.executable, *self.line("true")]) as terminal,
+        ):
             terminal.wait_for("is held by")
             terminal.type("\x03")
             self.assertEqual(terminal.process.wait(LIMIT_S), 130)
@@ -232,16 +295,18 @@ class Running(unittest.TestCase):
         with Client(cluster.endpoint) as root:
             environment = os.environ | {"RAFTNET_URL": root.create_token("cron", "write", "a/")}
         for name, status, text in (("a/x", 0, b""), ("b/x", 1, b"FORBIDDEN")):
-            found, _, err = self.finish(self.start([MQCLIENT, "lock", name, "--", "true"],
-                                                   env=environment))
+            found, _, err = self.finish(
+                self.start([MQCLIENT, "lock", name, "--", "true"], env=environment)
+            )
             self.assertEqual(found, status, err)
             self.assertIn(text, err)
 
     @only_thorough
     def test_without_the_functions_that_windows_lacks(self):
         windows = os.path.join(ROOT, "tests", "systems", "windows.py")
-        self.assertEqual(self.finish(self.start([windows, *self.line("sh", "-c", "exit 7")])),
-                         (7, b"", b""))
+        self.assertEqual(
+            self.finish(self.start([windows, *self.line("sh", "-c", "exit 7")])), (7, b"", b"")
+        )
         process = self.start([windows, *self.line("sh", "-c", "echo; exec sleep 600")])
         process.stdout.readline()
         self.client.kv_delete(self.name)
@@ -254,9 +319,13 @@ class Expiry(unittest.TestCase):
 
     def start(self, left_s):
         self.channel, theirs = map(self.enterContext, socket.socketpair())
-        self.process = self.enterContext(subprocess.Popen(
-            python_command(watchdog.__name__, str(theirs.fileno())), pass_fds=[theirs.fileno()],
-            stdout=subprocess.PIPE))
+        self.process = self.enterContext(
+            subprocess.Popen(
+                python_command(watchdog.__name__, str(theirs.fileno())),
+                pass_fds=[theirs.fileno()],
+                stdout=subprocess.PIPE,
+            )
+        )
         self.addCleanup(self.channel.shutdown, socket.SHUT_RDWR)
         watchdog.send(self.channel, (["sh", "-c", STUBBORN], 1000, clock() + left_s))
 
@@ -287,7 +356,7 @@ class Expiry(unittest.TestCase):
             members = processtree.ProcessTree(self.process.pid).members()
         watchdog.send(self.channel, (watchdog.EXPIRY, 0))
         self.assertEqual(members[0], self.process.pid)
-        self.assertIn(len(members), (3, 4))     # sleep may not have started, or replace its shell
+        self.assertIn(len(members), (3, 4))  # sleep may not have started, or replace its shell
 
     def test_a_command_is_not_started_too_late(self):
         self.start(200)

@@ -32,9 +32,17 @@ print(advice.CLIENT_PROGRAM, advice.add_node_command("a:1", "b:1"), advice.new_c
 
 
 def output(*words, cwd=ROOT):
-    return subprocess.run([sys.executable, *words], cwd=cwd, timeout=120, check=True, text=True,
-                          env=os.environ | {"PYTHONPATH": str(cwd)}, stdin=subprocess.DEVNULL,
-                          stdout=subprocess.PIPE, stderr=subprocess.STDOUT).stdout
+    return subprocess.run(
+        [sys.executable, *words],
+        cwd=cwd,
+        timeout=120,
+        check=True,
+        text=True,
+        env=os.environ | {"PYTHONPATH": str(cwd)},
+        stdin=subprocess.DEVNULL,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+    ).stdout
 
 
 class Checkout(unittest.TestCase):
@@ -51,11 +59,17 @@ class Checkout(unittest.TestCase):
 
 class Installed(unittest.TestCase):
     def test_no_help_or_advice_names_a_script_of_a_checkout(self):
-        with tempfile.TemporaryDirectory() as folder:       # the package alone, as pip installs it
+        with tempfile.TemporaryDirectory() as folder:  # the package alone, as pip installs it
             os.symlink(ROOT / "raftnet", os.path.join(folder, "raftnet"))
             text = output("-c", EVERYTHING, cwd=folder)
-        for words in ("`raftnet help all` shows", "usage: raftnet cluster", "usage: raftnet node",
-                      "usage: raftnet web", "`raftnet help` lists", "\nthe end\n"):
+        for words in (
+            "`raftnet help all` shows",
+            "usage: raftnet cluster",
+            "usage: raftnet node",
+            "usage: raftnet web",
+            "`raftnet help` lists",
+            "\nthe end\n",
+        ):
             self.assertIn(words, text)
         self.assertEqual([line for line in text.splitlines() if OF_A_CHECKOUT.search(line)], [])
 
@@ -66,13 +80,25 @@ class Installed(unittest.TestCase):
             if not OF_A_CHECKOUT.search(source):
                 continue
             nodes = list(ast.walk(ast.parse(source)))
-            exempt = {node.value for node in nodes if isinstance(node, ast.Expr)}     # docstrings
-            exempt |= {inner for node in nodes if isinstance(node, ast.IfExp)
-                       and ast.unparse(node.test) == "IS_CHECKOUT" for inner in ast.walk(node.body)}
-            if any(isinstance(node, ast.Constant) and node not in exempt and " " in str(node.value)
-                   and OF_A_CHECKOUT.search(str(node.value)) for node in nodes):
+            exempt = {node.value for node in nodes if isinstance(node, ast.Expr)}  # docstrings
+            exempt |= {
+                inner
+                for node in nodes
+                if isinstance(node, ast.IfExp) and ast.unparse(node.test) == "IS_CHECKOUT"
+                for inner in ast.walk(node.body)
+            }
+            if any(
+                isinstance(node, ast.Constant)
+                and node not in exempt
+                and " " in str(node.value)
+                and OF_A_CHECKOUT.search(str(node.value))
+                for node in nodes
+            ):
                 found.add(path.relative_to(ROOT).as_posix())
-        found |= {path.name for path in (ROOT / "raftnet/web/page/static").iterdir()
-                  if OF_A_CHECKOUT.search(path.read_text("utf-8"))}
+        found |= {
+            path.name
+            for path in (ROOT / "raftnet/web/page/static").iterdir()
+            if OF_A_CHECKOUT.search(path.read_text("utf-8"))
+        }
         # These two adapt their texts as they print them, which the test above checks.
         self.assertEqual(found, {"raftnet/server/command.py", "raftnet/cli/commands/completion.py"})

@@ -31,20 +31,26 @@ A, B, C = "a:1", "b:1", "c:1"
 def run_ready(*words, **variables):
     """Return the exit status, stdout and stderr of the command."""
     out, err = io.TextIOWrapper(io.BytesIO()), io.StringIO()
-    with (contextlib.redirect_stdout(out), contextlib.redirect_stderr(err),
-          mock.patch.dict(os.environ, own_environment() | variables, clear=True)):
+    with (
+        contextlib.redirect_stdout(out),
+        contextlib.redirect_stderr(err),
+        mock.patch.dict(os.environ, own_environment() | variables, clear=True),
+    ):
         status = main(["ready", *words])
     return status, out.buffer.getvalue().decode(), err.getvalue()
 
 
 def members(**changes):
     """Return three reachable voters. `b=...` has the changed fields of the second one."""
-    return [replace(MemberStatus(number, address, True, True), **changes.get(address[0], {}))
-            for number, address in enumerate((A, B, C), 1)]
+    return [
+        replace(MemberStatus(number, address, True, True), **changes.get(address[0], {}))
+        for number, address in enumerate((A, B, C), 1)
+    ]
 
 
-LEADER = NodeStatus(b"c" * 16, 1, 1, "leader", 5, 100, 100, 100, 0, 100, 0, True, 0, A, A, "1",
-                    members())
+LEADER = NodeStatus(
+    b"c" * 16, 1, 1, "leader", 5, 100, 100, 100, 0, 100, 0, True, 0, A, A, "1", members()
+)
 FOLLOWER = replace(LEADER, node_id=2, role="follower", address=B)
 
 
@@ -62,13 +68,20 @@ class Reasons(unittest.TestCase):
                 raise answer
             if kind == Kind.STATUS:
                 return encode_status(answer)
-            return encode_statistics_reply(Statistics(node.address, "1", [
-                Table(NUMBERS, ["value"], [(b"peer_connections", [answer])])]))
+            return encode_statistics_reply(
+                Statistics(
+                    node.address,
+                    "1",
+                    [Table(NUMBERS, ["value"], [(b"peer_connections", [answer])])],
+                )
+            )
 
         slept = []
-        with (mock.patch.object(ready, "ask_node", ask_node),
-              mock.patch.object(ready, "clock", lambda: sum(slept)),
-              mock.patch.object(ready, "time", mock.Mock(sleep=slept.append))):
+        with (
+            mock.patch.object(ready, "ask_node", ask_node),
+            mock.patch.object(ready, "clock", lambda: sum(slept)),
+            mock.patch.object(ready, "time", mock.Mock(sleep=slept.append)),
+        ):
             status, out, err = run_ready(address)
         self.assertLessEqual(sum(slept), ready.TIMEOUT_S)
         if not status:
@@ -85,33 +98,37 @@ class Reasons(unittest.TestCase):
 
     def test_what_the_node_knows_itself(self):
         for changes, text in (
-                ({"role": "founding", "note": "waiting\nfor c"}, "not a member yet (waiting"),
-                ({"role": "joining"}, "not a member yet\n"),
-                ({"role": "joining", "healing_contacts": [A]}, "damaged files"),
-                ({"role": "removed"}, "was removed"),
-                ({"snapshot_bytes": 5, "snapshot_size": 2000}, "received 5 of 2,000 bytes"),
-                ({"disk_full": True}, "disk is full"),
-                ({"role": "candidate", "leader": ""}, "has no leader"),
-                ({"members": members(a={"reachable": False})}, "no longer hears from its leader"),
-                ({"applied_index": 99}, "has applied 99 of 100 entries")):
+            ({"role": "founding", "note": "waiting\nfor c"}, "not a member yet (waiting"),
+            ({"role": "joining"}, "not a member yet\n"),
+            ({"role": "joining", "healing_contacts": [A]}, "damaged files"),
+            ({"role": "removed"}, "was removed"),
+            ({"snapshot_bytes": 5, "snapshot_size": 2000}, "received 5 of 2,000 bytes"),
+            ({"disk_full": True}, "disk is full"),
+            ({"role": "candidate", "leader": ""}, "has no leader"),
+            ({"members": members(a={"reachable": False})}, "no longer hears from its leader"),
+            ({"applied_index": 99}, "has applied 99 of 100 entries"),
+        ):
             with self.subTest(text):
                 self.assertIn(text, self.reason(replace(FOLLOWER, **changes)))
 
     def test_what_only_the_leader_knows(self):
         away = {"reachable": False}
         for changes, text in (
-                ({"role": "follower"}, "no longer its leader"),
-                ({"term": 6}, "no longer its leader"),
-                ({"cluster_id": b"d" * 16}, "no longer its leader"),
-                ({"members": members(b=away, c=away)}, "reaches only 1 of 3 voters"),
-                ({"members": members(b={"node_id": 9})}, "does not list it"),
-                ({"members": members(b=away)}, "does not hear from it"),
-                ({"members": members(b={"voter": False})}, "does not vote yet"),
-                ({"last_index": 5000}, "has applied 100 of 5,000")):
+            ({"role": "follower"}, "no longer its leader"),
+            ({"term": 6}, "no longer its leader"),
+            ({"cluster_id": b"d" * 16}, "no longer its leader"),
+            ({"members": members(b=away, c=away)}, "reaches only 1 of 3 voters"),
+            ({"members": members(b={"node_id": 9})}, "does not list it"),
+            ({"members": members(b=away)}, "does not hear from it"),
+            ({"members": members(b={"voter": False})}, "does not vote yet"),
+            ({"last_index": 5000}, "has applied 100 of 5,000"),
+        ):
             with self.subTest(text):
                 self.assertIn(text, self.reason(leader=replace(LEADER, **changes)))
-        self.assertIn("leader cannot be checked (a:1: no reply)",
-                      self.reason(leader=NoAnswerError("a:1: no reply", True)))
+        self.assertIn(
+            "leader cannot be checked (a:1: no reply)",
+            self.reason(leader=NoAnswerError("a:1: no reply", True)),
+        )
 
     def test_a_new_leader_must_have_applied_its_log(self):
         leader = replace(LEADER, commit_index=10, applied_index=10)
@@ -133,9 +150,11 @@ class Reasons(unittest.TestCase):
 class RealNodes(unittest.TestCase):
     def until(self, text, *words, **variables):
         """Wait until the command prints this text. Return its exit status."""
+
         def result():
             status, out, err = run_ready(*words, **variables)
             return text in out + err and [status]
+
         return wait_until(result, WAIT_S, f"ready {words[0]} prints {text!r}")[0]
 
     def test_a_closed_port_and_a_port_that_does_not_answer(self):

@@ -39,8 +39,13 @@ class SendTest(CommandLineCase):
         self.assertTrue(done[2].removesuffix("\n").isprintable(), done[2])
 
     def test_the_workflow_gets_the_value(self):
-        for words, value in (([], None), (['"yes"'], "yes"), (["-5"], -5), (["-"], {"ü": [1]}),
-                             (["9007199254740993"], 9007199254740993)):
+        for words, value in (
+            ([], None),
+            (['"yes"'], "yes"),
+            (["-5"], -5),
+            (["-"], {"ü": [1]}),
+            (["9007199254740993"], 9007199254740993),
+        ):
             with self.subTest(words):
                 self.job = self.waiting_job()
                 done = self.send("paid", *words, given='{"ü": [1]}\n'.encode())

@@ -24,13 +24,21 @@ class CommandsTest(unittest.TestCase):
         self.folder = Path(self.enterContext(tempfile.TemporaryDirectory()))
 
     def test_backup(self):
-        for number, status in ((signal.SIGTERM, -signal.SIGTERM), (signal.SIGHUP, -signal.SIGHUP),
-                               (signal.SIGINT, 130)):
+        for number, status in (
+            (signal.SIGTERM, -signal.SIGTERM),
+            (signal.SIGHUP, -signal.SIGHUP),
+            (signal.SIGINT, 130),
+        ):
             with self.subTest(number.name), socket.create_server((HOST, 0)) as silent_node:
                 backup = launch.start(
-                    self, [f"{HOST}:{silent_node.getsockname()[1]}"], "backup", "--timeout", "10m",
+                    self,
+                    [f"{HOST}:{silent_node.getsockname()[1]}"],
+                    "backup",
+                    "--timeout",
+                    "10m",
                     self.folder / "monday",
-                    preexec_fn=lambda number=number: signal.signal(number, signal.SIG_DFL))
+                    preexec_fn=lambda number=number: signal.signal(number, signal.SIG_DFL),
+                )
                 silent_node.settimeout(LIMIT_S)
                 self.enterContext(silent_node.accept()[0])
                 self.assertEqual(os.listdir(self.folder), ["monday.partial"])
@@ -45,13 +53,16 @@ class CommandsTest(unittest.TestCase):
         openssl = programs / "openssl"
         openssl.write_text(f"#!/bin/sh\n: > {shlex.quote(str(started))}\nexec sleep 60\n")
         openssl.chmod(0o700)
-        environment = os.environ | {"PATH": f"{programs}{os.pathsep}{os.environ['PATH']}",
-                                    "TMPDIR": str(self.folder)}
-        process = self.enterContext(subprocess.Popen([sys.executable, "-m", "raftnet", *words],
-                                                     cwd=ROOT, env=environment))
+        environment = os.environ | {
+            "PATH": f"{programs}{os.pathsep}{os.environ['PATH']}",
+            "TMPDIR": str(self.folder),
+        }
+        process = self.enterContext(
+            subprocess.Popen([sys.executable, "-m", "raftnet", *words], cwd=ROOT, env=environment)
+        )
         self.addCleanup(process.kill)
         wait_until(started.exists, LIMIT_S, "openssl runs")
-        self.assertEqual(len(os.listdir(self.folder)), 1)       # the folder for the private key
+        self.assertEqual(len(os.listdir(self.folder)), 1)  # the folder for the private key
         process.terminate()
         status = process.wait(LIMIT_S)
         self.assertEqual(os.listdir(self.folder), [])
@@ -63,8 +74,9 @@ class CommandsTest(unittest.TestCase):
 
     def test_the_first_start_of_the_web_process(self):
         node, web = (f"{HOST}:{port}" for port in free_ports(2))
-        status = self.terminate_during_openssl("web", "-s", node, "--listen", web, "--https",
-                                               str(self.folder / "https"))
+        status = self.terminate_during_openssl(
+            "web", "-s", node, "--listen", web, "--https", str(self.folder / "https")
+        )
         self.assertEqual(status, 0)
 
 

@@ -21,40 +21,42 @@ class SlipsTest(CommandLineCase):
 
     def test_what_cannot_be_meant(self):
         for words, *typed in (
-                ("type -q", "enqueue", "–q", "jobs", "x"),
-                ("type --delay", "enqueue", "—delay", "5", "x"),
-                ("split into 2 arguments", "enqueue", "“hello", "world”"),
-                ("split into 3 arguments", "enqueue", "a", "„so", "was", "hier“"),
-                ("quotes", "enqueue", "-q", "“jobs”", "x"),
-                ("Windows line endings", "enqueue", "-q", "jobs\r", "x"),
-                ("an invisible character", "kv", "put", "k\u200b", "v"),
-                ("without a space, as 10s", "enqueue", "--delay", "10", "s", "x"),
-                ("either 1 or 1000", "dequeue", "-n", "1.000"),
-                ("10s, 5m, 1h30m or 250ms", "dequeue", "--wait", "10x"),
-                ("64M or 1.5G", "configure", "-q", "q", "--max-bytes", "64X"),
-                ("do not support https", "-s", "https://127.0.0.1:5001", "size"),
-                ("--local 127.0.0.1:5001", "backup", "127.0.0.1:5001"),
-                ("-q jobs", "dequeue", "jobs"),
-                ("-n 5", "dequeue", "5"),
-                ("before or after the messages", "enqueue", "a", "-q", "jobs", "b"),
-                ("use - to read", "enqueue", "-q", "jobs"),
-                ("watch queue jobs", "watch", "jobs", "queue"),
-                ("with a space, not =", "kv", "put", "k=v"),
-                ("commas", "-s", "a:1", "b:2", "size"),
-                ("not “", "execute", '[{“size”: "q"}]')):
+            ("type -q", "enqueue", "–q", "jobs", "x"),
+            ("type --delay", "enqueue", "—delay", "5", "x"),
+            ("split into 2 arguments", "enqueue", "“hello", "world”"),
+            ("split into 3 arguments", "enqueue", "a", "„so", "was", "hier“"),
+            ("quotes", "enqueue", "-q", "“jobs”", "x"),
+            ("Windows line endings", "enqueue", "-q", "jobs\r", "x"),
+            ("an invisible character", "kv", "put", "k\u200b", "v"),
+            ("without a space, as 10s", "enqueue", "--delay", "10", "s", "x"),
+            ("either 1 or 1000", "dequeue", "-n", "1.000"),
+            ("10s, 5m, 1h30m or 250ms", "dequeue", "--wait", "10x"),
+            ("64M or 1.5G", "configure", "-q", "q", "--max-bytes", "64X"),
+            ("do not support https", "-s", "https://127.0.0.1:5001", "size"),
+            ("--local 127.0.0.1:5001", "backup", "127.0.0.1:5001"),
+            ("-q jobs", "dequeue", "jobs"),
+            ("-n 5", "dequeue", "5"),
+            ("before or after the messages", "enqueue", "a", "-q", "jobs", "b"),
+            ("use - to read", "enqueue", "-q", "jobs"),
+            ("watch queue jobs", "watch", "jobs", "queue"),
+            ("with a space, not =", "kv", "put", "k=v"),
+            ("commas", "-s", "a:1", "b:2", "size"),
+            ("not “", "execute", '[{“size”: "q"}]'),
+        ):
             self.refuse(words, *typed)
 
     def test_options_of_other_commands(self):
         for words, typed in (
-                ("use kv list PREFIX", "kv get --prefix a/"),
-                ("use kv list PREFIX", "kv get --prefix=a/"),
-                ("with a space, not =", "kv delete --prefix=a/"),
-                ("got 'a/' and 'b/'", "kv list a/ --prefix b/"),
-                ("watch prefix PREFIX", "watch --prefix a/"),
-                ("watch prefix PREFIX", "watch key a/ --prefix"),
-                ("watch key KEY", "watch --key a"),
-                ("watch queue QUEUE", "watch -q jobs"),
-                ("stats --prefix", "queues --prefix shop")):
+            ("use kv list PREFIX", "kv get --prefix a/"),
+            ("use kv list PREFIX", "kv get --prefix=a/"),
+            ("with a space, not =", "kv delete --prefix=a/"),
+            ("got 'a/' and 'b/'", "kv list a/ --prefix b/"),
+            ("watch prefix PREFIX", "watch --prefix a/"),
+            ("watch prefix PREFIX", "watch key a/ --prefix"),
+            ("watch key KEY", "watch --key a"),
+            ("watch queue QUEUE", "watch -q jobs"),
+            ("stats --prefix", "queues --prefix shop"),
+        ):
             self.refuse(words, *typed.split())
 
     def test_kv_list_accepts_the_option_of_kv_delete(self):
@@ -65,29 +67,39 @@ class SlipsTest(CommandLineCase):
                 self.assertEqual(self.run_words("kv", "list", *typed.split())[:2], (0, "a/1\tx\n"))
 
     def test_what_is_certain_is_done(self):
-        for typed in (["enqueue", "-queue", "jobs", "a"], ["enqueue", "--queue", "jobs", "b"],
-                      ["enqueue", "-q\u00a0jobs", "c"], ["enqueue", "-q", "jobs", "--", "–q"],
-                      ["execute", '[{"enqueue": "jobs", "messages": ["d"], "priority": 0.0}]']):
+        for typed in (
+            ["enqueue", "-queue", "jobs", "a"],
+            ["enqueue", "--queue", "jobs", "b"],
+            ["enqueue", "-q\u00a0jobs", "c"],
+            ["enqueue", "-q", "jobs", "--", "–q"],
+            ["execute", '[{"enqueue": "jobs", "messages": ["d"], "priority": 0.0}]'],
+        ):
             status, _, err = self.run_words(*typed)
             self.assertEqual((status, err), (0, ""), typed)
         self.assertEqual(self.cluster.messages(b"jobs"), [b"a", b"b", b"c", "–q".encode(), b"d"])
-        self.assertEqual(self.run_words("dequeue", "–queue", "jobs", "–n", "9")[1],
-                         "a\nb\nc\n–q\nd\n")
+        self.assertEqual(
+            self.run_words("dequeue", "–queue", "jobs", "–n", "9")[1], "a\nb\nc\n–q\nd\n"
+        )
         self.assertEqual(self.run_words("dequeue", "--wait", "1", "ms")[0], 3)
         address = self.follower.address
-        for servers in ([f"http://{address}/"], [f"“{address}”"], [f"{address},", address],
-                        [f"{address};{address}"]):
+        for servers in (
+            [f"http://{address}/"],
+            [f"“{address}”"],
+            [f"{address},", address],
+            [f"{address};{address}"],
+        ):
             self.assertEqual(self.run_words("-s", *servers, "size")[:2], (0, "0\n"))
         with mock.patch.dict(os.environ, RAFTNET_SERVERS=f'"http://{address}"'):
             self.assertEqual(self.run_words("size")[0], 0)
 
     def test_what_may_be_meant_is_done_and_said(self):
         for words, *typed in (
-                ("quotes", "enqueue", "“hello”"), ("carriage return", "enqueue", "hello\r"),
-                ("1.500 is read as 1.5 s", "enqueue", "--ttl", "1.500", "x"),
-                ("leading or trailing spaces", "enqueue", "-q", " jobs", "x"),
-                ("leading or trailing spaces", "execute",
-                 '[{"enqueue": " jobs", "messages": ["x"]}]')):
+            ("quotes", "enqueue", "“hello”"),
+            ("carriage return", "enqueue", "hello\r"),
+            ("1.500 is read as 1.5 s", "enqueue", "--ttl", "1.500", "x"),
+            ("leading or trailing spaces", "enqueue", "-q", " jobs", "x"),
+            ("leading or trailing spaces", "execute", '[{"enqueue": " jobs", "messages": ["x"]}]'),
+        ):
             with self.subTest(typed):
                 status, out, err = self.run_words(*typed)
                 self.assertEqual((status, bool(out), len(err.splitlines())), (0, True, 1))
@@ -99,16 +111,32 @@ class SlipsTest(CommandLineCase):
         self.assertIn("quotes", err)
 
     def test_times_and_sizes_everywhere(self):
-        self.assertEqual(self.run_words("configure", "-q", "q", "--ttl", "1h30m", "--backoff",
-                                        "250ms", "--max-bytes", "1.5K", "--dedup-window", "90")[1],
-                         "ttl\t5400\nmax-bytes\t1536\ndedup-window\t90\nbackoff\t0.25\n")
+        self.assertEqual(
+            self.run_words(
+                "configure",
+                "-q",
+                "q",
+                "--ttl",
+                "1h30m",
+                "--backoff",
+                "250ms",
+                "--max-bytes",
+                "1.5K",
+                "--dedup-window",
+                "90",
+            )[1],
+            "ttl\t5400\nmax-bytes\t1536\ndedup-window\t90\nbackoff\t0.25\n",
+        )
         self.run_words("enqueue", "-q", "q", "x")
-        (lease,) = json.loads(self.run_words("--json", "--timeout", "5s", "dequeue", "-q", "q",
-                                             "--lease", "1m")[1])
-        given = [{"extend": lease["receipt"], "seconds": "1h"},
-                 {"enqueue": "q", "messages": ["y"], "delay": "10m", "ttl": "1d"},
-                 {"put": "k", "value": "v", "ttl": "2 h"},
-                 {"nack": lease["receipt"], "delay": "5m"}]
+        (lease,) = json.loads(
+            self.run_words("--json", "--timeout", "5s", "dequeue", "-q", "q", "--lease", "1m")[1]
+        )
+        given = [
+            {"extend": lease["receipt"], "seconds": "1h"},
+            {"enqueue": "q", "messages": ["y"], "delay": "10m", "ttl": "1d"},
+            {"put": "k", "value": "v", "ttl": "2 h"},
+            {"nack": lease["receipt"], "delay": "5m"},
+        ]
         self.assertEqual(self.run_words("execute", "-", given=json.dumps(given).encode())[0], 0)
         given = [{"put": "k", "value": "v", "ttl": "soon"}]
         status, _, err = self.run_words("execute", "-", given=json.dumps(given).encode())
@@ -118,8 +146,7 @@ class SlipsTest(CommandLineCase):
     def test_a_token_with_blanks(self):
         self.run_words("enqueue", "a")
         token = "0123456789abcdef" * 2 + ":1:00000000deadbeef"
-        for pasted in (f" {token} ", f"{token[:20]}\n   {token[20:]}", f"“{token}”",
-                       token.upper()):
+        for pasted in (f" {token} ", f"{token[:20]}\n   {token[20:]}", f"“{token}”", token.upper()):
             status, _, err = self.run_words("enqueue", "--resume", pasted, "a")
             self.assertEqual(status, 2)
             self.assertIn("the token does not match these messages", err)
@@ -128,15 +155,19 @@ class SlipsTest(CommandLineCase):
         self.assertIn("the token does not match these messages", err)
 
     def test_at_the_prompt(self):
-        out, err = self.run_in_process("enqueue –q jobs x", "enqueue “hello world”",
-                                       "enqueue -queue jobs x", "dequeue –q jobs")
+        out, err = self.run_in_process(
+            "enqueue –q jobs x", "enqueue “hello world”", "enqueue -queue jobs x", "dequeue –q jobs"
+        )
         self.assertEqual(out, "1\nx\n")
         self.assertEqual(len(err.splitlines()), 2)
 
     def test_lines_as_windows_saves_them(self):
         text = "a\nwörld\n\nlast\n"
-        for data in (text.replace("\n", "\r\n").encode("utf-8-sig"),
-                     text.replace("\n", "\r\n").encode("utf-16"), text.encode()[:-1]):
+        for data in (
+            text.replace("\n", "\r\n").encode("utf-8-sig"),
+            text.replace("\n", "\r\n").encode("utf-16"),
+            text.encode()[:-1],
+        ):
             *said, blank = self.run_words("enqueue", "-", given=data)[2].splitlines()
             self.assertIn("line 3 is blank", blank)
             self.assertEqual(self.run_words("dequeue", "-n", "all")[1], text)

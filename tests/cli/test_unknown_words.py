@@ -15,18 +15,46 @@ from tests.cli.commandlines import CommandLineCase
 PARSER = parsers.build_parser()
 COMMANDS = [*parsers.commands_of(PARSER), *PROGRAMS]
 KNOWN = {
-    "dashboard": "web", "flower": "web", "serve": "cluster, node or web", "worker": "work",
-    "start": "cluster or node", "retry": "redrive or promote", "requeue": "redrive or nack",
-    "dlq": "inspect --state dead or redrive", "resume": "unpause", "restore": "node --restore",
-    "health": "why", "login": "token", "version": f"{PROGRAM} --version", "LPUSH": "enqueue",
-    "list_queues": "queues", "delete-message": "ack", "rm": "cancel, delete or kv delete",
-    "kv set": "put", "kv watch": "watch key", "token rm": "revoke", "token new": "create",
-    "shards list": "shards without a subcommand", "shards mv": "move", "secret generate": "new"}
+    "dashboard": "web",
+    "flower": "web",
+    "serve": "cluster, node or web",
+    "worker": "work",
+    "start": "cluster or node",
+    "retry": "redrive or promote",
+    "requeue": "redrive or nack",
+    "dlq": "inspect --state dead or redrive",
+    "resume": "unpause",
+    "restore": "node --restore",
+    "health": "why",
+    "login": "token",
+    "version": f"{PROGRAM} --version",
+    "LPUSH": "enqueue",
+    "list_queues": "queues",
+    "delete-message": "ack",
+    "rm": "cancel, delete or kv delete",
+    "kv set": "put",
+    "kv watch": "watch key",
+    "token rm": "revoke",
+    "token new": "create",
+    "shards list": "shards without a subcommand",
+    "shards mv": "move",
+    "secret generate": "new",
+}
 TYPOS = {
-    "enqeue": "enqueue", "statsu": "status", "STATUS": "status", "clsuter": "cluster",
-    "wbe": "web", "deq": "dequeue", "dnqueue": "enqueue or dequeue", "request-log": "request_log",
-    "subscribtons": "subscriptions", "kv lsit": "list", "token craete": "create",
-    "shards rebalence": "rebalance", "secret nwe": "new"}
+    "enqeue": "enqueue",
+    "statsu": "status",
+    "STATUS": "status",
+    "clsuter": "cluster",
+    "wbe": "web",
+    "deq": "dequeue",
+    "dnqueue": "enqueue or dequeue",
+    "request-log": "request_log",
+    "subscribtons": "subscriptions",
+    "kv lsit": "list",
+    "token craete": "create",
+    "shards rebalence": "rebalance",
+    "secret nwe": "new",
+}
 # fmt: off
 UNKNOWN = ["upgrade", "stop", "test", "install", "deploy", "reload", "reset", "shell", "fork",
            "batch", "insert", "mv", "x", "", "logout", "migrate", "select", "events", "report",
@@ -44,7 +72,7 @@ class UnknownWords(CommandLineCase):
             with contextlib.redirect_stderr(stderr := io.StringIO()):
                 told = self.run_in_process(" ".join(f"'{word}'" for word in words))[1]
             found += [err.splitlines()[-1], (told + stderr.getvalue()).splitlines()[-1]]
-        return found[::2] if line.startswith("secret ") else found      # not at the prompt
+        return found[::2] if line.startswith("secret ") else found  # not at the prompt
 
     def prompt(self):
         """Return the test's only prompt, because opening one builds every parser."""
@@ -63,10 +91,10 @@ class UnknownWords(CommandLineCase):
     def test_other_words_get_only_a_pointer(self):
         for word in UNKNOWN:
             with self.subTest(word):
-                self.assertEqual([error.partition(" is not a command; ")[2]
-                                  for error in self.errors(word)],
-                                 [f"`{PROGRAM} help` lists the commands",
-                                  "`help` lists the commands"] * 2)
+                self.assertEqual(
+                    [error.partition(" is not a command; ")[2] for error in self.errors(word)],
+                    [f"`{PROGRAM} help` lists the commands", "`help` lists the commands"] * 2,
+                )
 
     def test_other_words_get_the_list_of_subcommands(self):
         for line in ("kv lease", "token rotate", "shards restore", "secret renew", "secret list"):
@@ -76,10 +104,13 @@ class UnknownWords(CommandLineCase):
 
     def test_a_program_after_options_or_at_the_prompt_says_what_to_run(self):
         for name in PROGRAMS:
-            self.assertIn(f"run `{PROGRAM} {name} [OPTION...]`",
-                          self.run_words("-s", "127.0.0.1:5001", name)[2])
-            self.assertIn(f"run it from your shell, as `{PROGRAM} {name}`",
-                          self.run_in_process(name)[1])
+            self.assertIn(
+                f"run `{PROGRAM} {name} [OPTION...]`",
+                self.run_words("-s", "127.0.0.1:5001", name)[2],
+            )
+            self.assertIn(
+                f"run it from your shell, as `{PROGRAM} {name}`", self.run_in_process(name)[1]
+            )
         self.assertIn("run it from your shell", self.run_in_process("help lock")[1])
 
 
@@ -112,7 +143,7 @@ class Typos(unittest.TestCase):
         known = " ".join(OTHER_WORDS[""].values()).split()
         for name in COMMANDS:
             for at in range(1, len(name)):
-                before, letter, after = name[:at], name[at], name[at + 1:]
+                before, letter, after = name[:at], name[at], name[at + 1 :]
                 typos = {before[:-1] + letter + before[-1] + after, before + 2 * letter + after}
                 typos |= {before + after} if len(name) > 4 else set()
                 for typo in typos - {*COMMANDS, *known}:
@@ -120,9 +151,15 @@ class Typos(unittest.TestCase):
 
     def test_options_follow_the_same_rules(self):
         options = ["--wait", "--timeout", "--resume", "--queue", "-q", "-n"]
-        for typed, meant in (("--wiat", ["--wait"]), ("--wait-time", ["--wait"]), ("-Q", ["-q"]),
-                             ("--visibility-timeout", []), ("--retries", []), ("--result", []),
-                             ("-x", [])):
+        for typed, meant in (
+            ("--wiat", ["--wait"]),
+            ("--wait-time", ["--wait"]),
+            ("-Q", ["-q"]),
+            ("--visibility-timeout", []),
+            ("--retries", []),
+            ("--result", []),
+            ("-x", []),
+        ):
             self.assertEqual(likely_names(typed, options), meant, typed)
 
     def test_many_equally_likely_names_are_no_guess(self):

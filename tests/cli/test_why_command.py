@@ -30,8 +30,7 @@ class WhyCommandTest(unittest.TestCase):
 
     def test_command(self):
         # all three play node 7, which is a member of none: only the way of the command counts
-        with mock.patch.object(cluster.reasons, "explain",
-                               lambda *_: explain(Play().look())):
+        with mock.patch.object(cluster.reasons, "explain", lambda *_: explain(Play().look())):
             status, out, err = self.run_words("why")
             self.assertEqual((status, out[:12], err), (0, "all is well:", ""))
             (found,) = json.loads(self.run_words("--json", "why")[1])
@@ -43,15 +42,20 @@ class WhyCommandTest(unittest.TestCase):
             play = Play()
             play.kill(2)
             return explain(play.look(), earlier and play.look())
-        with (mock.patch.object(cluster.reasons, "explain", explain_dead),
-              mock.patch.object(cluster, "SECOND_LOOK_S", 0.0)):
+
+        with (
+            mock.patch.object(cluster.reasons, "explain", explain_dead),
+            mock.patch.object(cluster, "SECOND_LOOK_S", 0.0),
+        ):
             status, out, _ = self.run_words("why")
         self.assertEqual((status, len(out.splitlines()), len(looks)), (1, 1, 2))
 
     def run_on(self, *looks: Look) -> tuple[int, str]:
         """The command sees these, one after the other, and all of them."""
-        with (mock.patch.object(cluster.reasons, "look_around", side_effect=looks) as looked,
-              mock.patch.object(cluster, "SECOND_LOOK_S", 0.01)):
+        with (
+            mock.patch.object(cluster.reasons, "look_around", side_effect=looks) as looked,
+            mock.patch.object(cluster, "SECOND_LOOK_S", 0.01),
+        ):
             status, out, _ = self.run_words("why")
         self.assertEqual(looked.call_count, len(looks))
         return status, out
@@ -60,7 +64,7 @@ class WhyCommandTest(unittest.TestCase):
         play = Play()
         play.statuses["h:3"] = f"h:3: {REFUSED}"
         just_died = play.look()
-        play.member(3).silent_ms = 19_000           # a slow network: the leader waits long
+        play.member(3).silent_ms = 19_000  # a slow network: the leader waits long
         still_counted = play.look()
         play.kill(3)
         status, out = self.run_on(just_died, still_counted, play.look())
@@ -90,15 +94,19 @@ class WhyCommandTest(unittest.TestCase):
             for word in ("why", "status"):
                 began = clock()
                 self.run_words("--timeout", "0.8", "-s", servers, word)
-                timelimits.at_most(f"{word} --timeout 0.8 with an unreachable node",
-                                   clock() - began, 1.2, "s")
+                timelimits.at_most(
+                    f"{word} --timeout 0.8 with an unreachable node", clock() - began, 1.2, "s"
+                )
 
     def test_no_node_is_waited_for_beyond_the_time_limit(self):
         now = clock()
         for word in ("why", "status"):
-            with (self.subTest(word), mock.patch.object(cluster, "clock", lambda: now),
-                  mock.patch.object(link, "dial_patiently", side_effect=TimeoutError()) as dial,
-                  mock.patch.object(link, "is_foreign", lambda error: False)):
+            with (
+                self.subTest(word),
+                mock.patch.object(cluster, "clock", lambda: now),
+                mock.patch.object(link, "dial_patiently", side_effect=TimeoutError()) as dial,
+                mock.patch.object(link, "is_foreign", lambda error: False),
+            ):
                 self.assertEqual(self.run_words("--timeout", "0.8", word)[0], 4)
                 self.assertLessEqual(max(call.args[1] for call in dial.call_args_list), now + 0.8)
 

@@ -33,13 +33,13 @@ from raftnet.client import (
 from raftnet.client.core.process import this_process
 from raftnet.client.watching import KEY, PREFIX, QUEUE
 
-LIMIT_S = 120.0     # against a hang: one call takes 3 s of CPU time, and the machine may be busy
+LIMIT_S = 120.0  # against a hang: one call takes 3 s of CPU time, and the machine may be busy
 
 
 class _Loop(threading.local):
     """The event loop of this process, and this thread's task in it."""
 
-    loop: asyncio.AbstractEventLoop | None = None       # of all threads
+    loop: asyncio.AbstractEventLoop | None = None  # of all threads
     process = None
 
     def __init__(self) -> None:
@@ -60,7 +60,7 @@ class _Loop(threading.local):
         return done.result(LIMIT_S)
 
 
-_tasks: list[concurrent.futures.Future] = []        # or they would be collected with their threads
+_tasks: list[concurrent.futures.Future] = []  # or they would be collected with their threads
 
 
 async def _serve(calls: asyncio.Queue) -> None:
@@ -68,7 +68,7 @@ async def _serve(calls: asyncio.Queue) -> None:
         work, done = await calls.get()
         try:
             done.set_result(await work())
-        except Exception as error:      # noqa: BLE001  # the test's thread gets it
+        except Exception as error:  # noqa: BLE001  # the test's thread gets it
             # without this frame: assertRaises clears those that it finds, and ends the task
             done.set_exception(error.with_traceback(error.__traceback__.tb_next))
         del work, done
@@ -82,11 +82,13 @@ def end_loop() -> None:
     loop, _Loop.loop = _Loop.loop, None
     _tasks.clear()
     if loop is not None:
+
         async def end() -> None:
             tasks = asyncio.all_tasks() - {asyncio.current_task()}
             for task in tasks:
                 task.cancel()
             await asyncio.gather(*tasks, return_exceptions=True)
+
         asyncio.run_coroutine_threadsafe(end(), loop).result(LIMIT_S)
         loop.call_soon_threadsafe(loop.stop)
         while loop.is_running():
@@ -103,11 +105,13 @@ class Faced:
     def __getattr__(self, name: str) -> Any:
         async def get() -> Any:
             return getattr(self.target, name)
+
         found = _loop.run(get)
         if isinstance(found, asyncio.Event):
             return _Event(found)
-        return _blocking(found) if isinstance(found, (types.MethodType, types.FunctionType)) \
-            else found
+        return (
+            _blocking(found) if isinstance(found, (types.MethodType, types.FunctionType)) else found
+        )
 
     def __setattr__(self, name: str, value: Any) -> None:
         setattr(self.target, name, value)
@@ -153,7 +157,7 @@ class _Consumer(Faced):
             if asyncio._get_running_loop() is None:
                 _loop.run(leave)
             else:
-                loop.clear()            # it is collected where it ran
+                loop.clear()  # it is collected where it ran
 
 
 class _Event:
@@ -164,11 +168,13 @@ class _Event:
 
     def wait(self, limit_s: float) -> bool:
         """Whether it was set by then."""
+
         async def wait() -> bool:
             try:
                 return await asyncio.wait_for(self._event.wait(), limit_s)
             except TimeoutError:
                 return False
+
         return _loop.run(wait)
 
 
@@ -177,7 +183,9 @@ def _blocking(method: Callable) -> Callable:
         async def work() -> Any:
             found = method(*_unfaced(args), **_unfaced(kwargs))
             return await found if inspect.isawaitable(found) else found
+
         return _faced(_loop.run(work))
+
     return call
 
 
@@ -223,12 +231,22 @@ def faced_client(*args: Any, **kwargs: Any) -> Faced:
     return Faced(AsyncClient(*args, **kwargs))
 
 
-def faced_watch(client: Faced, what: int, name: bytes, from_index: int = 0,
-                local: str | None = None, **kwargs: Any) -> Faced:
+def faced_watch(
+    client: Faced,
+    what: int,
+    name: bytes,
+    from_index: int = 0,
+    local: str | None = None,
+    **kwargs: Any,
+) -> Faced:
     """In the place of `watch(...)`."""
     of = {KEY: "key", PREFIX: "prefix", QUEUE: "queue"}[what]
-    return client.watch(**{of: os.fsdecode(name) if what == QUEUE else name},
-                        from_index=from_index, local=local, **kwargs)
+    return client.watch(
+        **{of: os.fsdecode(name) if what == QUEUE else name},
+        from_index=from_index,
+        local=local,
+        **kwargs,
+    )
 
 
 class OnAsyncClient(unittest.TestCase):
@@ -238,9 +256,11 @@ class OnAsyncClient(unittest.TestCase):
 
     @classmethod
     def setUpClass(cls) -> None:
-        for module, name, face in ((cls.module, "Client", faced_client),
-                                   (cls.module, "watch", faced_watch),
-                                   (watching, "watch", faced_watch)):
+        for module, name, face in (
+            (cls.module, "Client", faced_client),
+            (cls.module, "watch", faced_watch),
+            (watching, "watch", faced_watch),
+        ):
             if hasattr(module, name):
                 cls.enterClassContext(mock.patch.object(module, name, face))
         super().setUpClass()

@@ -22,7 +22,7 @@ class ClusterTime:
 
     def let_pass(self, seconds: float) -> None:
         """At once."""
-        with self._cluster.lock:        # not between an entry's time and its place in the log
+        with self._cluster.lock:  # not between an entry's time and its place in the log
             self._passed_ms += int(seconds * 1000)
 
     def let_pass_with(self, operation: Operation, seconds: float, times: int = 3) -> None:
@@ -35,5 +35,8 @@ class ClusterTime:
             self.let_pass(seconds)
 
     def _applied(self, operation: Operation) -> int:
-        return sum(split_commands(body, REQUEST_HEAD_BYTES)[0][0] == operation
-                   for entry in list(self._cluster.entries) for body in decode_batch(entry.payload))
+        return sum(
+            split_commands(body, REQUEST_HEAD_BYTES)[0][0] == operation
+            for entry in list(self._cluster.entries)
+            for body in decode_batch(entry.payload)
+        )

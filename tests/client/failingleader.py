@@ -13,9 +13,9 @@ from raftnet.wire.requests import REQUEST_HEAD_BYTES
 from tests.client import fakenode
 from tools.processes import wait_until
 
-LIMIT_S = 60.0          # only a guard against hanging
-SHORT_TIMEOUT_S = 0.3   # too short to notice that a node is unreachable
-_ELECTION_S = 1.1       # from the first unanswered request to a new leader
+LIMIT_S = 60.0  # only a guard against hanging
+SHORT_TIMEOUT_S = 0.3  # too short to notice that a node is unreachable
+_ELECTION_S = 1.1  # from the first unanswered request to a new leader
 
 
 class FailingLeaderCase(unittest.TestCase):
@@ -52,10 +52,14 @@ class FailingLeaderCase(unittest.TestCase):
 
     def applied(self, operation):
         """Return how many requests with this operation the cluster has applied."""
-        bodies = [body for entry in list(self.cluster.entries)
-                  for body in decode_batch(entry.payload)]
-        return sum(command[0] == operation
-                   for body in bodies for command in split_commands(body, REQUEST_HEAD_BYTES))
+        bodies = [
+            body for entry in list(self.cluster.entries) for body in decode_batch(entry.payload)
+        ]
+        return sum(
+            command[0] == operation
+            for body in bodies
+            for command in split_commands(body, REQUEST_HEAD_BYTES)
+        )
 
     def wait_for_applied(self, operation, count=1):
         wait_until(lambda: self.applied(operation) >= count, LIMIT_S, f"{count} {operation.name}")

@@ -26,7 +26,7 @@ from tools.processes import LocalCluster, wait_until
 
 tearDownModule = asyncface.end_loop
 LIMIT_S = 20
-JOBS = 40                       # leased in batches: 0, 1-2, 3-6, 7-14, 15-24, 25-34, 35-39
+JOBS = 40  # leased in batches: 0, 1-2, 3-6, 7-14, 15-24, 25-34, 35-39
 ROUNDS = 20
 CLIENTS = Client, asyncface.faced_client
 
@@ -169,13 +169,19 @@ class ThreeNodesTest(Case):
             pid = os.fork()
             if not pid:
                 try:
-                    die_at(CLIENTS[turn % 2](self.cluster.endpoint).queue(queue.name),
-                           (plain, in_block)[turn // 2 % 2], fatal)
+                    die_at(
+                        CLIENTS[turn % 2](self.cluster.endpoint).queue(queue.name),
+                        (plain, in_block)[turn // 2 % 2],
+                        fatal,
+                    )
                 finally:
                     os._exit(1)
             self.assertEqual(os.waitpid(pid, 0)[1], signal.SIGKILL)
-            wait_until(lambda queue=queue, fatal=fatal: held(queue) == JOBS - fatal, LIMIT_S,
-                       "the acknowledgements of the killed consumer")
+            wait_until(
+                lambda queue=queue, fatal=fatal: held(queue) == JOBS - fatal,
+                LIMIT_S,
+                "the acknowledgements of the killed consumer",
+            )
 
     def test_a_killed_leader_has_unread_acks(self):
         for queue, job in self.forms():
@@ -191,10 +197,14 @@ class ThreeNodesTest(Case):
                         leader.start()
                         if job is in_block:
                             break
-                        watched = self.other.queue(queue.name)      # as during a long job
+                        watched = self.other.queue(queue.name)  # as during a long job
                         with ThreadPoolExecutor(1) as thread:
-                            thread.submit(wait_until, lambda watched=watched: held(watched) == 20,
-                                          LIMIT_S, "the repeated acknowledgements").result()
+                            thread.submit(
+                                wait_until,
+                                lambda watched=watched: held(watched) == 20,
+                                LIMIT_S,
+                                "the repeated acknowledgements",
+                            ).result()
                         break
                     job(message)
                 self.assertEqual(seen, list(range(21)))

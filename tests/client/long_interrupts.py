@@ -1,6 +1,6 @@
 """Ctrl-C at every point of a consumer loop, a lock and the start of threads.
 
-    python3 -m unittest tests.client.long_interrupts
+python3 -m unittest tests.client.long_interrupts
 """
 
 import sys
@@ -55,8 +55,10 @@ class ShardThreadsTest(Case):
     def test_without_threads_the_caller_runs_all_items(self):
         for name in "_thread.start_new_thread", "threading.Thread.start":
             with mock.patch(name, side_effect=RuntimeError("can't start new thread")):
-                self.assertEqual(for_each(lambda _: threading.get_ident(), [1, 2, 3]),
-                                 [threading.get_ident()] * 3)
+                self.assertEqual(
+                    for_each(lambda _: threading.get_ident(), [1, 2, 3]),
+                    [threading.get_ident()] * 3,
+                )
 
 
 class ClientTest(Case):

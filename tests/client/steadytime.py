@@ -25,9 +25,9 @@ from raftnet.client.calls import locks
 from raftnet.client.core import clocks
 
 _LOOK_S = 0.01
-_GAP_S = 0.02               # so much of a gap is counted
-_PAUSE_S_MAX = 5.0          # and what is beyond this: time limits hold if the thread is stuck
-_SLEEP_S_MIN = 0.001        # shorter sleeps in a loop would look like work
+_GAP_S = 0.02  # so much of a gap is counted
+_PAUSE_S_MAX = 5.0  # and what is beyond this: time limits hold if the thread is stuck
+_SLEEP_S_MIN = 0.001  # shorter sleeps in a loop would look like work
 _real_clock = clocks.clock
 _users: set[object] = set()
 _patches = contextlib.ExitStack()
@@ -52,7 +52,7 @@ class _SteadyClock:
 
     def __init__(self) -> None:
         self._pid = os.getpid()
-        self._look = _real_clock(), 0.0         # when it was; the pauses until then
+        self._look = _real_clock(), 0.0  # when it was; the pauses until then
 
     def __call__(self) -> float:
         now, paused_s = self._read()
@@ -66,7 +66,7 @@ class _SteadyClock:
     def _read(self) -> tuple[float, float]:
         looked_at, paused_s = self._look
         now = _real_clock()
-        if os.getpid() == self._pid:            # in the child of a fork nobody looks
+        if os.getpid() == self._pid:  # in the child of a fork nobody looks
             paused_s += min(_PAUSE_S_MAX, max(0.0, now - looked_at - _GAP_S))
         return now, paused_s
 
@@ -90,7 +90,7 @@ def _state(thread: str) -> bytes:
     try:
         with open(f"/proc/self/task/{thread}/stat", "rb", buffering=0) as file:
             return file.read(256).rpartition(b") ")[2][:1]
-    except OSError:                             # the thread has ended
+    except OSError:  # the thread has ended
         return b""
 
 
@@ -117,11 +117,13 @@ def _steady() -> Iterator[None]:
     thread.start()
     _replace_clock(_real_clock, steady)
     try:
-        with mock.patch.object(Connection, "_is_ready", is_ready), \
-                mock.patch.object(time, "sleep", sleep), \
-                mock.patch.object(locks, "wall_clock", steady.wall_clock), \
-                _steady_uvloop(), \
-                mock.patch.object(asyncio.BaseEventLoop, "time", lambda _: steady() - ahead_s):
+        with (
+            mock.patch.object(Connection, "_is_ready", is_ready),
+            mock.patch.object(time, "sleep", sleep),
+            mock.patch.object(locks, "wall_clock", steady.wall_clock),
+            _steady_uvloop(),
+            mock.patch.object(asyncio.BaseEventLoop, "time", lambda _: steady() - ahead_s),
+        ):
             yield
     finally:
         _replace_clock(steady, _real_clock)

@@ -28,9 +28,11 @@ class AsyncCase(unittest.IsolatedAsyncioTestCase):
         self.cluster = FakeCluster()
         self.addCleanup(self.cluster.close)
         self.leader, self.follower = self.cluster.node(), self.cluster.node()
-        for module, name, seconds in ((cancelled, "PARK_S", 0.05),
-                                      (timeouts, "QUIET_S_MIN", 0.1),
-                                      (timeouts, "ANSWER_S_MIN", 0.1)):
+        for module, name, seconds in (
+            (cancelled, "PARK_S", 0.05),
+            (timeouts, "QUIET_S_MIN", 0.1),
+            (timeouts, "ANSWER_S_MIN", 0.1),
+        ):
             self.enterContext(mock.patch.object(module, name, seconds))
 
     async def asyncSetUp(self) -> None:
@@ -70,7 +72,7 @@ class AsyncCase(unittest.IsolatedAsyncioTestCase):
 
     def assert_few_timers(self) -> None:
         loop = asyncio.get_running_loop()
-        if isinstance(loop, asyncio.BaseEventLoop):     # uvloop does not show its timers
+        if isinstance(loop, asyncio.BaseEventLoop):  # uvloop does not show its timers
             timers = [timer for timer in loop._scheduled if not timer.cancelled()]
             self.assertLess(len(timers), 5)
 
@@ -98,8 +100,11 @@ class CancelledTest(AsyncCase):
 
     async def test_the_next_dequeue_has_the_place_and_the_message(self) -> None:
         self.enterContext(mock.patch.object(cancelled, "PARK_S", LIMIT_S))
-        for take in (lambda: self.queue.dequeue(wait_s=30), self.queue.dequeue,
-                     lambda: self.queue.dequeue_many(9)):
+        for take in (
+            lambda: self.queue.dequeue(wait_s=30),
+            self.queue.dequeue,
+            lambda: self.queue.dequeue_many(9),
+        ):
             await self.cancel(await self.waiting(self.queue.dequeue(wait_s=20)))
             await self.put("a", "b")
             found = await take()
@@ -125,6 +130,7 @@ class CancelledTest(AsyncCase):
                         return (await self.queue.dequeue(wait_s=20)).text
                 except TimeoutError:
                     continue
+
         task = await self.waiting(take())
         await asyncio.sleep(0.05)
         await self.put("a")
@@ -172,6 +178,7 @@ class CancelledTest(AsyncCase):
         def and_cancelled(link: cancelled.AsyncLink, slot: object) -> None:
             answered(link, slot)
             task.cancel()
+
         with mock.patch.object(cancelled.AsyncLink, "_answered", and_cancelled):
             self.cluster.apply(_enqueue(b"a"))
             with self.assertRaises(asyncio.CancelledError):
@@ -213,13 +220,15 @@ class CancelledTest(AsyncCase):
             await self.client.queue(name).subscribe("default")
         await self.cancel(await self.waiting(self.queue.dequeue(wait_s=20)), b"a")
         await self.client.close()
-        self.assertEqual((self.left(), self.cluster.messages(b"other"), self.told),
-                         (["a"], [b"a"], []))
+        self.assertEqual(
+            (self.left(), self.cluster.messages(b"other"), self.told), (["a"], [b"a"], [])
+        )
 
 
 def _enqueue(message: bytes) -> bytes:
-    return requests.encode_request(requests.NO_SESSION, 1, 0,
-                                   [commands.encode_enqueue(b"default", [message])])
+    return requests.encode_request(
+        requests.NO_SESSION, 1, 0, [commands.encode_enqueue(b"default", [message])]
+    )
 
 
 class EndTest(AsyncCase):
@@ -277,10 +286,11 @@ class LoopsTest(unittest.TestCase):
         cluster = FakeCluster()
         self.addCleanup(cluster.close)
         client = AsyncClient([cluster.node().address])
-        warnings.simplefilter("ignore", ResourceWarning)        # of loops that end before it does
+        warnings.simplefilter("ignore", ResourceWarning)  # of loops that end before it does
 
         async def use() -> int:
             return await client.queue().enqueue("a")
+
         self.assertEqual([asyncio.run(use()), asyncio.run(use())], [1, 2])
         loop = asyncio.new_event_loop()
         self.addCleanup(loop.close)
@@ -294,16 +304,19 @@ class SharedTest(AsyncCase):
     """One connection for all."""
 
     async def test_very_many_wait_at_the_cost_of_one(self) -> None:
-        self.enterContext(mock.patch.object(timeouts, "ANSWER_S_MIN", LIMIT_S))     # a busy node
+        self.enterContext(mock.patch.object(timeouts, "ANSWER_S_MIN", LIMIT_S))  # a busy node
         await self.queue.enqueue("x")
-        tasks = [asyncio.ensure_future(self.client.queue(f"q{number}").dequeue(wait_s=60))
-                 for number in range(300)]
+        tasks = [
+            asyncio.ensure_future(self.client.queue(f"q{number}").dequeue(wait_s=60))
+            for number in range(300)
+        ]
         await self.until(lambda: len(self.cluster.waits()) == 300)
         self.assert_few_timers()
         self.assertLess(len(asyncio.all_tasks()), 305)
         self.assertEqual(len(self.leader.connections), 1)
-        await asyncio.gather(*[self.client.queue(f"q{number}").enqueue(str(number))
-                               for number in range(300)])
+        await asyncio.gather(
+            *[self.client.queue(f"q{number}").enqueue(str(number)) for number in range(300)]
+        )
         self.assertEqual([(await task).text for task in tasks], list(map(str, range(300))))
 
     async def test_reads_do_not_keep_a_session(self) -> None:
@@ -339,6 +352,7 @@ class SharedTest(AsyncCase):
         def answer(body: bytes) -> tuple[int, bytes]:
             asked.append(watches.decode_watch(body).from_index)
             return Kind.WATCH_EVENT, later if len(asked) > 1 else told
+
         self.leader.handlers[Kind.WATCH] = answer
         with mock.patch.object(watching, "HELD_BYTES", 500):
             async with self.client.watch(prefix="") as events:
@@ -350,6 +364,7 @@ class SharedTest(AsyncCase):
             index = watches.decode_watch(body).from_index + 1
             change = Change(int(EventType.PUT), b"k", index, index, b"v")
             return Kind.WATCH_EVENT, watches.encode_watch_event(index, [change])
+
         self.leader.handlers[Kind.WATCH] = answer
         async with self.client.watch(key="k") as events:
             await anext(events)

@@ -29,8 +29,11 @@ class LeavingTest(AsyncCase):
 
     async def reasons(self) -> list[tuple[str, str]]:
         """(text, reason) of each event in the histories of what is ready."""
-        return [(message.message.decode(), event.text.decode())
-                for message in (await self.queue.inspect())[1] for event in message.history]
+        return [
+            (message.message.decode(), event.text.decode())
+            for message in (await self.queue.inspect())[1]
+            for event in message.history
+        ]
 
     async def test_by_break_and_the_end_of_the_client(self) -> None:
         async with self.new_client() as client:
@@ -52,13 +55,14 @@ class LeavingTest(AsyncCase):
                     if message.text == "1":
                         has_begun.set()
                         await asyncio.sleep(LIMIT_S)
+
         task = asyncio.ensure_future(work())
         await asyncio.wait_for(has_begun.wait(), LIMIT_S)
         self.assertEqual(self.left(), list("34"))
         task.cancel()
         with self.assertRaises(asyncio.CancelledError):
             await task
-        await self.until(lambda: self.left() == list("1234"))       # it was another task's loop
+        await self.until(lambda: self.left() == list("1234"))  # it was another task's loop
         self.assertEqual((await self.queue.describe()).leased, 0)
         self.assertIn(("1", "CancelledError"), await self.reasons())
 
@@ -71,14 +75,15 @@ class LeavingTest(AsyncCase):
                     if message.text == "1":
                         asyncio.current_task().cancel()
             except asyncio.CancelledError as error:
-                kept.append(error)          # and with it all that its traceback refers to
+                kept.append(error)  # and with it all that its traceback refers to
+
         await work()
         await self.queue.size()
         self.assertEqual(self.left(), list("234"), "1 was dealt with")
 
     async def test_a_wait_with_a_time_limit_keeps_its_place(self) -> None:
         links = self.client._for_this_loop
-        links.cancelled[links.home].park_s = LIMIT_S        # however slow this machine is
+        links.cancelled[links.home].park_s = LIMIT_S  # however slow this machine is
         messages = aiter(self.client.queue("later").consume())
         for _ in range(3):
             with self.assertRaises(TimeoutError):
@@ -96,10 +101,13 @@ class LeavingTest(AsyncCase):
         async def work(name: str) -> None:
             async for _ in client.queue(name).consume():
                 await client.close()
+
         waiting = await self.waiting(work("empty"))
         for ends in (work("default"), waiting):
-            with self.assertNoLogs("raftnet"), \
-                    self.assertRaisesRegex(NoAnswerError, "the client was closed"):
+            with (
+                self.assertNoLogs("raftnet"),
+                self.assertRaisesRegex(NoAnswerError, "the client was closed"),
+            ):
                 await asyncio.wait_for(ends, LIMIT_S)
         self.assertIsNone(client._links, "nobody has opened it again")
 
@@ -113,6 +121,7 @@ class LeavingTest(AsyncCase):
         def slowly(link: cancelled.AsyncLink, *args: object, **kwargs: object) -> asyncio.Future:
             put_back.set()
             return begin(link, *args, **kwargs)
+
         with mock.patch.object(cancelled.AsyncLink, "begin", slowly):
             await asyncio.wait_for(put_back.wait(), LIMIT_S)
         await self.client.close()
@@ -122,12 +131,14 @@ class LeavingTest(AsyncCase):
         async def take(name: str) -> str:
             async for message in self.client.queue(name).consume():
                 return message.text
+
         tasks = [asyncio.ensure_future(take(f"q{number}")) for number in range(50)]
         await self.until(lambda: len(self.cluster.waits()) == 50)
         self.assert_few_timers()
         self.assertLess(len(asyncio.all_tasks()), 55)
-        await asyncio.gather(*[self.client.queue(f"q{number}").enqueue(str(number))
-                               for number in range(50)])
+        await asyncio.gather(
+            *[self.client.queue(f"q{number}").enqueue(str(number)) for number in range(50)]
+        )
         self.assertEqual(await asyncio.gather(*tasks), list(map(str, range(50))))
 
 
@@ -141,9 +152,10 @@ class LocksTest(AsyncCase):
             async with self.client.lock("a", ttl_s=600):
                 inside.set()
                 await asyncio.sleep(LIMIT_S)
+
         task = asyncio.ensure_future(work())
         await inside.wait()
-        self.leader.script.append(Refuse(ErrorCode.BUSY))       # it must be asked again
+        self.leader.script.append(Refuse(ErrorCode.BUSY))  # it must be asked again
         for _ in range(2):
             task.cancel()
             await asyncio.sleep(0)
@@ -156,7 +168,7 @@ class LocksTest(AsyncCase):
     async def test_cancelled_while_it_is_taken(self) -> None:
         await self.queue.size()
         lock = self.client.lock("a", ttl_s=600)
-        with self.cluster.lock:             # nobody answers
+        with self.cluster.lock:  # nobody answers
             task = asyncio.ensure_future(lock.acquire())
             await self.until(lambda: self.client._links.home.in_flight)
             await self.cancel(task)

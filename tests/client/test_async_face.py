@@ -24,22 +24,29 @@ tearDownModule = asyncface.end_loop
 
 def briefly(*names: str) -> Callable[[type], type]:
     """The suite leaves these out: they take long, and others are about the same code."""
+
     def choose(tests: type) -> type:
         for name in names:
             setattr(tests, name, only_thorough(getattr(tests, name)))
         return tests
+
     return choose
 
 
-@briefly("test_a_full_disk_is_retried_and_then_told", "test_out_of_time_says_what_is_known",
-         "test_a_long_wait_outlives_its_leader", "test_a_long_wait_is_asked_in_pieces",
-         "test_a_stream_reads_no_further_than_may_be_in_flight",
-         "test_other_calls_while_a_stream_is_under_way", "test_resume_learns_the_outcome",
-         "test_pipelined_messages_survive_all_hiccups_in_order",
-         "test_after_no_answer_the_client_works_on_in_a_new_session")
+@briefly(
+    "test_a_full_disk_is_retried_and_then_told",
+    "test_out_of_time_says_what_is_known",
+    "test_a_long_wait_outlives_its_leader",
+    "test_a_long_wait_is_asked_in_pieces",
+    "test_a_stream_reads_no_further_than_may_be_in_flight",
+    "test_other_calls_while_a_stream_is_under_way",
+    "test_resume_learns_the_outcome",
+    "test_pipelined_messages_survive_all_hiccups_in_order",
+    "test_after_no_answer_the_client_works_on_in_a_new_session",
+)
 class ClientTest(OnAsyncClient, test_client.ClientTest):
     module = test_client
-    test_reads_do_not_keep_a_session = None     # test_async_client.py has its own
+    test_reads_do_not_keep_a_session = None  # test_async_client.py has its own
 
 
 @only_thorough
@@ -50,7 +57,7 @@ class LateTest(OnAsyncClient, test_late.LateTest):
 @briefly("test_never_more_than_ten_connections_a_second")
 class MappedPortsTest(OnAsyncClient, test_reaching.MappedPortsTest):
     module = test_reaching
-    test_it_is_gone_to_directly_once_it_was_met = None      # looks into the client
+    test_it_is_gone_to_directly_once_it_was_met = None  # looks into the client
 
 
 class ForkTest(OnAsyncClient, test_sharing.ForkTest):
@@ -60,7 +67,7 @@ class ForkTest(OnAsyncClient, test_sharing.ForkTest):
 @briefly("test_every_message_reaches_one")
 class ThreadsTest(OnAsyncClient, test_sharing.ThreadsTest):
     module = test_sharing
-    test_few_connections_are_kept = None        # all calls have one
+    test_few_connections_are_kept = None  # all calls have one
 
 
 @only_thorough
@@ -71,11 +78,13 @@ class SilenceTest(OnAsyncClient, test_link.TestSilence):
     test_a_living_node_is_waited_for_and_asked_ever_more_rarely = None
 
 
-@briefly("test_two_that_name_each_other_are_not_asked_without_a_pause",
-         "test_one_that_never_knows_a_leader_is_left")
+@briefly(
+    "test_two_that_name_each_other_are_not_asked_without_a_pause",
+    "test_one_that_never_knows_a_leader_is_left",
+)
 class LeavingTest(OnAsyncClient, test_link.TestLeaving):
     module = test_link
-    test_an_answer_that_lay_unread_is_no_measure = None     # looks into the client
+    test_an_answer_that_lay_unread_is_no_measure = None  # looks into the client
 
 
 class MessagesTest(OnAsyncClient, test_consuming.MessagesTest):
@@ -88,15 +97,16 @@ class MessagesTest(OnAsyncClient, test_consuming.MessagesTest):
 
 class SettlingTest(OnAsyncClient, test_endings.SettlingTest):
     module = test_consuming
-    test_a_pool_learns_how_the_program_settled = None       # a callback would block the event loop
+    test_a_pool_learns_how_the_program_settled = None  # a callback would block the event loop
 
 
-@briefly("test_no_answer_counts_at_the_beginning_only",
-         "test_what_is_settled_in_the_loop_is_left_alone")
+@briefly(
+    "test_no_answer_counts_at_the_beginning_only", "test_what_is_settled_in_the_loop_is_left_alone"
+)
 class LoopTest(OnAsyncClient, test_consuming.LoopTest):
     module = test_consuming
     consumer = consumer
-    test_a_message_that_comes_with_the_end_goes_back = None     # looks into the client
+    test_a_message_that_comes_with_the_end_goes_back = None  # looks into the client
 
 
 @briefly("test_the_time_limit_is_for_the_first_answer")

@@ -41,8 +41,9 @@ async def copy(client: AsyncClient, seed: int) -> None:
             async with asyncio.timeout(chance.choice((0.01, 0.1, 1.0))):
                 async for message in client.queue("q").consume(lease_s=5, prefetch=5):
                     async with message:
-                        await client.execute([{"ack": message}, {
-                            "enqueue": "done", "messages": [message.data]}])
+                        await client.execute(
+                            [{"ack": message}, {"enqueue": "done", "messages": [message.data]}]
+                        )
 
 
 @only_thorough

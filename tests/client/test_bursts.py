@@ -186,7 +186,7 @@ class BlockingBurstTest(SharingTest):
         for text in texts:
             calls.append(self.threads.submit(self.queue.enqueue, text))
             self.until(lambda: len(self.turns.line) == len(calls))
-        self.answering.release()        # they now pass one by one
+        self.answering.release()  # they now pass one by one
         for call in calls:
             call.result()
         self.assertEqual(self.cluster.messages(), [b"stalled", *texts])
@@ -219,7 +219,7 @@ class BlockingBurstTest(SharingTest):
         self.assertEqual(len(self.turns.line), 0)
 
     def test_a_call_that_fails_ends_its_turn(self):
-        errors = []         # their tracebacks keep the channels alive
+        errors = []  # their tracebacks keep the channels alive
         self.client.timeout_s = 0.05
         for call in [self.queue.size, lambda: self.queue.enqueue("lost")] * TURNS:
             self.node.script.append(fakenode.SILENT_BEFORE)

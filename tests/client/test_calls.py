@@ -42,8 +42,9 @@ class CallsCase(unittest.TestCase):
         if isinstance(answer, Exception):
             raise answer
         if isinstance(request, Command):
-            reply = (Reply(1, 1, answer) if isinstance(answer, int)
-                     else Reply(1, 1, results=[answer]))
+            reply = (
+                Reply(1, 1, answer) if isinstance(answer, int) else Reply(1, 1, results=[answer])
+            )
             return result_of(request, reply)
         body = answer if isinstance(answer, bytes) else requests.encode_read_reply(7, *answer)
         return request.read(self.caller, body)
@@ -84,31 +85,41 @@ class MessagesTest(CallsCase):
         self.assertEqual(self.perform(enqueues.enqueue(b"q", b"x", 0, 0.0, 0.0, "id"), twice), 3)
         self.assertEqual(self.perform(enqueues.enqueue_batch(b"q", [], *plain)), [])
         self.assertEqual(self.perform(enqueues.enqueue_batch(b"q", ["a", "b"], *plain), 5), [5, 6])
-        self.assertEqual(self.codes(), [Operation.ENQUEUE, Operation.ENQUEUE_WITH,
-                                        Operation.ENQUEUE])
+        self.assertEqual(
+            self.codes(), [Operation.ENQUEUE, Operation.ENQUEUE_WITH, Operation.ENQUEUE]
+        )
 
     def test_wrong_arguments_ask_for_nothing(self) -> None:
-        for wrong in ((1, 0, 0.0, 0.0, None), ("x", 8, 0.0, 0.0, None),
-                      ("x", False, 0.0, 0.0, None), ("x", 0, None, 0.0, None),
-                      ("x", 0, 0.0, "", None), ("x", 0, 0.0, 0.0, 0.5)):
+        for wrong in (
+            (1, 0, 0.0, 0.0, None),
+            ("x", 8, 0.0, 0.0, None),
+            ("x", False, 0.0, 0.0, None),
+            ("x", 0, None, 0.0, None),
+            ("x", 0, 0.0, "", None),
+            ("x", 0, 0.0, 0.0, 0.5),
+        ):
             with self.subTest(wrong), self.assertRaises(MalformedError):
                 enqueues.enqueue(b"q", *wrong)
 
     def test_a_long_wait_is_asked_in_pieces(self) -> None:
         now = iter([100.0, 104.0, 108.0])
         message = Status.OK, commands.encode_messages([(1, b"x")])
-        with mock.patch.object(dequeues, "WAIT_PIECE_S", 4.0), \
-                mock.patch.object(dequeues, "clock", lambda: next(now)):
-            found = self.perform(dequeues.dequeue(b"q", 9.0), (Status.EMPTY, b""),
-                                 (Status.CANCELLED, b""), message)
+        with (
+            mock.patch.object(dequeues, "WAIT_PIECE_S", 4.0),
+            mock.patch.object(dequeues, "clock", lambda: next(now)),
+        ):
+            found = self.perform(
+                dequeues.dequeue(b"q", 9.0), (Status.EMPTY, b""), (Status.CANCELLED, b""), message
+            )
         self.assertEqual(found.data, b"x")
         self.assertEqual([request.wait_s for request in self.asked], [4.0, 4.0, 1.0])
         self.assertEqual(len({request.marked for request in self.asked}), 1, "any of them resumes")
 
     def test_what_was_leased_too_briefly_is_asked_for_again(self) -> None:
         message = Status.OK, queueresults.encode_lease_result([(1, 2, 2, b"x")])
-        (found,) = self.perform(leases.lease(self.caller, b"q", 0.001, 1, 0.0, None),
-                                (Status.CANCELLED, b""), message)
+        (found,) = self.perform(
+            leases.lease(self.caller, b"q", 0.001, 1, 0.0, None), (Status.CANCELLED, b""), message
+        )
         self.assertEqual(found.receipt, "1:2")
 
 
@@ -126,8 +137,10 @@ class NewestFormsTest(CallsCase):
             self.lease(none)
             now[0] += state.NEWEST_AGAIN_S
             self.lease(none)
-        self.assertEqual(self.codes(), [Operation.LEASE_WITH, Operation.LEASE, Operation.LEASE,
-                                        Operation.LEASE_WITH])
+        self.assertEqual(
+            self.codes(),
+            [Operation.LEASE_WITH, Operation.LEASE, Operation.LEASE, Operation.LEASE_WITH],
+        )
 
     def test_another_refusal_is_the_users(self) -> None:
         with self.assertRaises(RefusedError) as caught:
@@ -138,19 +151,24 @@ class NewestFormsTest(CallsCase):
 
 class PiecesTest(CallsCase):
     def test_keys_page_by_page(self) -> None:
-        pages = [(Status.OK, kvcommands.encode_kv_list_result(more, [(key, 1, b"v")]))
-                 for key, more in ((b"a", True), (b"b", False))]
-        self.assertEqual(self.perform(keys.pages("", None), *pages),
-                         [(b"a", 1, b"v"), (b"b", 1, b"v")])
+        pages = [
+            (Status.OK, kvcommands.encode_kv_list_result(more, [(key, 1, b"v")]))
+            for key, more in ((b"a", True), (b"b", False))
+        ]
+        self.assertEqual(
+            self.perform(keys.pages("", None), *pages), [(b"a", 1, b"v"), (b"b", 1, b"v")]
+        )
         _, command = requests.decode_read(self.asked[1].body)
         self.assertEqual(kvcommands.decode_kv_list(command[4:])[1], b"a")
         self.assertEqual(self.caller.read_index, 7)
 
     def test_the_log_ends_where_it_did_at_the_beginning(self) -> None:
         entries = [encode_entry(index, 1, EntryKind.EMPTY, b"").data for index in range(1, 5)]
-        found = self.perform(cluster.log(1, None, None),
-                             requests.encode_log_reply(1, 3, 3, entries[:2]),
-                             requests.encode_log_reply(1, 4, 5, entries[2:]))
+        found = self.perform(
+            cluster.log(1, None, None),
+            requests.encode_log_reply(1, 3, 3, entries[:2]),
+            requests.encode_log_reply(1, 4, 5, entries[2:]),
+        )
         self.assertEqual([entry.index for entry in found], [1, 2, 3])
 
     def test_no_answer_in_the_midst_of_a_purge(self) -> None:
@@ -170,8 +188,9 @@ class ConsumingTest(unittest.TestCase):
             leases.add(message)
         for _ in range(2):
             (extension,) = leases.extensions()
-            extension.read(Status.OK, queueresults.encode_outcomes_result(
-                [queueresults.Outcome.STALE] * 2))
+            extension.read(
+                Status.OK, queueresults.encode_outcomes_result([queueresults.Outcome.STALE] * 2)
+            )
         self.assertEqual(seen, [[True, True]] * 2)
 
 

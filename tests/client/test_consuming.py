@@ -56,8 +56,11 @@ class ConsumerCase(unittest.TestCase):
 
     def reasons(self) -> list[tuple[str, str]]:
         """(text, reason) of each event in the histories of what is ready."""
-        return [(message.message.decode(), event.text.decode())
-                for message in self.queue.inspect()[1] for event in message.history]
+        return [
+            (message.message.decode(), event.text.decode())
+            for message in self.queue.inspect()[1]
+            for event in message.history
+        ]
 
 
 class MessagesTest(ConsumerCase):
@@ -71,16 +74,19 @@ class MessagesTest(ConsumerCase):
         self.assertEqual((third.extend(), third.settled), (Outcome.DONE, False))
         self.assertEqual(self.client.ack([third, second.receipt]), [Outcome.DONE, Outcome.STALE])
         self.assertEqual((third.settled, third.lost), (True, False))
-        self.client.execute([{"ack": fourth}, {"enqueue": "done", "messages": [fourth.data]}],
-                            when=[{"leased": fourth}])
+        self.client.execute(
+            [{"ack": fourth}, {"enqueue": "done", "messages": [fourth.data]}],
+            when=[{"leased": fourth}],
+        )
         self.assertEqual((fourth.settled, self.left()), (True, "14"))
 
     def test_it_is_as_plain_as_it_was(self) -> None:
         (message,) = self.queue.lease(60)
         again = pickle.loads(pickle.dumps(message))
         self.assertEqual((again, repr(again), again.lease_s), (message, repr(message), 60))
-        self.assertEqual(list(dataclasses.asdict(message)),
-                         ["id", "data", "delivery", "deliveries", "sent"])
+        self.assertEqual(
+            list(dataclasses.asdict(message)), ["id", "data", "delivery", "deliveries", "sent"]
+        )
         self.assertEqual(self.client.ack(again), [Outcome.DONE])
 
     def test_what_execute_leases_knows_its_client(self) -> None:
@@ -127,16 +133,20 @@ class MessagesTest(ConsumerCase):
         class WorseError(Exception):
             def __str__(self) -> str:
                 raise self
-        for error, text in ((ValueError(), "ValueError"), (KeyError("x"), "KeyError: 'x'"),
-                            (ValueError("\ud800"), "ValueError: ?"),
-                            (WorseError(), "WorseError: (message unavailable)")):
+
+        for error, text in (
+            (ValueError(), "ValueError"),
+            (KeyError("x"), "KeyError: 'x'"),
+            (ValueError("\ud800"), "ValueError: ?"),
+            (WorseError(), "WorseError: (message unavailable)"),
+        ):
             self.assertEqual(reason_of(error), text)
 
 
 class LoopTest(ConsumerCase):
     """for message in queue.consume()"""
 
-    consumer = consumer         # the module of its loops
+    consumer = consumer  # the module of its loops
 
     def test_the_next_turn_acknowledges(self) -> None:
         seen = []
@@ -149,6 +159,7 @@ class LoopTest(ConsumerCase):
         def leave_by_return() -> None:
             for _ in self.queue.consume():
                 return
+
         for message in self.queue.consume():
             if message.text == "2":
                 break
@@ -163,8 +174,9 @@ class LoopTest(ConsumerCase):
     def test_what_is_settled_in_the_loop_is_left_alone(self) -> None:
         for message in self.queue.consume(wait_s=0):
             if message.text in "13":
-                self.client.execute([{"ack": message},
-                                     {"enqueue": "odd", "messages": [message.data]}])
+                self.client.execute(
+                    [{"ack": message}, {"enqueue": "odd", "messages": [message.data]}]
+                )
             elif message.text == "2":
                 message.nack(delay_s=60)
         self.assertEqual((self.left(), self.queue.describe().delayed), ("", 1))
@@ -176,11 +188,12 @@ class LoopTest(ConsumerCase):
         def stop() -> None:
             self.until(self.cluster.waits)
             loop.stop()
+
         thread = threading.Thread(target=stop)
         thread.start()
         self.assertEqual(list(loop), [])
         thread.join()
-        self.until(lambda: not self.cluster.waits())        # the node knows, too
+        self.until(lambda: not self.cluster.waits())  # the node knows, too
         self.assertEqual(list(loop), [])
         self.assertEqual(self.queue.size().messages, 5, "the client can be used")
 
@@ -201,7 +214,7 @@ class LoopTest(ConsumerCase):
     def test_a_message_that_comes_with_the_end_goes_back(self) -> None:
         stop = stopping.Stop()
         self.node.script += [fakenode.LATE]
-        stop.ask = lambda: setattr(stop, "asked", True)     # nobody wakes
+        stop.ask = lambda: setattr(stop, "asked", True)  # nobody wakes
         loop = consumer.Consumer(self.client, b"late", 60, 1, None, None, stop)
         thread = threading.Thread(target=lambda: self.assertEqual(list(loop), []))
         thread.start()
@@ -233,8 +246,11 @@ class LoopTest(ConsumerCase):
                     self.client.nack([lease[:2] for lease in self.queue.leases()[1]])
                     self.until(lambda message=message: message.lost)
                 else:
-                    self.assertEqual((message.text, message.deliveries), ("1", 2),
-                                     "2 is not begun under a lease that has ended")
+                    self.assertEqual(
+                        (message.text, message.deliveries),
+                        ("1", 2),
+                        "2 is not begun under a lease that has ended",
+                    )
                     break
             self.until(lambda: told.output)
         self.assertIn("expired before the job finished", told.output[0])
@@ -252,6 +268,7 @@ class LoopTest(ConsumerCase):
         def warn(text: str) -> None:
             told.append(text)
             self.node.script.clear()
+
         with mock.patch.object(self.consumer, "warn", warn):
             for message in self.queue.consume(wait_s=0):
                 if message.text == "1":
@@ -267,7 +284,7 @@ class LoopTest(ConsumerCase):
         pid = os.fork()
         if not pid:
             try:
-                messages.close()                # as a child that leaves the loop
+                messages.close()  # as a child that leaves the loop
             finally:
                 os._exit(0)
         os.waitpid(pid, 0)
@@ -276,8 +293,14 @@ class LoopTest(ConsumerCase):
         self.assertEqual(self.left(), "01234")
 
     def test_wrong_arguments_are_told_at_once(self) -> None:
-        for wrong in ({"lease_s": 0}, {"lease_s": 50_000}, {"prefetch": 0}, {"prefetch": 10_001},
-                      {"wait_s": -1}, {"consumer": 5}):
+        for wrong in (
+            {"lease_s": 0},
+            {"lease_s": 50_000},
+            {"prefetch": 0},
+            {"prefetch": 10_001},
+            {"wait_s": -1},
+            {"consumer": 5},
+        ):
             with self.subTest(wrong), self.assertRaises(MalformedError):
                 self.queue.consume(**wrong)
 
@@ -292,10 +315,12 @@ class PayloadsTest(ConsumerCase):
         queue.enqueue_batch(json=[value, None])
         self.client.execute([{"enqueue": "json", "json": [value]}, {"put": "a", "json": [1]}])
         self.client.kv_put("b", json=value)
-        self.assertEqual([message.json() for message in queue.dequeue_many(9)],
-                         [value, value, None, value])
-        self.assertEqual((self.client.kv_get("a").json(), self.client.kv_get("b").json()),
-                         ([1], value))
+        self.assertEqual(
+            [message.json() for message in queue.dequeue_many(9)], [value, value, None, value]
+        )
+        self.assertEqual(
+            (self.client.kv_get("a").json(), self.client.kv_get("b").json()), ([1], value)
+        )
 
     def test_what_is_no_json(self) -> None:
         self.client.queue("bad").enqueue("{")
@@ -317,11 +342,15 @@ class PayloadsTest(ConsumerCase):
         self.assertIsNotNone(self.client.kv_delete("k", {"equals": "3"}))
 
     def test_servers_of_the_environment(self) -> None:
-        with mock.patch.dict(os.environ, RAFTNET_SERVERS=f'"{self.node.address}"'), \
-                Client() as client:
+        with (
+            mock.patch.dict(os.environ, RAFTNET_SERVERS=f'"{self.node.address}"'),
+            Client() as client,
+        ):
             self.assertEqual(client.queue("jobs").size().messages, 5)
-        with mock.patch.dict(os.environ, RAFTNET_SERVERS="nonsense"), \
-                self.assertRaisesRegex(MalformedError, "^RAFTNET_SERVERS: "):
+        with (
+            mock.patch.dict(os.environ, RAFTNET_SERVERS="nonsense"),
+            self.assertRaisesRegex(MalformedError, "^RAFTNET_SERVERS: "),
+        ):
             Client()
 
 

@@ -67,8 +67,19 @@ class CopiesCase(unittest.TestCase):
 
     def printed_by(self, program):
         ended = subprocess.run(
-            [sys.executable, "-c", PRELUDE + textwrap.dedent(program), self.cluster.addresses[0],
-             self.id()], cwd=ROOT, capture_output=True, text=True, timeout=120, check=False)
+            [
+                sys.executable,
+                "-c",
+                PRELUDE + textwrap.dedent(program),
+                self.cluster.addresses[0],
+                self.id(),
+            ],
+            cwd=ROOT,
+            capture_output=True,
+            text=True,
+            timeout=120,
+            check=False,
+        )
         self.assertEqual((ended.returncode, ended.stderr), (0, ""))
         return ended.stdout.split()
 
@@ -112,22 +123,29 @@ class ForkWithoutHandlersTest(CopiesCase):
         self.assertEqual(len(self.stored()), 3)
 
     def test_locks_exclude(self):
-        self.assertEqual(self.printed_by("""
+        self.assertEqual(
+            self.printed_by("""
             client.kv_put(name, "used at import")
             for _ in range(2):
                 in_child(client.lock(name + "/lock", ttl_s=600, wait_s=0).acquire)
-            """), ["True", "False"])
+            """),
+            ["True", "False"],
+        )
 
     def test_a_child_neither_holds_nor_releases_its_parents_lock(self):
-        self.assertEqual(self.printed_by("""
+        self.assertEqual(
+            self.printed_by("""
             with client.lock(name, ttl_s=600) as lock:
                 in_child(lambda: lock.held)
                 in_child(lock.release)
                 print(lock.held, client.kv_get(name) is not None)
-            """), ["False", "None", "True", "True"])
+            """),
+            ["False", "None", "True", "True"],
+        )
 
     def test_a_child_closes_the_inherited_connections_at_its_first_call(self):
-        self.assertEqual(self.printed_by("""
+        self.assertEqual(
+            self.printed_by("""
             def is_open_after_a_call():
                 queue.size()
                 return inherited.fileno() >= 0
@@ -135,7 +153,9 @@ class ForkWithoutHandlersTest(CopiesCase):
             queue.size()
             (inherited,) = connections()
             in_child(is_open_after_a_call)
-            """), ["False"])
+            """),
+            ["False"],
+        )
 
 
 class RestoredImageTest(CopiesCase):
@@ -168,11 +188,14 @@ class RestoredImageTest(CopiesCase):
         self.assertEqual(self.stored(), list("abc"))
 
     def test_a_lock_that_has_expired_meanwhile_is_not_held(self):
-        self.assertEqual(self.printed_by("""
+        self.assertEqual(
+            self.printed_by("""
             with client.lock(name, ttl_s=25) as short, client.lock(name + "2", ttl_s=600) as long:
                 in_restored_image(lambda: short.held)
                 in_restored_image(lambda: long.held)
-            """), ["False", "True"])
+            """),
+            ["False", "True"],
+        )
 
 
 if __name__ == "__main__":

@@ -12,14 +12,34 @@ from tests.client.fakenode import FakeCluster
 
 class CoroutineFunctionsTest(unittest.IsolatedAsyncioTestCase):
     def test_only_iterators_and_methods_without_requests_are_plain(self):
-        plain = {name for kind in (AsyncClient, AsyncQueue, AsyncJob)
-                 for name, method in vars(kind).items()
-                 if inspect.isfunction(method) and not name.startswith("_")
-                 and not inspect.iscoroutinefunction(method)}
-        self.assertEqual(plain, {
-            "blocking", "consume", "dequeue_pieces", "enqueue_command", "enqueue_stream", "job",
-            "keep_connections", "keep_replies", "kv_list", "leadership", "lease_pieces", "lock",
-            "log", "queue", "watch"})
+        plain = {
+            name
+            for kind in (AsyncClient, AsyncQueue, AsyncJob)
+            for name, method in vars(kind).items()
+            if inspect.isfunction(method)
+            and not name.startswith("_")
+            and not inspect.iscoroutinefunction(method)
+        }
+        self.assertEqual(
+            plain,
+            {
+                "blocking",
+                "consume",
+                "dequeue_pieces",
+                "enqueue_command",
+                "enqueue_stream",
+                "job",
+                "keep_connections",
+                "keep_replies",
+                "kv_list",
+                "leadership",
+                "lease_pieces",
+                "lock",
+                "log",
+                "queue",
+                "watch",
+            },
+        )
 
     def test_the_blocking_methods_stay_plain(self):
         for kind in (Client, Queue):

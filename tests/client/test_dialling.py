@@ -92,7 +92,7 @@ class DiallingCase(unittest.TestCase):
     def setUp(self):
         self.enterContext(mock.patch.object(timeouts, "DIAL_S_MIN", 3600.0))
         self.enterContext(mock.patch.object(timeouts, "TIMEOUT_S_MAX", 3600.0))
-        self.enterContext(mock.patch.dict(silences.overtaken_at, clear=True))   # ports are reused
+        self.enterContext(mock.patch.dict(silences.overtaken_at, clear=True))  # ports are reused
         self.cluster = FakeCluster()
         self.addCleanup(self.cluster.close)
         self.leader, self.follower = self.cluster.node(), self.cluster.node()
@@ -109,8 +109,11 @@ class DiallingCase(unittest.TestCase):
             if host != "nodes.test" or options.get("flags", 0) & socket.AI_NUMERICHOST:
                 return system(host, port, *rest, **options)
             before()
-            return [info for node in nodes
-                    for info in system(*parse_address(node.address), type=socket.SOCK_STREAM)]
+            return [
+                info
+                for node in nodes
+                for info in system(*parse_address(node.address), type=socket.SOCK_STREAM)
+            ]
 
         self.enterContext(mock.patch.object(socket, "getaddrinfo", look_up))
         return "nodes.test:5001"
@@ -124,8 +127,12 @@ class DiallingCase(unittest.TestCase):
             released.wait()
 
         name = self.name(self.leader, before=hang)
-        self.addCleanup(wait_until, lambda: not any(
-            thread.name == "raftnet look-up" for thread in threading.enumerate()), LIMIT_S, "them")
+        self.addCleanup(
+            wait_until,
+            lambda: not any(thread.name == "raftnet look-up" for thread in threading.enumerate()),
+            LIMIT_S,
+            "them",
+        )
         self.addCleanup(released.set)
         return name, begun
 
@@ -182,16 +189,18 @@ class NewClientTest(DiallingCase):
         faketls.secure(self.leader, secret())
         faketls.secure(self.follower, secret(), [Refuse(ErrorCode.UNAUTHENTICATED)])
         make_slow(self.leader)
-        self.assert_enqueues(self.client(self.leader, self.follower,
-                                         credentials=(secret().credential(),)))
+        self.assert_enqueues(
+            self.client(self.leader, self.follower, credentials=(secret().credential(),))
+        )
 
     def test_a_wrong_secret_is_reported_although_a_node_is_silent(self):
         self.enterContext(mock.patch.object(timeouts, "DIAL_S_MIN", 0.15))
         self.enterContext(mock.patch.object(race, "PAUSE_S_MAX", 0.0))  # head starts stay shorter
         for node in (self.leader, self.follower):
             faketls.secure(node, secret("other"))
-        client = self.client(Frozen(self), self.leader, self.follower,
-                             credentials=(secret().credential(),))
+        client = self.client(
+            Frozen(self), self.leader, self.follower, credentials=(secret().credential(),)
+        )
         with self.assertRaisesRegex(RefusedError, "different secret"):
             client.queue().enqueue("a")
 
@@ -271,13 +280,15 @@ class IdleConnectionsTest(OldClientCase):
         channels = [self.old._pool.take() for _ in range(self.IDLE)]
         for channel in channels:
             self.old._pool.give_back(channel)
-        return sum(channel.link.connection is not None
-                   and channel.link.address == self.leader.address for channel in channels)
+        return sum(
+            channel.link.connection is not None and channel.link.address == self.leader.address
+            for channel in channels
+        )
 
     def test_a_call_that_finds_the_node_silent_tells_the_others(self):
         for name in ("QUIET_S_MIN", "ANSWER_S_MIN"):
             self.enterContext(mock.patch.object(timeouts, name, 0.05))
-        self.old._nodes.timeouts.measured(self.leader.address, 0.0)     # it caches its limits
+        self.old._nodes.timeouts.measured(self.leader.address, 0.0)  # it caches its limits
         self.freeze_leader()
         self.assert_enqueues(self.old)
         self.assertEqual(self.connected_to_old_leader(), 0)
@@ -294,8 +305,10 @@ class IdleConnectionsTest(OldClientCase):
 
     def test_a_call_that_is_interrupted_tells_the_others(self):
         self.freeze_leader()
-        with mock.patch.object(Connection, "_is_ready", side_effect=KeyboardInterrupt), \
-                self.assertRaises(KeyboardInterrupt):
+        with (
+            mock.patch.object(Connection, "_is_ready", side_effect=KeyboardInterrupt),
+            self.assertRaises(KeyboardInterrupt),
+        ):
             self.old.queue().enqueue("lost")
         self.assertEqual(self.connected_to_old_leader(), 0)
 

@@ -38,29 +38,31 @@ def raised(source, path="tasks.py", **names):
 
 
 class RuleTest(unittest.TestCase):
-
     def test_each_kind_of_exception(self):
         release = Ending("release", 2.0, "RefusedError: no memory")
         circle = ValueError("x")
         circle.__cause__ = circle
         for error, ending in (
-                (None, Ending("ack")),
-                (Reject(" two\nlines"), Ending("reject", 0.0, " two\nlines")),
-                (Reject(ValueError("bad \ud800")), Ending("reject", 0.0, "bad ?")),
-                (Retry(), Ending("nack", None, "retry requested")),
-                (Retry(0), Ending("nack", 0.0, "retry requested")),
-                (Retry("2m", "busy"), Ending("nack", 120.0, "busy")),
-                (ExceptionGroup("", [ExceptionGroup("", [Reject()])]), Ending("reject")),
-                (ExceptionGroup("both", [Reject(), Retry()]),
-                 Ending("nack", None, "ExceptionGroup: both (2 sub-exceptions)")),
-                (FULL, release),
-                (raised("raise KeyError from full", full=FULL), release),
-                (raised("try: raise full\nfinally: 1 / 0", full=FULL), release),
-                (ExceptionGroup("", [KeyError(), FULL]), release),
-                (raised("raise Reject from full", Reject=Reject, full=FULL), Ending("reject")),
-                (RefusedError(ErrorCode.TOO_LARGE, "x"), Ending("nack", None, "RefusedError: x")),
-                (circle, Ending("nack", None, "ValueError: x")),
-                (KeyboardInterrupt(), Ending("nack", 0.0, "KeyboardInterrupt"))):
+            (None, Ending("ack")),
+            (Reject(" two\nlines"), Ending("reject", 0.0, " two\nlines")),
+            (Reject(ValueError("bad \ud800")), Ending("reject", 0.0, "bad ?")),
+            (Retry(), Ending("nack", None, "retry requested")),
+            (Retry(0), Ending("nack", 0.0, "retry requested")),
+            (Retry("2m", "busy"), Ending("nack", 120.0, "busy")),
+            (ExceptionGroup("", [ExceptionGroup("", [Reject()])]), Ending("reject")),
+            (
+                ExceptionGroup("both", [Reject(), Retry()]),
+                Ending("nack", None, "ExceptionGroup: both (2 sub-exceptions)"),
+            ),
+            (FULL, release),
+            (raised("raise KeyError from full", full=FULL), release),
+            (raised("try: raise full\nfinally: 1 / 0", full=FULL), release),
+            (ExceptionGroup("", [KeyError(), FULL]), release),
+            (raised("raise Reject from full", Reject=Reject, full=FULL), Ending("reject")),
+            (RefusedError(ErrorCode.TOO_LARGE, "x"), Ending("nack", None, "RefusedError: x")),
+            (circle, Ending("nack", None, "ValueError: x")),
+            (KeyboardInterrupt(), Ending("nack", 0.0, "KeyboardInterrupt")),
+        ):
             with self.subTest(error=error):
                 self.assertEqual(ending_after(error), ending)
 
@@ -72,16 +74,20 @@ class RuleTest(unittest.TestCase):
     def test_subclasses_can_be_pickled(self):
         for error in (Reject("why"), Retry(delay_s=5), RateLimited("mail", minutes=2)):
             copy = pickle.loads(pickle.dumps(error))
-            self.assertEqual((type(copy), str(copy), ending_after(copy)),
-                             (type(error), str(error), ending_after(error)))
+            self.assertEqual(
+                (type(copy), str(copy), ending_after(copy)),
+                (type(error), str(error), ending_after(error)),
+            )
 
     def test_the_place(self):
         def reason(error):
             return ending_after(error, with_place=True).reason
 
         inside = os.path.abspath("app/jobs/mail.py")
-        self.assertEqual(reason(raised("\n1 / 0", inside)),
-                         "ZeroDivisionError: division by zero (app/jobs/mail.py:2)")
+        self.assertEqual(
+            reason(raised("\n1 / 0", inside)),
+            "ZeroDivisionError: division by zero (app/jobs/mail.py:2)",
+        )
         nested = raised("def read():\n    json.loads('')\nread()", "/srv/app/tasks.py", json=json)
         self.assertRegex(reason(nested), r"\) \(json/decoder.py:\d+, from app/tasks.py:2\)$")
         self.assertEqual(reason(ExceptionGroup("", [nested])), reason(nested))
@@ -89,8 +95,10 @@ class RuleTest(unittest.TestCase):
         self.assertEqual(reason(raised("raise Retry", Retry=Retry)), "retry requested")
         for current in (FileNotFoundError, ["/"]):
             with mock.patch("os.getcwd", side_effect=current):
-                self.assertEqual(reason(raised("raise KeyError", "/srv/app/tasks.py")),
-                                 "KeyError (app/tasks.py:1)")
+                self.assertEqual(
+                    reason(raised("raise KeyError", "/srv/app/tasks.py")),
+                    "KeyError (app/tasks.py:1)",
+                )
 
     def test_the_place_survives_the_cut(self):
         for path in ("tasks.py", "\udcff" + "é" * 300 + "tasks.py"):
@@ -101,23 +109,26 @@ class RuleTest(unittest.TestCase):
 
 
 class SettlingTest(test_consuming.ConsumerCase):
-
     def setUp(self):
         super().setUp()
         self.now = ClusterTime(self.cluster)
         self.queue.configure(dead_letter="failed", delivery_limit=2)
 
     def dead(self):
-        return [(message.message.decode(), message.history[-1].text.decode())
-                for message in self.client.queue("failed").inspect()[1]]
+        return [
+            (message.message.decode(), message.history[-1].text.decode())
+            for message in self.client.queue("failed").inspect()[1]
+        ]
 
     def test_reject(self):
         first, second, third = self.queue.lease(60, 3)
         self.assertEqual(first.reject("no address"), Outcome.DEAD_LETTERED)
-        self.assertEqual(self.client.reject([first, second.receipt]),
-                         [Outcome.STALE, Outcome.DEAD_LETTERED])
-        self.assertEqual(self.client.execute([{"reject": third, "reason": "step"}]),
-                         [(Outcome.DEAD_LETTERED,)])
+        self.assertEqual(
+            self.client.reject([first, second.receipt]), [Outcome.STALE, Outcome.DEAD_LETTERED]
+        )
+        self.assertEqual(
+            self.client.execute([{"reject": third, "reason": "step"}]), [(Outcome.DEAD_LETTERED,)]
+        )
         self.assertEqual((first.settled, third.settled), (True, True))
         self.assertEqual(self.dead(), [("0", "no address"), ("1", ""), ("2", "step")])
 
@@ -139,8 +150,10 @@ class SettlingTest(test_consuming.ConsumerCase):
             raise FULL
         self.assertEqual(self.left(), "1234")
         self.now.let_pass(2)
-        self.assertEqual({message.text: message.deliveries for message in self.queue.lease(60, 5)},
-                         dict.fromkeys("01234", 1))
+        self.assertEqual(
+            {message.text: message.deliveries for message in self.queue.lease(60, 5)},
+            dict.fromkeys("01234", 1),
+        )
 
     def test_release_in_a_transaction(self):
         first, second = self.queue.lease(60, 2)
@@ -149,8 +162,10 @@ class SettlingTest(test_consuming.ConsumerCase):
             self.client.execute([{"release": second}, {"release": first}])
         self.assertEqual((first.settled, second.settled), (True, False))
         self.now.let_pass(5)
-        self.assertEqual({message.text: message.deliveries for message in self.queue.lease(60, 5)},
-                         dict.fromkeys("0234", 1))
+        self.assertEqual(
+            {message.text: message.deliveries for message in self.queue.lease(60, 5)},
+            dict.fromkeys("0234", 1),
+        )
 
     def test_an_older_cluster(self):
         self.cluster.machine.state_version = 3
@@ -203,8 +218,12 @@ class SettlingTest(test_consuming.ConsumerCase):
 
     def test_a_message_knows_its_queue(self):
         ((step,),) = self.client.execute([{"lease": "jobs", "seconds": 60}])
-        messages = [step, *self.queue.lease(60), self.queue.dequeue(lease_s=60),
-                    *self.queue.consume(wait_s=0)]
+        messages = [
+            step,
+            *self.queue.lease(60),
+            self.queue.dequeue(lease_s=60),
+            *self.queue.consume(wait_s=0),
+        ]
         self.assertEqual([message.queue for message in messages], ["jobs"] * 5)
         self.assertEqual(pickle.loads(pickle.dumps(getattr(step, "target", step))).queue, "jobs")
 
@@ -224,10 +243,15 @@ class SettlingTest(test_consuming.ConsumerCase):
         with self.assertRaises(KeyError), messages[4]:
             raise KeyError
         self.assertRegex(seen.pop()[0].reason, r"^KeyError \(.*test_endings.py:\d+\)$")
-        self.assertEqual(seen, [(Ending("ack"), Outcome.DONE),
-                                (Ending("nack", 60.0, "later"), Outcome.DONE),
-                                (Ending("reject", 0.0, "bad"), Outcome.DEAD_LETTERED),
-                                (Ending("nack", None), Outcome.DONE)])
+        self.assertEqual(
+            seen,
+            [
+                (Ending("ack"), Outcome.DONE),
+                (Ending("nack", 60.0, "later"), Outcome.DONE),
+                (Ending("reject", 0.0, "bad"), Outcome.DEAD_LETTERED),
+                (Ending("nack", None), Outcome.DONE),
+            ],
+        )
         self.assertEqual(messages[0]._ending, Ending("ack"))
 
 

@@ -67,7 +67,7 @@ class EndpointTest(unittest.TestCase):
     def assert_connected(self):
         """Assert that there were new connections, and that each began with the marked greeting."""
         frames = list(self.first_frames.values())
-        self.assertEqual(set(frames[self.seen:]), {(Kind.HELLO, MARK)})
+        self.assertEqual(set(frames[self.seen :]), {(Kind.HELLO, MARK)})
         self.seen = len(frames)
 
     def test_client(self):
@@ -78,11 +78,16 @@ class EndpointTest(unittest.TestCase):
             with client.watch("key", **options) as events:
                 self.assertRaises(RefusedError, next, events)
 
-        for call in (lambda: client.kv_put("key", "value"), lambda: client.status(node),
-                     lambda: client.kv_get("key", local=node), watch, lambda: watch(local=node),
-                     lambda: client.snapshot(node),
-                     lambda: client.backup(os.path.join(folder, "backup")),
-                     lambda: self.assertRaises(RefusedError, client.add, self.stranger())):
+        for call in (
+            lambda: client.kv_put("key", "value"),
+            lambda: client.status(node),
+            lambda: client.kv_get("key", local=node),
+            watch,
+            lambda: watch(local=node),
+            lambda: client.snapshot(node),
+            lambda: client.backup(os.path.join(folder, "backup")),
+            lambda: self.assertRaises(RefusedError, client.add, self.stranger()),
+        ):
             call()
             self.assert_connected()
 
@@ -96,9 +101,12 @@ class EndpointTest(unittest.TestCase):
     def test_async_client_and_the_clients_derived_from_it(self):
         async def use():
             async with AsyncClient(self.endpoint) as client:
-                for call in (lambda: client.kv_put("key", "value"), client.snapshot,
-                             lambda: client.status(self.leader.address),
-                             lambda: Asking(client).reason(self.leader.address)):
+                for call in (
+                    lambda: client.kv_put("key", "value"),
+                    client.snapshot,
+                    lambda: client.status(self.leader.address),
+                    lambda: Asking(client).reason(self.leader.address),
+                ):
                     await call()
                     self.assert_connected()
                 async with client.watch("key", local=self.leader.address) as events:
@@ -114,8 +122,11 @@ class EndpointTest(unittest.TestCase):
         pool = WorkerPool(client.queue("jobs"), move, processes=1)
         ended = self.enterContext(ThreadPoolExecutor(1)).submit(pool.run)
         self.addCleanup(pool.stop)
-        wait_until(lambda: ended.result() if ended.done() else self.cluster.messages(b"moved"), 60,
-                   "the job is done")
+        wait_until(
+            lambda: ended.result() if ended.done() else self.cluster.messages(b"moved"),
+            60,
+            "the job is done",
+        )
         self.assert_connected()
 
     def test_why_and_completion(self):
@@ -136,9 +147,11 @@ class EndpointTest(unittest.TestCase):
         self.assert_connected()
 
     def test_redirect_is_a_setting_too(self):
-        for client in (Client(self.endpoint, redirect=False),
-                       Client(self.endpoint.only(self.follower.address)),
-                       AsyncClient(self.endpoint, redirect=False).blocking()):
+        for client in (
+            Client(self.endpoint, redirect=False),
+            Client(self.endpoint.only(self.follower.address)),
+            AsyncClient(self.endpoint, redirect=False).blocking(),
+        ):
             with client, self.assertRaises(RefusedError):
                 client.queues()
             self.assert_connected()

@@ -35,31 +35,41 @@ class FeaturesTest(unittest.TestCase):
         for rate, per_second in (("100/m", 100 / 60), ("1/d", 1 / 86_400), (10, 10)):
             self.queue.configure(rate=rate, max_leased=4, group_limit=2)
             settings = self.queue.describe().settings
-            self.assertEqual((settings["rate"], settings["max_leased"], settings["group_limit"]),
-                             (per_second, 4, 2))
+            self.assertEqual(
+                (settings["rate"], settings["max_leased"], settings["group_limit"]),
+                (per_second, 4, 2),
+            )
             self.client.queue("copy").configure(**settings.by_name())
             self.assertEqual(self.client.queue("copy").describe().settings, settings)
 
     def test_every_enqueue_takes_a_group_and_a_keep_time(self):
         queue, options = self.queue, {"group": "é", "keep_s": "1m"}
         self.leader.script.append(DROP_AFTER)
-        ids = [queue.enqueue("a", **options), *queue.enqueue_batch(["b"], **options),
-               *queue.enqueue_many(["c"], **options), *queue.enqueue_stream(["d"], 3, **options),
-               *self.client.execute([{"enqueue": "q", "json": [1], "group": "é".encode(),
-                                      "keep": 60}])[0]]
+        ids = [
+            queue.enqueue("a", **options),
+            *queue.enqueue_batch(["b"], **options),
+            *queue.enqueue_many(["c"], **options),
+            *queue.enqueue_stream(["d"], 3, **options),
+            *self.client.execute(
+                [{"enqueue": "q", "json": [1], "group": "é".encode(), "keep": 60}]
+            )[0],
+        ]
         self.assertEqual([queue.job(each).state() for each in ids], ["pending"] * 5)
         found = queue.describe()
         self.assertEqual((found.ready, found.behind, found.groups, found.bound), (1, 4, 1, 0))
         self.assertEqual(queue.inspect()[1][0].group, "é".encode())
-        self.assertEqual([(message.text, message.group) for message in queue.consume(wait_s=0)],
-                         [(text, "é") for text in "abcd1"])
+        self.assertEqual(
+            [(message.text, message.group) for message in queue.consume(wait_s=0)],
+            [(text, "é") for text in "abcd1"],
+        )
 
     def test_commands_are_the_oldest_that_suffice(self):
         encode = self.queue.enqueue_command
         self.assertEqual(encode(["a"], group=None, keep_s=0), commands.encode_enqueue(b"q", [b"a"]))
         self.assertEqual(encode(["a"], 1), queuecommands.encode_enqueue_with(b"q", [b"a"], 1))
-        self.assertEqual(encode(["a"], group="g"),
-                         jobs.encode_send(jobs.Send(b"q", [b"a"], group=b"g")))
+        self.assertEqual(
+            encode(["a"], group="g"), jobs.encode_send(jobs.Send(b"q", [b"a"], group=b"g"))
+        )
 
     def test_a_submit_can_be_resumed(self):
         job = self.queue.submit("a", group="g")
@@ -72,19 +82,24 @@ class FeaturesTest(unittest.TestCase):
     def test_a_pickled_message_keeps_its_group(self):
         self.queue.enqueue("a", group=b"\xff")
         self.queue.enqueue("b")
-        copies = [pickle.loads(pickle.dumps(getattr(message, "target", message)))
-                  for message in self.queue.lease(9, 9)]
+        copies = [
+            pickle.loads(pickle.dumps(getattr(message, "target", message)))
+            for message in self.queue.lease(9, 9)
+        ]
         self.assertEqual([copy.group for copy in copies], ["\udcff", None])
 
     def test_loops_reach_the_messages_behind(self):
         self.queue.enqueue_batch(list("abcdefg"), group="g")
         self.assertEqual(self.queue.redrive("other"), 7)
         other = self.client.queue("other")
-        self.assertEqual([message.ack() for piece in other.lease_pieces(9, 2) for message in piece],
-                         [0, 0])
+        self.assertEqual(
+            [message.ack() for piece in other.lease_pieces(9, 2) for message in piece], [0, 0]
+        )
         with mock.patch.object(dequeues, "_PIECE", 2):
-            self.assertEqual([message.text for piece in other.dequeue_pieces()
-                              for message in piece], list("cdefg"))
+            self.assertEqual(
+                [message.text for piece in other.dequeue_pieces() for message in piece],
+                list("cdefg"),
+            )
 
     def test_a_limit_is_reported(self):
         self.queue.configure(max_leased=1)
@@ -95,21 +110,24 @@ class FeaturesTest(unittest.TestCase):
     def test_invalid_arguments_send_nothing(self):
         queue = self.queue
         for call, text in (
-                (lambda: queue.enqueue("a", group=""), "a group must be 1 to 255 bytes long, not"),
-                (lambda: queue.enqueue_many(["a"], group="é" * 128), "bytes long, not 256"),
-                (lambda: self.client.execute([{"enqueue": "q", "json": [1], "keep": ""}]), "keep"),
-                (lambda: self.client.execute([{"enqueue": "q", "json": [1], "group": 0.5}]),
-                 "operation 1: a group must be a string"),
-                (lambda: queue.submit("a", keep_s=0), "keep_s must be above 0"),
-                (lambda: queue.enqueue("a", keep_s="999d"), "keep_s 86313600: the maximum"),
-                (lambda: queue.job("1"), "a message id must be"),
-                (lambda: queue.job(1).result(-1), "timeout_s must be"),
-                (lambda: self.client.ack(["1:1", "2:2"], result=1), "one receipt, not 2"),
-                (lambda: self.client.ack("1:1", result={1}), "the result is not JSON"),
-                (lambda: queue.configure(rate="fast"), "is not a rate"),
-                (lambda: queue.subscribe(""), "1 to 255"),
-                (lambda: queue.schedule("", "a", 1), "a schedule's name must be"),
-                (lambda: queue.schedule("s", "a"), "either an interval")):
+            (lambda: queue.enqueue("a", group=""), "a group must be 1 to 255 bytes long, not"),
+            (lambda: queue.enqueue_many(["a"], group="é" * 128), "bytes long, not 256"),
+            (lambda: self.client.execute([{"enqueue": "q", "json": [1], "keep": ""}]), "keep"),
+            (
+                lambda: self.client.execute([{"enqueue": "q", "json": [1], "group": 0.5}]),
+                "operation 1: a group must be a string",
+            ),
+            (lambda: queue.submit("a", keep_s=0), "keep_s must be above 0"),
+            (lambda: queue.enqueue("a", keep_s="999d"), "keep_s 86313600: the maximum"),
+            (lambda: queue.job("1"), "a message id must be"),
+            (lambda: queue.job(1).result(-1), "timeout_s must be"),
+            (lambda: self.client.ack(["1:1", "2:2"], result=1), "one receipt, not 2"),
+            (lambda: self.client.ack("1:1", result={1}), "the result is not JSON"),
+            (lambda: queue.configure(rate="fast"), "is not a rate"),
+            (lambda: queue.subscribe(""), "1 to 255"),
+            (lambda: queue.schedule("", "a", 1), "a schedule's name must be"),
+            (lambda: queue.schedule("s", "a"), "either an interval"),
+        ):
             with self.subTest(text), self.assertRaisesRegex(MalformedError, text):
                 call()
         self.assertEqual(self.cluster.bodies, [])
@@ -118,18 +136,29 @@ class FeaturesTest(unittest.TestCase):
         queue, client = self.queue, self.client
         for version in (2, 3):
             self.cluster.machine.state_version = version
-            for number, call in enumerate((
-                    lambda: queue.enqueue("a", group="g"), lambda: queue.submit("a"),
-                    lambda: queue.enqueue_many(["a"], group="g"), lambda: client.ack("1:1", 1),
+            for number, call in enumerate(
+                (
+                    lambda: queue.enqueue("a", group="g"),
+                    lambda: queue.submit("a"),
+                    lambda: queue.enqueue_many(["a"], group="g"),
+                    lambda: client.ack("1:1", 1),
                     lambda: client.execute([{"ack": "1:1", "result": 1}]),
-                    lambda: queue.configure(rate=1), lambda: queue.subscribe("t"),
-                    lambda: queue.schedule("s", "a", 1), client.subscriptions, client.schedules)):
-                with self.subTest(version=version, call=number), self.assertRaisesRegex(
-                        RefusedError, "^.*upgrade raftnet on all nodes.*$"):
+                    lambda: queue.configure(rate=1),
+                    lambda: queue.subscribe("t"),
+                    lambda: queue.schedule("s", "a", 1),
+                    client.subscriptions,
+                    client.schedules,
+                )
+            ):
+                with (
+                    self.subTest(version=version, call=number),
+                    self.assertRaisesRegex(RefusedError, "^.*upgrade raftnet on all nodes.*$"),
+                ):
                     call()
             found = queue.describe()
-            self.assertEqual((found.ready, found.behind, found.groups, found.subscribers,
-                              found.bound), (0,) * 5)
+            self.assertEqual(
+                (found.ready, found.behind, found.groups, found.subscribers, found.bound), (0,) * 5
+            )
 
     def test_subscriptions(self):
         pairs = [(topic, queue) for topic in ("t", "tt", "u") for queue in ("a", "aa", "b")]
@@ -153,12 +182,16 @@ class FeaturesTest(unittest.TestCase):
             self.client.queue("other").subscribe("q")
         self.queue.configure(max_messages=1)
         self.queue.subscribe("t")
-        with self.assertRaisesRegex(StateRefusedError, r"subscriber 'q' is full \(limit: max-mes"
-                                    ) as raised:
+        with self.assertRaisesRegex(
+            StateRefusedError, r"subscriber 'q' is full \(limit: max-mes"
+        ) as raised:
             self.client.queue("t").enqueue("b")
         self.assertEqual(raised.exception.limit, "max_messages")
-        for name, text in (("t", "submit the job to one queue"), ("q.dead", "not end in .dead"),
-                           ("n" * 230, "use a shorter name")):
+        for name, text in (
+            ("t", "submit the job to one queue"),
+            ("q.dead", "not end in .dead"),
+            ("n" * 230, "use a shorter name"),
+        ):
             with self.subTest(text), self.assertRaisesRegex(RefusedError, text):
                 self.client.queue(name).submit("a")
 
@@ -174,9 +207,10 @@ class FeaturesTest(unittest.TestCase):
 
     def test_schedules(self):
         def set_both():
-            return [self.queue.schedule("b", json=[1], every_s="1m", group="g", priority=2,
-                                        ttl_s=5),
-                    self.client.queue("qq").schedule("a", "x", cron="0  3 * * *")]
+            return [
+                self.queue.schedule("b", json=[1], every_s="1m", group="g", priority=2, ttl_s=5),
+                self.client.queue("qq").schedule("a", "x", cron="0  3 * * *"),
+            ]
 
         self.assertEqual((set_both(), set_both()), ([True, True], [False, False]))
         first, second = self.client.schedules()

@@ -33,7 +33,7 @@ class HandingOverCase(test_consuming.ConsumerCase):
     def setUp(self):
         super().setUp()
         self.now = ClusterTime(self.cluster)
-        self.queue.configure(delivery_limit=1)      # a failed message is a dead letter at once
+        self.queue.configure(delivery_limit=1)  # a failed message is a dead letter at once
 
     def dead(self):
         return "".join(sorted(message.text for message in self.client.queue("jobs.dead").peek(10)))
@@ -73,10 +73,13 @@ class DefaultTest(HandingOverCase):
 
     def test_a_message_that_the_loop_has_acknowledged_warns(self):
         entered, failed, nacked, acked, listed = self.queue.consume(wait_s=0)
-        calls = {"1 entered its `with` block": entered.__enter__,
-                 "2 failed with 'ValueError: no route'": lambda: fail(failed),
-                 r"3 was passed to nack\(\)": nacked.nack, r"4 was passed to ack\(\)": acked.ack,
-                 r"5 was passed to nack\(\)": lambda: self.client.nack([listed])}
+        calls = {
+            "1 entered its `with` block": entered.__enter__,
+            "2 failed with 'ValueError: no route'": lambda: fail(failed),
+            r"3 was passed to nack\(\)": nacked.nack,
+            r"4 was passed to ack\(\)": acked.ack,
+            r"5 was passed to nack\(\)": lambda: self.client.nack([listed]),
+        }
         for event, call in calls.items():
             with self.subTest(event), self.assertLogs("raftnet", "WARNING") as told:
                 call()
@@ -117,8 +120,11 @@ class WithoutAutoAckTest(HandingOverCase):
         self.assertEqual((self.left(), self.dead()), ("", "13"))
 
     def test_the_loop_waits_while_prefetch_messages_are_unsettled(self):
-        settles = (lambda message: message.ack(), lambda message: self.client.nack(message.receipt),
-                   lambda message: self.client.execute([{"ack": [message.receipt]}]))
+        settles = (
+            lambda message: message.ack(),
+            lambda message: self.client.nack(message.receipt),
+            lambda message: self.client.execute([{"ack": [message.receipt]}]),
+        )
         loop, taken = self.consume(prefetch=2), []
         thread = threading.Thread(target=lambda: [taken.append(message) for message in loop])
         full = mock.patch.object(consuming, "Items", wraps=consuming.Items)
@@ -127,8 +133,11 @@ class WithoutAutoAckTest(HandingOverCase):
             self.addCleanup(thread.join)
             self.addCleanup(loop.stop)
             for place, settle in enumerate(settles):
-                self.until(lambda place=place: len(taken) >= place + 2
-                           and items.call_args == mock.call([None]))
+                self.until(
+                    lambda place=place: (
+                        len(taken) >= place + 2 and items.call_args == mock.call([None])
+                    )
+                )
                 self.assertEqual((len(taken), self.leased()), (place + 2, 2))
                 settle(taken[place])
             self.until(lambda: len(taken) == 5)
@@ -154,10 +163,12 @@ class WithoutAutoAckTest(HandingOverCase):
 
     def assert_extended_no_more(self):
         """Step the cluster's time by less than a lease, so that any extension would keep it."""
+
         def has_ended():
             self.now.let_pass(0.05)
             self.client.kv_put("tick", "")
             return not self.leased()
+
         self.until(has_ended)
 
     @extending_often
@@ -187,8 +198,9 @@ class WithoutAutoAckTest(HandingOverCase):
 
     def test_a_loop_that_waits_for_ever_says_why(self):
         loop, told = self.consume(lease_s=0.01, prefetch=2), []
-        with mock.patch("logging.Logger.warning", lambda _, __, text: (told.append(text),
-                                                                       loop.stop())):
+        with mock.patch(
+            "logging.Logger.warning", lambda _, __, text: (told.append(text), loop.stop())
+        ):
             self.assertEqual(len(list(loop)), 2)
         self.assertRegex(told[0], r"2 messages \(the prefetch limit\) are unacknowledged: call ack")
 
@@ -207,7 +219,7 @@ class OnAsyncClient(asyncface.OnAsyncClient):
 
 
 class AsyncDefaultTest(OnAsyncClient, DefaultTest):
-    test_a_copy_for_another_process_warns_too = None        # the face cannot be pickled
+    test_a_copy_for_another_process_warns_too = None  # the face cannot be pickled
 
 
 class AsyncWithoutAutoAckTest(OnAsyncClient, WithoutAutoAckTest):
@@ -231,15 +243,18 @@ class TasksTest(AsyncCase):
                         raise ValueError
 
         with self.assertNoLogs("raftnet"):
-            tasks = [asyncio.create_task(handle(message))
-                     async for message in self.queue.consume(wait_s=0)]
+            tasks = [
+                asyncio.create_task(handle(message))
+                async for message in self.queue.consume(wait_s=0)
+            ]
             self.assertEqual((await self.queue.describe()).leased, 5)
             may_end.set()
             await asyncio.gather(*tasks)
         dead = await self.client.queue("default.dead").peek(10)
         self.assertEqual(sorted(message.text for message in dead), ["1", "3"])
-        await self.until(lambda: all(task.get_name() != "raftnet leases"
-                                     for task in asyncio.all_tasks()))
+        await self.until(
+            lambda: all(task.get_name() != "raftnet leases" for task in asyncio.all_tasks())
+        )
 
     async def test_a_time_limit_around_the_wait_keeps_the_count_of_unsettled_messages(self):
         messages = aiter(self.queue.consume(prefetch=2, auto_ack=False))

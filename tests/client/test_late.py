@@ -23,8 +23,10 @@ class LateTest(unittest.TestCase):
     def enqueue(self, resume=None, minutes: float = 0.0) -> int:
         """So much later."""
         later = time.time() + 60 * minutes
-        with mock.patch("raftnet.client.core.resume.time.time", lambda: later), \
-                Client([self.node.address], 0.3, resume=resume) as client:
+        with (
+            mock.patch("raftnet.client.core.resume.time.time", lambda: later),
+            Client([self.node.address], 0.3, resume=resume) as client,
+        ):
             try:
                 return client.queue().enqueue("x")
             finally:
@@ -75,9 +77,12 @@ class LateTest(unittest.TestCase):
             if not goes_on:
                 slept[0] = 1200.0
             return goes_on
-        with mock.patch.object(fakenode._Connection, "_handle", sleep), \
-                mock.patch.object(clocks.time, "time", lambda: real() + slept[0]), \
-                self.assertRaises(NoAnswerError) as caught:
+
+        with (
+            mock.patch.object(fakenode._Connection, "_handle", sleep),
+            mock.patch.object(clocks.time, "time", lambda: real() + slept[0]),
+            self.assertRaises(NoAnswerError) as caught,
+        ):
             client.queue().enqueue("x")
         self.assertFalse(caught.exception.known)
         self.assertEqual(self.cluster.messages(), [])

@@ -11,9 +11,27 @@ from raftnet.wire.frames import Kind
 
 NODE = "h:1"
 QUIET, ANSWER = timeouts.QUIET_S_MIN, timeouts.ANSWER_S_MIN
-STATUS = requests.encode_status(requests.NodeStatus(
-    bytes(16), 1, 1, "leader", 1, 0, 0, 0, 0, 0, 0, True, 0, NODE, NODE, "test",
-    [requests.MemberStatus(number, f"h:{number}", True, True, 0, 0) for number in (1, 2)]))
+STATUS = requests.encode_status(
+    requests.NodeStatus(
+        bytes(16),
+        1,
+        1,
+        "leader",
+        1,
+        0,
+        0,
+        0,
+        0,
+        0,
+        0,
+        True,
+        0,
+        NODE,
+        NODE,
+        "test",
+        [requests.MemberStatus(number, f"h:{number}", True, True, 0, 0) for number in (1, 2)],
+    )
+)
 
 
 class LivenessTest(unittest.TestCase):

@@ -54,6 +54,7 @@ class KeysTest(unittest.TestCase):
                 numbers.append(lock.number)
                 self.client.execute([{"get": "one"}], when=[lock.condition])
                 inside.pop()
+
         with ThreadPoolExecutor(4) as threads:
             list(threads.map(work, range(12)))
         self.assertEqual(numbers, sorted(set(numbers)))
@@ -65,14 +66,18 @@ class KeysTest(unittest.TestCase):
         self.addCleanup(cluster.close)
         client = self.enterContext(Client([cluster.node().address]))
         now = ClusterTime(cluster)
-        with self.assertRaisesRegex(LockError, "lost before the end of its `with` block"), \
-                client.lock("kept") as lock:
+        with (
+            self.assertRaisesRegex(LockError, "lost before the end of its `with` block"),
+            client.lock("kept") as lock,
+        ):
             now.let_pass_with(Operation.KV_PUT, 8)
             self.assertTrue(lock.held)
             with self.assertRaisesRegex(LockError, "already holds the lock kept"):
                 lock.acquire()
-            with self.assertRaisesRegex(LockError, "timed out after 0 s .+ is held by .+"), \
-                    client.lock("kept", wait_s=0):
+            with (
+                self.assertRaisesRegex(LockError, "timed out after 0 s .+ is held by .+"),
+                client.lock("kept", wait_s=0),
+            ):
                 pass
             client.kv_put("kept", "taken away")
             self.assertTrue(lock.lost.wait(_LIMIT_S))
@@ -116,10 +121,12 @@ class KeysTest(unittest.TestCase):
                     passed[0] += left.pop(0)
                     meanwhile(other, now)
                 return command.read(status, payload)
+
             return command._replace(read=read)
 
-        self.enterContext(mock.patch.object(locks, "keys", mock.Mock(
-            put=slow_put, delete=locks.keys.delete)))
+        self.enterContext(
+            mock.patch.object(locks, "keys", mock.Mock(put=slow_put, delete=locks.keys.delete))
+        )
         for module in (locks, lockstate):
             self.enterContext(mock.patch.object(module, "clock", lambda: passed[0]))
         return self.enterContext(Client([address]))
@@ -128,8 +135,10 @@ class KeysTest(unittest.TestCase):
         for take in ("lock", "leadership"):
             for delay_s in (20, 75, 400):
                 client = self.slow_answers(delay_s)
-                with self.subTest(take=take, delay_s=delay_s), \
-                        getattr(client, take)("slow", ttl_s=100) as lock:
+                with (
+                    self.subTest(take=take, delay_s=delay_s),
+                    getattr(client, take)("slow", ttl_s=100) as lock,
+                ):
                     self.assertEqual(lock._claim.sure_until - locks.clock(), 100)
                     self.assertTrue(lock.held)
                     self.assertEqual(client.kv_get("slow").version, lock.number + 1)
@@ -179,8 +188,9 @@ class KeysTest(unittest.TestCase):
         self.assertFalse(kv)
         kv["b"] = "2"
         kv.update(a="1", c=b"\xff")
-        self.assertEqual((list(kv), len(kv), kv["a"], kv.get("x", "-")), (["a", "b", "c"], 3, "1",
-                                                                         "-"))
+        self.assertEqual(
+            (list(kv), len(kv), kv["a"], kv.get("x", "-")), (["a", "b", "c"], 3, "1", "-")
+        )
         self.assertEqual(dict(kv), {"a": "1", "b": "2", "c": "\udcff"})
         self.assertEqual(list(kv.values()), ["1", "2", "\udcff"])
         self.assertEqual((kv.setdefault("a", "9"), kv.setdefault("d", "9")), ("1", "9"))
@@ -199,8 +209,12 @@ class KeysTest(unittest.TestCase):
             self.assertEqual(next(events).text, "blue")
             began = time.monotonic()
             self.assertIsNone(events.take(0.05))
-            timelimits.at_most(f"{type(self).__name__}: take(0.05) of an idle watch",
-                               time.monotonic() - began, _LIMIT_S / 2, "s")
+            timelimits.at_most(
+                f"{type(self).__name__}: take(0.05) of an idle watch",
+                time.monotonic() - began,
+                _LIMIT_S / 2,
+                "s",
+            )
             thread = threading.Thread(target=self.client.kv_put, args=("colour", "red"))
             thread.start()
             self.assertEqual(events.take(_LIMIT_S).text, "red")
@@ -216,9 +230,10 @@ class AsyncKeysTest(asyncface.OnAsyncClient, KeysTest):
     """The same of an AsyncClient."""
 
     module = sys.modules[__name__]
-    test_a_mapping = None                       # `kv` is for blocking clients
+    test_a_mapping = None  # `kv` is for blocking clients
     test_who_waits_has_it_when_the_owner_dies = only_thorough(
-        KeysTest.test_who_waits_has_it_when_the_owner_dies)
+        KeysTest.test_who_waits_has_it_when_the_owner_dies
+    )
 
 
 if __name__ == "__main__":

@@ -26,8 +26,10 @@ class NewestFormsCase(unittest.TestCase):
     def asked(self) -> list[Operation]:
         """The first command of each request so far; they are forgotten."""
         bodies, self.cluster.bodies[:] = list(self.cluster.bodies), []
-        return [Operation(commands.split_commands(body, requests.REQUEST_HEAD_BYTES)[0][0])
-                for body in bodies]
+        return [
+            Operation(commands.split_commands(body, requests.REQUEST_HEAD_BYTES)[0][0])
+            for body in bodies
+        ]
 
 
 class SentTest(NewestFormsCase):
@@ -47,8 +49,9 @@ class SentTest(NewestFormsCase):
         self.cluster._now_ms = lambda: 1_000
         self.run_words("enqueue", "a")
         self.cluster._now_ms = lambda: 9_000
-        self.assertEqual(self.run_words("inspect", "--sent")[1],
-                         "1\tpriority 0\tdeliveries 0\tsent 8 s ago\ta\n")
+        self.assertEqual(
+            self.run_words("inspect", "--sent")[1], "1\tpriority 0\tdeliveries 0\tsent 8 s ago\ta\n"
+        )
         (found,) = json.loads(self.run_words("--json", "inspect")[1])
         self.assertEqual(found["sent_ms_ago"], 8_000)
 
@@ -72,8 +75,9 @@ class SentTest(NewestFormsCase):
             with self.assertRaises(NoAnswerError):
                 client.queue().lease(60)
         token = client.resume_token
-        self.assertEqual(self.run_words("dequeue", "--lease", "60", "--resume", token)[:2],
-                         (0, "1:1\ta\n"))
+        self.assertEqual(
+            self.run_words("dequeue", "--lease", "60", "--resume", token)[:2], (0, "1:1\ta\n")
+        )
 
 
 class WholeQueueTest(NewestFormsCase):
@@ -103,13 +107,15 @@ class WholeQueueTest(NewestFormsCase):
     def test_redrive_of_chosen_messages(self) -> None:
         client = self.client()
         self.dead_letters(client, 5)
-        self.assertEqual(self.run_words("redrive", "-q", "q.dead", "--id", "4", "2"),
-                         (0, "2\n", ""))
+        self.assertEqual(
+            self.run_words("redrive", "-q", "q.dead", "--id", "4", "2"), (0, "2\n", "")
+        )
         self.assertEqual([message.id for message in client.queue("q").peek(9)], [2, 4])
         status, out, err = self.run_words("redrive", "-q", "q.dead", "--id", "4", "5")
         self.assertEqual((status, out), (0, "1\n"))
-        self.assertIn("1 of 2 messages were not moved: they are not among this queue's "
-                      "ready messages", err)
+        self.assertIn(
+            "1 of 2 messages were not moved: they are not among this queue's ready messages", err
+        )
         with mock.patch.object(queues, "_LIMITS", mock.Mock(redrive_count_max=1)):
             moved = client.queue("q.dead").redrive("other", ids=[1, 3])
         self.assertEqual((moved, moved.left), (2, 0))
@@ -119,9 +125,12 @@ class WholeQueueTest(NewestFormsCase):
         self.assertEqual(self.run_words("redrive", "-q", "q", "--id", "4", "-n", "1")[0], 2)
 
     def test_what_expires_is_dropped(self) -> None:
-        self.assertEqual(self.run_words(
-            "configure", "-q", "q", "--dead-letter", "late", "--expired", "drop")[:2],
-            (0, "dead-letter\tlate\nexpired\tdrop\n"))
+        self.assertEqual(
+            self.run_words("configure", "-q", "q", "--dead-letter", "late", "--expired", "drop")[
+                :2
+            ],
+            (0, "dead-letter\tlate\nexpired\tdrop\n"),
+        )
         self.assertIn("expired\tdrop\n", self.run_words("describe", "-q", "q")[1])
         found = json.loads(self.run_words("--json", "configure", "-q", "q")[1])
         self.assertEqual(found["expired"], "drop")
@@ -136,8 +145,11 @@ class WholeQueueTest(NewestFormsCase):
         self.cluster.machine.state_version = 2
         self.run_words("enqueue", "-q", "q", "a")
         self.assertNotIn("expired", self.run_words("describe", "-q", "q")[1])
-        for words in (["purge", "-q", "q", "--leased"], ["redrive", "-q", "q", "--id", "1"],
-                      ["configure", "-q", "q", "--ttl", "5", "--expired", "drop"]):
+        for words in (
+            ["purge", "-q", "q", "--leased"],
+            ["redrive", "-q", "q", "--id", "1"],
+            ["configure", "-q", "q", "--ttl", "5", "--expired", "drop"],
+        ):
             with self.subTest(words):
                 status, out, err = self.run_words(*words)
                 self.assertEqual((status, out, len(err.splitlines())), (1, "", 1))

@@ -50,6 +50,7 @@ class WarningTest(unittest.TestCase):
         async def main():
             async with AsyncClient(self.address, LIMIT_S) as client:
                 return await self.warning_of_async(client.queues)
+
         self.assertRegex(asyncio.run(main()), self.advice)
 
     def test_tasks_warn(self):
@@ -58,10 +59,14 @@ class WarningTest(unittest.TestCase):
         self.assertRegex(asyncio.run(self.warning_of_async(task.aenqueue)), self.advice)
 
     def test_with_the_default_addresses_it_says_how_to_start_a_cluster(self):
-        with (mock.patch.object(unreachable, "SERVERS_DEFAULT", self.address),
-              Client(self.address, LIMIT_S) as client):
-            self.assertRegex(self.warning_of(client.queues),
-                             "start a local cluster with `.+`, or set RAFTNET_SERVERS")
+        with (
+            mock.patch.object(unreachable, "SERVERS_DEFAULT", self.address),
+            Client(self.address, LIMIT_S) as client,
+        ):
+            self.assertRegex(
+                self.warning_of(client.queues),
+                "start a local cluster with `.+`, or set RAFTNET_SERVERS",
+            )
 
     def test_a_programs_own_function_replaces_the_warning(self):
         with Client(self.address, LIMIT_S, nobody=mock.Mock(side_effect=Warned)) as client:

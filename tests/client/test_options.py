@@ -44,11 +44,13 @@ class OptionsTest(unittest.TestCase):
             lambda client, due: client.queue("q").enqueue("a", delay_s=due),
             lambda client, due: client.queue("q").enqueue_batch(["a"], delay_s=due),
             lambda client, due: client.queue("q").submit("a", delay_s=due).id,
-            lambda client, due: client.execute([{"enqueue": "q", "json": [1], "delay": due},
-                                                {"put": "key", "value": ""}]),
+            lambda client, due: client.execute(
+                [{"enqueue": "q", "json": [1], "delay": due}, {"put": "key", "value": ""}]
+            ),
             lambda client, due: client.nack(nacked, due),
             lambda client, due: client.release(released, due),
-            lambda client, due: client.execute([{"nack": listed, "delay": due}])]
+            lambda client, due: client.execute([{"nack": listed, "delay": due}]),
+        ]
 
     # --- size
 
@@ -71,14 +73,18 @@ class OptionsTest(unittest.TestCase):
     # --- groups and deduplication ids
 
     def test_a_number_or_uuid_equals_its_text(self):
-        for tag in (0, -7, 2 ** 70, UUID(int=5)):
+        for tag in (0, -7, 2**70, UUID(int=5)):
             queue, text = self.client.queue(f"q{tag}"), str(tag)
             first = queue.enqueue("a", dedup=text, group=text)
-            self.assertEqual([
-                queue.enqueue("b", dedup=tag), queue.submit("b", dedup=tag).id,
-                *queue.enqueue_batch(["b"], dedup=(tag,)),
-                *self.client.execute([{"enqueue": queue.name, "json": [1], "dedup": [tag]}])[0]],
-                [first] * 4)
+            self.assertEqual(
+                [
+                    queue.enqueue("b", dedup=tag),
+                    queue.submit("b", dedup=tag).id,
+                    *queue.enqueue_batch(["b"], dedup=(tag,)),
+                    *self.client.execute([{"enqueue": queue.name, "json": [1], "dedup": [tag]}])[0],
+                ],
+                [first] * 4,
+            )
             queue.enqueue("c", group=tag)
             queue.submit("c", group=tag)
             queue.enqueue_batch(["c"], group=tag)
@@ -86,11 +92,17 @@ class OptionsTest(unittest.TestCase):
             list(queue.enqueue_stream(["c"], group=tag))
             self.client.execute([{"enqueue": queue.name, "json": [1], "group": tag}])
             queue.schedule("s", "c", 60, group=tag)
-            self.assertEqual((queue.describe().behind, queue.lease(9)[0].group,
-                              self.client.schedules(queue.name)[0].group), (6, text, text))
+            self.assertEqual(
+                (
+                    queue.describe().behind,
+                    queue.lease(9)[0].group,
+                    self.client.schedules(queue.name)[0].group,
+                ),
+                (6, text, text),
+            )
 
     def test_other_values_are_refused_as_ids(self):
-        for name, tag in itertools.product(("group", "dedup"), (True, False, 1.0, [1], 10 ** 5000)):
+        for name, tag in itertools.product(("group", "dedup"), (True, False, 1.0, [1], 10**5000)):
             with self.assertRaisesRegex(MalformedError, f"{name} must be a string, an integer or"):
                 self.queue.enqueue("a", **{name: tag})
 
@@ -118,8 +130,11 @@ class OptionsTest(unittest.TestCase):
         self.assertEqual((self.queue.size().messages, Retry(NOW - timedelta(1)).delay_s), (7, 0))
 
     def test_a_naive_datetime_is_refused_and_only_a_delay_takes_one(self):
-        for call in (*self.calls_with_a_delay(), lambda _, due: Retry(due),
-                     lambda _, due: self.queue.enqueue_stream([], delay_s=due)):
+        for call in (
+            *self.calls_with_a_delay(),
+            lambda _, due: Retry(due),
+            lambda _, due: self.queue.enqueue_stream([], delay_s=due),
+        ):
             with self.assertRaisesRegex(MalformedError, r"has no time zone: .*\.astimezone\(\)"):
                 call(self.client, DUE.replace(tzinfo=None))
         with self.assertRaisesRegex(MalformedError, "^ttl_s must be"):
@@ -128,7 +143,7 @@ class OptionsTest(unittest.TestCase):
     def test_each_message_of_a_stream_is_due_at_that_time(self):
         def messages():
             yield "a"
-            self.wall_clock.return_value += 100     # the cluster's time stands still
+            self.wall_clock.return_value += 100  # the cluster's time stands still
             yield "b"
 
         list(self.queue.enqueue_stream(messages(), delay_s=DUE))
@@ -154,8 +169,11 @@ class OptionsTest(unittest.TestCase):
 
     def test_the_advised_json_works(self):
         queue, values = self.queue, [{"a": 1}, None, "text"]
-        for call in (queue.enqueue_batch, queue.enqueue_many,
-                     lambda *given, **json: list(queue.enqueue_stream(*given, **json))):
+        for call in (
+            queue.enqueue_batch,
+            queue.enqueue_many,
+            lambda *given, **json: list(queue.enqueue_stream(*given, **json)),
+        ):
             with self.assertRaisesRegex(MalformedError, "json= for"):
                 call(values)
             self.assertEqual(len(call(json=iter(values))), 3)

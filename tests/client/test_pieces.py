@@ -13,7 +13,7 @@ from tests.cli.commandlines import CommandLineCase
 from tests.client import fakenode
 from tests.thorough import only_thorough
 
-PIECE = 10_000          # messages that one request may take
+PIECE = 10_000  # messages that one request may take
 
 
 class PiecesCase(CommandLineCase):
@@ -37,8 +37,9 @@ class TakingTest(PiecesCase):
         status, out, err = self.run_words("dequeue", "-q", "Y", "-n", "20000")
         self.assertEqual((status, out.split(), err), (0, texts[:20_000], ""))
         self.assertEqual(self.left(), 100)
-        self.assertEqual(self.run_words("dequeue", "-q", "Y", "-n", "all")[1].split(),
-                         texts[20_000:])
+        self.assertEqual(
+            self.run_words("dequeue", "-q", "Y", "-n", "all")[1].split(), texts[20_000:]
+        )
         self.assertEqual(self.run_words("dequeue", "-q", "Y", "-n", "all"), (3, "", ""))
 
     def test_more_than_fits_into_one_reply(self):
@@ -53,12 +54,13 @@ class TakingTest(PiecesCase):
         self.fill(5)
         before = len(self.cluster.bodies)
         self.assertEqual(self.run_words("dequeue", "-q", "Y", "-n", "20000")[1], "0\n1\n2\n3\n4\n")
-        self.assertEqual(len({body for body in self.cluster.bodies[before:]}), 2)   # and a CLOSE
+        self.assertEqual(len({body for body in self.cluster.bodies[before:]}), 2)  # and a CLOSE
 
     def test_all_come_also_in_the_small_replies_of_a_node_with_full_memory(self):
         texts, real = self.fill(50), dequeues._dequeue
-        with mock.patch.object(dequeues, "_dequeue",
-                               lambda queue, count, *rest: real(queue, min(count, 7), *rest)):
+        with mock.patch.object(
+            dequeues, "_dequeue", lambda queue, count, *rest: real(queue, min(count, 7), *rest)
+        ):
             self.assertEqual(self.run_words("dequeue", "-q", "Y", "-n", "all")[1].split(), texts)
 
     def test_all_are_as_many_as_there_were(self):
@@ -74,9 +76,11 @@ class TakingTest(PiecesCase):
     @only_thorough
     def test_an_outcome_in_the_midst_is_asked_for_with_what_was_left(self):
         for lease in ([], ["--lease", "600"]):
-            for count, how in ((PIECE + 50, fakenode.SILENT_AFTER),
-                               (PIECE + 50, fakenode.SILENT_BEFORE),
-                               ("all", fakenode.SILENT_AFTER)):
+            for count, how in (
+                (PIECE + 50, fakenode.SILENT_AFTER),
+                (PIECE + 50, fakenode.SILENT_BEFORE),
+                ("all", fakenode.SILENT_AFTER),
+            ):
                 words = ["dequeue", "-q", "Y", *lease, "-n", str(count)]
                 with self.subTest(words, how=how):
                     self.run_words("purge", "-q", "Y")
@@ -85,16 +89,28 @@ class TakingTest(PiecesCase):
                     status, out, err = self.run_words("--timeout", "0.5", *words)
                     self.leader.script.clear()
                     self.assertEqual((status, self.texts(out)), (4, texts[:PIECE]), err)
-                    self.assertIn(f"{PIECE} messages were dequeued and printed, then the next "
-                                  "request failed: the request timed out", err)
+                    self.assertIn(
+                        f"{PIECE} messages were dequeued and printed, then the next "
+                        "request failed: the request timed out",
+                        err,
+                    )
                     more = err.split("within 5 minutes with ")[1].split(" (after")[0].split()
-                    self.assertEqual(more[:2], ["--resume", more[1]] if count == "all"
-                                     else ["-n", "50"])
+                    self.assertEqual(
+                        more[:2], ["--resume", more[1]] if count == "all" else ["-n", "50"]
+                    )
                     status, out, err = self.run_words(*words, *more)
-                    repeated = "" if count == "all" else (
-                        f"mqclient: -n was given more than once: using '50', ignoring '{count}'\n")
-                    self.assertEqual((status, self.texts(out), err),
-                                     (0, texts[PIECE:][:50 if count != "all" else 70], repeated))
+                    repeated = (
+                        ""
+                        if count == "all"
+                        else (
+                            f"mqclient: -n was given more than once: using '50', "
+                            f"ignoring '{count}'\n"
+                        )
+                    )
+                    self.assertEqual(
+                        (status, self.texts(out), err),
+                        (0, texts[PIECE:][: 50 if count != "all" else 70], repeated),
+                    )
 
     @staticmethod
     def texts(out: str) -> list[str]:
@@ -103,8 +119,9 @@ class TakingTest(PiecesCase):
     def test_what_was_taken_is_readable_json_nevertheless(self):
         texts = self.fill(PIECE + 5)
         self.leader.script += [None, fakenode.SILENT_AFTER]
-        status, out, _ = self.run_words("--timeout", "0.5", "--json", "dequeue", "-q", "Y", "-n",
-                                        "20000")
+        status, out, _ = self.run_words(
+            "--timeout", "0.5", "--json", "dequeue", "-q", "Y", "-n", "20000"
+        )
         self.assertEqual(status, 4)
         self.assertEqual([message["text"] for message in json.loads(out)], texts[:PIECE])
 
@@ -128,12 +145,13 @@ class ListingTest(CommandLineCase):
             client.execute([{"put": key, "value": "é"} for key in keys[:1_000]])
             client.execute([{"put": key, "value": "é"} for key in keys[1_000:2_000]])
             client.execute([{"put": key, "value": "é"} for key in keys[2_000:]])
-        ahead = []      # keys that were read when one was written, beyond that one
+        ahead = []  # keys that were read when one was written, beyond that one
         real = key_commands.key_object
 
         def counted(*item):
             ahead.append((self.leader.served - before) * KEYS_PAGE - int(item[0]))
             return real(*item)
+
         with mock.patch.object(key_commands, "key_object", counted):
             for words in ([], ["--verbose"]):
                 before = self.leader.served

@@ -24,15 +24,19 @@ from tests.client.fakenode import FakeCluster, Refuse
 from tests.client.test_async_client import LIMIT_S, AsyncCase
 
 tearDownModule = asyncface.end_loop
-TEXTS = "0123456789"            # leased in batches: 0, 12, 3456, 789
+TEXTS = "0123456789"  # leased in batches: 0, 12, 3456, 789
 _NAMES = {Operation.ACK: "ack", Operation.LEASE: "lease", Operation.LEASE_WITH: "lease"}
 
 
 def sent(cluster):
     """Return the requests with acknowledgements or leases, such as "ack+lease", without retries."""
-    found = ["+".join(_NAMES.get(command[0], "") for command in
-                      commands.split_commands(body, requests.REQUEST_HEAD_BYTES))
-             for body in dict.fromkeys(cluster.bodies)]
+    found = [
+        "+".join(
+            _NAMES.get(command[0], "")
+            for command in commands.split_commands(body, requests.REQUEST_HEAD_BYTES)
+        )
+        for body in dict.fromkeys(cluster.bodies)
+    ]
     return [each for each in found if each]
 
 
@@ -64,6 +68,7 @@ class Gate:
             if connection.node is node and kind == Kind.REQUEST:
                 self._is_open.wait(LIMIT_S)
             return handle(connection, kind, *frame)
+
         test.enterContext(mock.patch.object(fakenode._Connection, "_handle", held))
         test.addCleanup(self.open)
 
@@ -88,12 +93,19 @@ class PipelineCase(unittest.TestCase):
             time.sleep(0.002)
 
     def assert_left(self, texts):
-        self.assertEqual((self.queue.describe().leased, b"".join(self.cluster.messages()).decode()),
-                         (0, texts))
+        self.assertEqual(
+            (self.queue.describe().leased, b"".join(self.cluster.messages()).decode()), (0, texts)
+        )
 
     def make_stale(self, message):
-        self.cluster.apply(requests.encode_request(requests.NO_SESSION, 1, 0, [
-            queuecommands.encode_nack([(message.id, message.delivery)], 60_000)]))
+        self.cluster.apply(
+            requests.encode_request(
+                requests.NO_SESSION,
+                1,
+                0,
+                [queuecommands.encode_nack([(message.id, message.delivery)], 60_000)],
+            )
+        )
 
     def at(self, text, job=plain, **options):
         """Return a loop that has just yielded this message."""
@@ -107,8 +119,10 @@ class PipelineCase(unittest.TestCase):
 class PipelineTest(PipelineCase):
     def test_the_last_ack_of_a_batch_travels_with_the_next_lease(self):
         self.assertEqual("".join(each.text for each in self.queue.consume(wait_s=0)), TEXTS)
-        self.assertEqual(" ".join(sent(self.cluster)), "lease ack+lease ack ack+lease "
-                         "ack ack ack ack+lease ack ack ack+lease")
+        self.assertEqual(
+            " ".join(sent(self.cluster)),
+            "lease ack+lease ack ack+lease ack ack ack ack+lease ack ack ack+lease",
+        )
         self.assert_left("")
 
     def test_an_ack_is_sent_at_once_and_not_waited_for(self):
@@ -121,7 +135,7 @@ class PipelineTest(PipelineCase):
                     previous, message = message, next(messages)
                 self.assertEqual((previous.settled, leased(self.cluster)), (True, 4))
                 self.gate.open()
-                self.until(lambda: leased(self.cluster) == 1)       # without the loop's help
+                self.until(lambda: leased(self.cluster) == 1)  # without the loop's help
                 self.assertEqual([each.text for each in messages], list("789"))
                 self.queue.enqueue_batch(list(TEXTS))
 
@@ -154,8 +168,10 @@ class PipelineTest(PipelineCase):
             assert_block_waits(self.at("4", auto_ack=False)[1])
 
     def test_no_job_starts_on_an_old_lease_while_an_ack_is_unconfirmed(self):
-        with (mock.patch.object(consuming, "EXTENDS", 1_000),
-              mock.patch("raftnet.client.consumer.RepeatingThread")):   # it would outlive the nodes
+        with (
+            mock.patch.object(consuming, "EXTENDS", 1_000),
+            mock.patch("raftnet.client.consumer.RepeatingThread"),
+        ):  # it would outlive the nodes
             messages, _ = self.at("3", lease_s=20)
         time.sleep(0.03)
         self.node.script += [fakenode.LATE] * 2
@@ -181,8 +197,9 @@ class PipelineTest(PipelineCase):
                 self.assertEqual([each.text for each in messages if each.lost], ["4", "6"])
                 self.assertEqual(len(told.output), 2)
                 self.assertIn(f"lease of message {messages[6].id} expired", told.output[1])
-                self.assertEqual(sent(self.cluster).count("lease") - before,
-                                 1 if job is plain else 5)
+                self.assertEqual(
+                    sent(self.cluster).count("lease") - before, 1 if job is plain else 5
+                )
                 self.queue.enqueue_batch(list(TEXTS))
 
     def test_an_ack_by_receipt_causes_no_warning(self):
@@ -200,8 +217,9 @@ class PipelineTest(PipelineCase):
         with self.assertNoLogs("raftnet"):
             self.gate.open()
             self.until(lambda: leased(self.cluster) == 2)
-            self.assertEqual(len({body[:requests.SESSION_BYTES]
-                                  for body in self.cluster.bodies[first:]}), 1)
+            self.assertEqual(
+                len({body[: requests.SESSION_BYTES] for body in self.cluster.bodies[first:]}), 1
+            )
             self.assertEqual([each.text for each in messages], list("6789"))
 
     def test_lost_replies_cause_neither_a_warning_nor_a_second_lease(self):
@@ -288,7 +306,7 @@ class LeavingTest(PipelineCase):
         super().setUp()
         self.enterContext(self.assertNoLogs("raftnet"))
 
-    def test_closing_the_generator(self):      # as break, return and exceptions do
+    def test_closing_the_generator(self):  # as break, return and exceptions do
         with contextlib.closing(self.loop(self.queue.consume())) as messages:
             while next(messages).text != "4":
                 pass
@@ -314,7 +332,7 @@ class LeavingTest(PipelineCase):
         messages = self.loop(self.queue.consume())
         while next(messages).text != "4":
             pass
-        with mock.patch("raftnet.client.client.CLOSE_S", 0):      # that limit is for sessions
+        with mock.patch("raftnet.client.client.CLOSE_S", 0):  # that limit is for sessions
             self.client.close()
         self.assertEqual(leased(self.cluster), 3)
         messages.close()
@@ -338,7 +356,7 @@ class BlockingTest(PipelineCase):
         self.node.script += [fakenode.LATE]
         in_block(next(messages)), in_block(next(messages)), in_block(next(messages))
         self.gate.open()
-        messages.close()                # it has nothing to give back
+        messages.close()  # it has nothing to give back
         self.assertEqual(leased(self.cluster), 0)
 
     def test_ctrl_c_during_the_combined_request(self):
@@ -363,6 +381,7 @@ class BlockingTest(PipelineCase):
             for done, message in enumerate(self.queue.consume(wait_s=0)):
                 self.assertEqual(len(self.cluster.messages(b"copies")), done)
                 yield message.data
+
         self.assertEqual(len(self.client.queue("copies").enqueue_many(copies())), 10)
         self.assert_left("")
 
@@ -418,7 +437,7 @@ class TasksTest(AsyncCase):
         await is_last.wait()
         await self.until(lambda: self.client._pipelines)
         task.cancel()
-        await asyncio.wait([task])          # at once: the node has not answered
+        await asyncio.wait([task])  # at once: the node has not answered
         self.gate.open()
         await self.client.close()
         self.assertEqual(sent(self.cluster)[-1], "ack+lease")
@@ -434,7 +453,7 @@ class TasksTest(AsyncCase):
                 deadline = time.monotonic() + LIMIT_S
                 while leased(self.cluster) > 1:
                     self.assertLess(time.monotonic(), deadline)
-                    time.sleep(0.002)       # noqa: ASYNC251  # as a job that never awaits
+                    time.sleep(0.002)  # noqa: ASYNC251  # as a job that never awaits
                 break
 
     async def test_other_tasks_run_between_jobs_that_never_await(self):

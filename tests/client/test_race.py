@@ -51,8 +51,10 @@ class RaceTest(unittest.TestCase):
         self.assertEqual(schedule(self.race), [(0, "a:1"), (50, "b:1"), (100, "c:1")])
 
     def test_each_ip_address_of_a_name_is_a_candidate(self):
-        self.assertEqual(schedule(Race("a:1", 1.0, ["b:1"]), ips=2),
-                         [(0, "a:1"), (50, "a:1"), (100, "b:1"), (150, "b:1")])
+        self.assertEqual(
+            schedule(Race("a:1", 1.0, ["b:1"]), ips=2),
+            [(0, "a:1"), (50, "a:1"), (100, "b:1"), (150, "b:1")],
+        )
 
     def test_an_ip_address_that_was_too_slow_goes_last_in_later_races(self):
         slow, winner = dial(self.race, 0.0, ips=3), dial(self.race, 0.1)
@@ -131,8 +133,9 @@ class LeaderRaceTest(unittest.TestCase):
 
     def test_members_that_were_learned_are_rivals_too(self):
         self.nodes.learn(["c:1", "d:1"])
-        self.assertEqual([address for _, address in schedule(self.race())],
-                         ["a:1", "b:1", "c:1", "d:1"])
+        self.assertEqual(
+            [address for _, address in schedule(self.race())], ["a:1", "b:1", "c:1", "d:1"]
+        )
 
     def test_a_long_list_gives_few_rivals(self):
         self.nodes.learn([f"d:{port}" for port in range(1, 60)])
@@ -174,8 +177,9 @@ class LeaderRaceTest(unittest.TestCase):
 
     def test_the_head_start_grows_during_an_outage(self):
         self.search.pause_s(0.0)
-        self.assertEqual([schedule(self.race(now))[1][0] for now in (0.1, 1.0, 600.0)],
-                         [50, 250, 500])
+        self.assertEqual(
+            [schedule(self.race(now))[1][0] for now in (0.1, 1.0, 600.0)], [50, 250, 500]
+        )
 
     def test_the_next_race_begins_with_the_winner(self):
         for place, winner in enumerate(("a:1", "b:1", "c:1")):

@@ -33,8 +33,11 @@ class MappedPortsTest(unittest.TestCase):
         return sum(len(node.connections) for node in self.nodes)
 
     def test_the_leader_is_found_at_an_address_that_was_given(self):
-        for call in (lambda client: client.queue().enqueue("x"), lambda client: client.members(),
-                     lambda client: client.queue().size()):
+        for call in (
+            lambda client: client.queue().enqueue("x"),
+            lambda client: client.members(),
+            lambda client: client.queue().size(),
+        ):
             before = self.dialled()
             call(self.client())
             self.assertLessEqual(self.dialled() - before, 3)
@@ -46,13 +49,15 @@ class MappedPortsTest(unittest.TestCase):
         next_link(client).connection.close()
         next_link(client).search.target = self.nodes[0].address
         client.members()
-        self.assertEqual([len(node.connections) for node in self.nodes],
-                         [before[0] + 1, before[1], before[2] + 1])
+        self.assertEqual(
+            [len(node.connections) for node in self.nodes],
+            [before[0] + 1, before[1], before[2] + 1],
+        )
         name = self.cluster.names[self.nodes[1].address]
         self.assertEqual(client.status(name).address, name)
 
     def test_never_more_than_ten_connections_a_second(self):
-        for node in self.nodes:             # each names the next one, and nobody leads
+        for node in self.nodes:  # each names the next one, and nobody leads
             following = self.nodes[(self.nodes.index(node) + 1) % 3]
             node.script += [Refuse(ErrorCode.NOT_LEADER, following.address)] * 1_000
         with self.assertRaises(NoAnswerError):
@@ -68,11 +73,15 @@ class NobodyTest(unittest.TestCase):
         self.addCleanup(steadytime.end, self)
         servers, told = [unused_address(), unused_address()], []
         client = Client(servers, timeout_s=0.3, nobody=told.append)
-        with mock.patch.object(link.time, "sleep", side_effect=KeyboardInterrupt), \
-                self.assertRaises(KeyboardInterrupt):       # before the first pause
+        with (
+            mock.patch.object(link.time, "sleep", side_effect=KeyboardInterrupt),
+            self.assertRaises(KeyboardInterrupt),
+        ):  # before the first pause
             client.queue().enqueue("x")
-        said = (f"no node is reachable ({', '.join(servers)}: connection refused); retrying for "
-                "up to 0 s")
+        said = (
+            f"no node is reachable ({', '.join(servers)}: connection refused); retrying for "
+            "up to 0 s"
+        )
         self.assertEqual(told, [said])
         with self.assertRaises(NoAnswerError) as caught:
             client.queue().enqueue("x")
@@ -92,20 +101,26 @@ class TimeoutTextTest(unittest.TestCase):
         return str(error), error.problem
 
     def test_an_unknown_outcome(self) -> None:
-        self.assertEqual(self.timeout(ClientSession(resumed=True)), (
-            "the request timed out and may have been executed (outcome unknown)", "timed out"))
+        self.assertEqual(
+            self.timeout(ClientSession(resumed=True)),
+            ("the request timed out and may have been executed (outcome unknown)", "timed out"),
+        )
 
     def test_no_leader_is_the_cause_while_the_node_that_said_so_runs(self) -> None:
         start, down = "the request timed out and was not executed; ", OSError("down")
         self.search.refused("a:1", Refusal(ErrorCode.NOT_LEADER, "", ""))
-        self.assertEqual(self.timeout(ClientSession()),
-                         (start + "last error: a:1: NOT_LEADER", "no leader"))
+        self.assertEqual(
+            self.timeout(ClientSession()), (start + "last error: a:1: NOT_LEADER", "no leader")
+        )
         self.search.failed("b:2", down, 0.0)
-        self.assertEqual(self.timeout(ClientSession()),
-                         (start + "a:1 has no leader; last error: b:2: down", "no leader"))
+        self.assertEqual(
+            self.timeout(ClientSession()),
+            (start + "a:1 has no leader; last error: b:2: down", "no leader"),
+        )
         self.search.failed("a:1", down, 0.0)
-        self.assertEqual(self.timeout(ClientSession()),
-                         (start + "last error: a:1: down", "a:1: down"))
+        self.assertEqual(
+            self.timeout(ClientSession()), (start + "last error: a:1: down", "a:1: down")
+        )
 
     def test_a_leader_that_is_named_but_unreachable_is_the_cause(self) -> None:
         self.search.refused("a:1", Refusal(ErrorCode.NOT_LEADER, "", "b:2"))

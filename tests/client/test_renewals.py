@@ -31,8 +31,13 @@ class RenewalCase(FailingLeaderCase):
     def wait_for_renewal(self, *locks):
         """Wait until each lock has been renewed or has expired."""
         expiries = [(lock._claim, lock._claim.sure_until) for lock in locks]
-        wait_until(lambda: all(claim.sure_until > expiry or not claim.is_sure
-                               for claim, expiry in expiries), LIMIT_S, "a renewal")
+        wait_until(
+            lambda: all(
+                claim.sure_until > expiry or not claim.is_sure for claim, expiry in expiries
+            ),
+            LIMIT_S,
+            "a renewal",
+        )
 
     def consume_one(self, client, lease_s):
         """Start a consumer loop, which holds its message until the test ends."""
@@ -104,9 +109,11 @@ class UnansweredRenewals(RenewalCase):
 class Failovers(RenewalCase):
     def test_locks_are_kept(self):
         patient, impatient = self.new_client(), self.new_client(SHORT_TIMEOUT_S)
-        with (patient.lock("report", ttl_s=3) as lock,
-              patient.leadership("scheduler", ttl_s=3) as leadership,
-              impatient.lock("backup", ttl_s=3) as other):
+        with (
+            patient.lock("report", ttl_s=3) as lock,
+            patient.leadership("scheduler", ttl_s=3) as leadership,
+            impatient.lock("backup", ttl_s=3) as other,
+        ):
             self.fail_over()
             self.wait_for_renewal(lock, leadership, other)
             self.assertEqual([lock.held, leadership.held, other.held], [True] * 3)
@@ -146,8 +153,14 @@ class Rules(unittest.TestCase):
         lock = raftnet.client.Lock(None, "report", 30, None)
         self.enterContext(mock.patch.object(lockstate, "clock", lambda: 0.0))
         failure = NoAnswerError("no reply", True)
-        for left_s, error, pause_s in ((30, None, 10), (24, None, 4), (12, None, 0),
-                                       (12, failure, 1), (0.5, failure, 0.5), (-1, failure, 0)):
+        for left_s, error, pause_s in (
+            (30, None, 10),
+            (24, None, 4),
+            (12, None, 0),
+            (12, failure, 1),
+            (0.5, failure, 0.5),
+            (-1, failure, 0),
+        ):
             with self.subTest(left_s=left_s, error=error):
                 lock._claim.sure_until = left_s
                 self.assertEqual(lock._renewal_pause_s(lock._claim, error), pause_s)

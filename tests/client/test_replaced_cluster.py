@@ -21,7 +21,7 @@ LIMIT_S = 30.0
 class ReplacedClusterTest(unittest.TestCase):
     def setUp(self):
         self.old = self.enterContext(LocalCluster(1)).start()
-        self.address, = self.old.addresses
+        (self.address,) = self.old.addresses
         self.client = self.enterContext(Client([self.address], LIMIT_S))
 
     def restore(self):
@@ -42,13 +42,18 @@ class ReplacedClusterTest(unittest.TestCase):
         self.addCleanup(idle.stop)
         waiting = threads.submit(list, idle)
         wait_until(lambda: client.queue("idle").describe().waiting, LIMIT_S, "a waiting lease")
-        with (self.assertRaisesRegex(LockError, "belongs to cluster"),
-              client.lock("lock", ttl_s=6) as lock):
+        with (
+            self.assertRaisesRegex(LockError, "belongs to cluster"),
+            client.lock("lock", ttl_s=6) as lock,
+        ):
             self.restore()
             self.assertTrue(lock.lost.wait(LIMIT_S))
         self.assertEqual(waiting.exception(LIMIT_S).code, ErrorCode.WRONG_CLUSTER)
-        wait_until(lambda: any("no longer extended" in line for line in logs.output), LIMIT_S,
-                   "the extensions stop")
+        wait_until(
+            lambda: any("no longer extended" in line for line in logs.output),
+            LIMIT_S,
+            "the extensions stop",
+        )
         self.assertEqual([line for line in logs.output if "retrying" in line], [])
         with self.assertRaisesRegex(RefusedError, "belongs to cluster"):
             held.ack()
@@ -57,9 +62,9 @@ class ReplacedClusterTest(unittest.TestCase):
         web = self.enterContext(launch.Web(self.old)).start()
         connection = http.client.HTTPConnection(web.address, timeout=LIMIT_S)
         self.addCleanup(connection.close)
-        connection.request("GET", "/status")    # returns after the first poll
+        connection.request("GET", "/status")  # returns after the first poll
         self.assertEqual(connection.getresponse().status, 200)
         self.restore()
         self.assertEqual(web.wait(LIMIT_S), 1)
-        line, = web.warnings().splitlines()
+        (line,) = web.warnings().splitlines()
         self.assertIn("now belongs to cluster", line)

@@ -26,7 +26,7 @@ CLOSE = commands.encode_close()
 
 
 def answer_promptly(accepted):
-    send_promptly(accepted)     # or the second of two replies would wait for a TCP acknowledgement
+    send_promptly(accepted)  # or the second of two replies would wait for a TCP acknowledgement
     return accepted
 
 
@@ -58,7 +58,7 @@ class PausingTest(unittest.TestCase):
         for body in self.cluster.bodies:
             session, sequence, *_ = requests.decode_request_head(body)
             word = f"{numbers.setdefault(session, len(numbers) + 1)}.{sequence}"
-            if body[requests.REQUEST_HEAD_BYTES:] == CLOSE:
+            if body[requests.REQUEST_HEAD_BYTES :] == CLOSE:
                 word += ":close"
             words.append(word)
         return words
@@ -160,8 +160,9 @@ class PausingTest(unittest.TestCase):
 
     def enqueue_through_outage(self, outage_s):
         """Send a request as a task does. It is executed, but its reply is lost in an outage."""
+
         def resumes(error, _shard):
-            if not error.problem:       # it is no timeout
+            if not error.problem:  # it is no timeout
                 return False
             self.pause(outage_s)
             return True
@@ -171,7 +172,8 @@ class PausingTest(unittest.TestCase):
         self.client.timeout_s = 0.3
         self.node.script += [None, fakenode.SILENT_AFTER]
         return self.client._perform(
-            Command(commands.encode_enqueue(b"default", [b"b"]), read_id, resumes=resumes))
+            Command(commands.encode_enqueue(b"default", [b"b"]), read_id, resumes=resumes)
+        )
 
     def test_a_tasks_request_outlasts_an_outage(self):
         self.assertEqual(self.enqueue_through_outage(500), 2)
@@ -183,7 +185,7 @@ class PausingTest(unittest.TestCase):
         self.assertEqual(self.cluster.messages(), [b"a", b"b"])
 
     def test_at_the_session_limit(self):
-        for version in self.cluster.machine.state_version, 2:   # in 2, closed sessions count
+        for version in self.cluster.machine.state_version, 2:  # in 2, closed sessions count
             self.cluster.machine.state_version = version
             self.sessions._config.sessions_max = 100
             queue = self.new_client().queue(f"version {version}")
@@ -213,8 +215,14 @@ class PausingTest(unittest.TestCase):
     @mock.patch.object(leadersearch, "DIAL_SPAN_S", 0.0)
     def test_random_pauses_and_lost_replies_with_and_without_room_for_sessions(self):
         chance = random.Random(1)
-        faults = [None, None, None, fakenode.DROP_BEFORE, fakenode.DROP_AFTER,
-                  Refuse(ErrorCode.BUSY)]
+        faults = [
+            None,
+            None,
+            None,
+            fakenode.DROP_BEFORE,
+            fakenode.DROP_AFTER,
+            Refuse(ErrorCode.BUSY),
+        ]
         confirmed, refused = [], []
         for number in range(runs(40, 400)):
             text = b"%d" % number
@@ -265,8 +273,9 @@ class OutageTest(unittest.TestCase):
 
     def test_it_is_not_sent_again_if_its_session_may_have_expired(self):
         self.session.restart_window()
-        refusal = self.session.receive(Kind.ERROR, self.ask_for_old_session(),
-                                       error(ErrorCode.SESSION_EXPIRED))
+        refusal = self.session.receive(
+            Kind.ERROR, self.ask_for_old_session(), error(ErrorCode.SESSION_EXPIRED)
+        )
         self.assertEqual(refusal.code, ErrorCode.SESSION_EXPIRED)
         self.assertFalse(self.session.known)
 
@@ -275,8 +284,9 @@ class OutageTest(unittest.TestCase):
         self.session.restart_window()
         close, again = frames_of(self.session.output(1000.0))
         self.assertEqual(again[1:], self.request[1:])
-        self.assertIsNone(self.session.receive(Kind.ERROR, close[0],
-                                               error(ErrorCode.SESSION_EXPIRED)))
+        self.assertIsNone(
+            self.session.receive(Kind.ERROR, close[0], error(ErrorCode.SESSION_EXPIRED))
+        )
 
 
 if __name__ == "__main__":

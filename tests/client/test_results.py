@@ -29,8 +29,16 @@ def setUpModule():
 
 
 def until_watches(client, count):
-    wait_until(lambda: count == next(limit.used for limit in client.statistics().limits
-                                     if limit.name == "watches_max"), LIMIT_S, f"{count} watches")
+    wait_until(
+        lambda: (
+            count
+            == next(
+                limit.used for limit in client.statistics().limits if limit.name == "watches_max"
+            )
+        ),
+        LIMIT_S,
+        f"{count} watches",
+    )
 
 
 class ResultsTest(unittest.TestCase):
@@ -45,8 +53,16 @@ class ResultsTest(unittest.TestCase):
         return future
 
     def test_values(self):
-        for sent, read in (({"a": [1.5]},) * 2, ("7", "7"), (0, 0), (None, None), (b"7", 7),
-                           (b"", None), (b"a\n\xff", "a\n\udcff"), (b"NaN", "NaN")):
+        for sent, read in (
+            ({"a": [1.5]},) * 2,
+            ("7", "7"),
+            (0, 0),
+            (None, None),
+            (b"7", 7),
+            (b"", None),
+            (b"a\n\xff", "a\n\udcff"),
+            (b"NaN", "NaN"),
+        ):
             with self.subTest(sent):
                 job = self.queue.submit(json=1)
                 self.queue.lease(60)[0].ack(result=sent)
@@ -65,8 +81,11 @@ class ResultsTest(unittest.TestCase):
         failed, pending = self.queue.submit("a"), self.queue.submit("b")
         self.queue.lease(60)[0].reject("no\nroute")
         for job, timeout_s, state, reason in (
-                (failed, None, "failed", "no\nroute"), (pending, 0, "pending", ""),
-                (pending, 0.02, "pending", ""), (self.queue.job(2**60), None, "unknown", "")):
+            (failed, None, "failed", "no\nroute"),
+            (pending, 0, "pending", ""),
+            (pending, 0.02, "pending", ""),
+            (self.queue.job(2**60), None, "unknown", ""),
+        ):
             with self.subTest(state), self.assertRaises(JobError) as raised:
                 job.result(timeout_s)
             copy = pickle.loads(pickle.dumps(raised.exception))
@@ -78,14 +97,19 @@ class ResultsTest(unittest.TestCase):
         def check(job, attempt, reason, text):
             with self.assertRaisesRegex(JobError, f"is still pending: {text}$") as raised:
                 job.result(0)
-            self.assertEqual((raised.exception.reason, *job.progress()[:2]),
-                             (reason, attempt, reason))
+            self.assertEqual(
+                (raised.exception.reason, *job.progress()[:2]), (reason, attempt, reason)
+            )
 
         job, behind = (self.queue.submit(text, group="ada") for text in "ab")
-        check(job, 0, "", "no worker has taken it; check that its queue has workers, and is not "
-              "paused")
+        check(
+            job,
+            0,
+            "",
+            "no worker has taken it; check that its queue has workers, and is not paused",
+        )
         check(behind, 0, "", "it waits for earlier messages of its group")
-        for number in range(1, 18):     # more than a history keeps
+        for number in range(1, 18):  # more than a history keeps
             self.queue.lease(60)[0].nack(reason=f"{number:200}")
         check(job, 17, f"{17:200}", "attempt 17 failed with ' +17', and attempt 18 is ready")
         (message,) = self.queue.lease(60)
@@ -95,21 +119,27 @@ class ResultsTest(unittest.TestCase):
 
     def test_a_pending_job_stays_pending_if_its_progress_is_unavailable(self):
         job = self.queue.submit("a")
-        with (mock.patch.object(jobs.listings, "decode_page", side_effect=NoAnswerError("", True)),
-              self.assertRaisesRegex(JobError, "is still pending: wait longer$")):
+        with (
+            mock.patch.object(jobs.listings, "decode_page", side_effect=NoAnswerError("", True)),
+            self.assertRaisesRegex(JobError, "is still pending: wait longer$"),
+        ):
             job.result(0)
 
     def test_cancel(self):
         running, waiting = self.queue.submit("a"), self.queue.submit("b")
         self.queue.lease(60)
-        self.assertEqual([job.cancel() for job in (running, waiting, waiting)],
-                         [False, True, False])
-        self.assertEqual((running.state(), waiting.outcome()),
-                         ("pending", ("failed", b"cancelled")))
+        self.assertEqual(
+            [job.cancel() for job in (running, waiting, waiting)], [False, True, False]
+        )
+        self.assertEqual(
+            (running.state(), waiting.outcome()), ("pending", ("failed", b"cancelled"))
+        )
 
     def test_many_wait_at_once_and_leave_no_watch(self):
-        futures = [self.threads.submit(self.queue.submit(json=number).result, LIMIT_S)
-                   for number in range(8)]
+        futures = [
+            self.threads.submit(self.queue.submit(json=number).result, LIMIT_S)
+            for number in range(8)
+        ]
         until_watches(self.client, 8)
         for message in reversed(self.queue.lease(60, 8)):
             message.ack(result=message.json())
@@ -158,10 +188,12 @@ class ResultsTest(unittest.TestCase):
             other.execute([{"ack": message, "result": 5}, {"delete": arguments[-1]}])
             return encode_watch(*arguments)
 
-        with (mock.patch.object(jobs, "encode_watch", finish),
-              mock.patch.object(jobs, "_FIRST_WATCH_S", 0),
-              mock.patch.object(link, "dial", None),
-              mock.patch.object(blocking_link, "Connection", None)):
+        with (
+            mock.patch.object(jobs, "encode_watch", finish),
+            mock.patch.object(jobs, "_FIRST_WATCH_S", 0),
+            mock.patch.object(link, "dial", None),
+            mock.patch.object(blocking_link, "Connection", None),
+        ):
             self.assertEqual(job.result(LIMIT_S), 5)
             self.assertEqual(job.state(), "unknown")
 

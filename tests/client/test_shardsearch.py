@@ -11,9 +11,14 @@ from raftnet.wire.auth import ROOT_GRANT
 from raftnet.wire.greeting import Sharding
 from raftnet.wire.shards import Shard, ShardMap, View
 
-STORE = ShardMap(b"a" * 16, 2, tuple(
-    Shard(letter.encode() * 16, tuple(f"{letter}:{port}" for port in (1, 2, 3)))
-    for letter in "abc"))
+STORE = ShardMap(
+    b"a" * 16,
+    2,
+    tuple(
+        Shard(letter.encode() * 16, tuple(f"{letter}:{port}" for port in (1, 2, 3)))
+        for letter in "abc"
+    ),
+)
 
 
 def reply(number, shard_map=STORE, is_restored=False):
@@ -28,8 +33,12 @@ class ShardSearchTest(unittest.TestCase):
 
     def greets(self, address, body=None, sharding=Sharding.SHARD):
         """Return why the node is not used, or None. Its host is the letter of its cluster id."""
-        met = SimpleNamespace(address=address, cluster_id=address[0].encode() * 16,
-                              sharding=sharding, grant=ROOT_GRANT)
+        met = SimpleNamespace(
+            address=address,
+            cluster_id=address[0].encode() * 16,
+            sharding=sharding,
+            grant=ROOT_GRANT,
+        )
         if self.search.shards.wants_map(met):
             return self.search.shards.take_map(met, body) or self.search.stranger(met)
         return self.search.stranger(met)
@@ -64,8 +73,10 @@ class ShardSearchTest(unittest.TestCase):
     def test_a_copy_of_the_store_is_a_stranger(self):
         self.begin("a:1,x:1")
         self.greets("a:1", reply(1))
-        copy = STORE._replace(version=3, shards=tuple(
-            Shard(letter.encode() * 16, (f"{letter}:1",)) for letter in "xyz"))
+        copy = STORE._replace(
+            version=3,
+            shards=tuple(Shard(letter.encode() * 16, (f"{letter}:1",)) for letter in "xyz"),
+        )
         with self.assertRaisesRegex(RefusedError, "check the list of servers"):
             self.greets("x:1", reply(1, copy))
         self.assertEqual(self.client.shard_map, STORE)
@@ -82,8 +93,10 @@ class ShardSearchTest(unittest.TestCase):
     def test_a_url_alternates_between_shards(self):
         self.begin("a:1")
         self.greets("a:1", reply(1))
-        self.assertEqual(self.client._routes.url_addresses(["b:1", "b:2"]),
-                         ["b:1", "a:1", "c:1", "b:2", "a:2", "c:2", "a:3", "c:3"])
+        self.assertEqual(
+            self.client._routes.url_addresses(["b:1", "b:2"]),
+            ["b:1", "a:1", "c:1", "b:2", "a:2", "c:2", "a:3", "c:3"],
+        )
 
 
 if __name__ == "__main__":

@@ -68,14 +68,17 @@ class ForkTest(SharingTest):
 
     def test_each_child_has_sessions_of_its_own(self):
         def work(number: int) -> bool:
-            with self.client:       # as a worker that ends its client
+            with self.client:  # as a worker that ends its client
                 self.client.kv_put(f"key {number}", "x")
                 return self.queue.enqueue(f"of {number}") > 1
+
         for pid in [self.child(lambda number=number: work(number)) for number in range(4)]:
             self.assert_ends_well(pid)
         self.queue.enqueue("last")
-        self.assertEqual(sorted(self.cluster.messages()),
-                         [b"first", b"last", *(b"of %d" % number for number in range(4))])
+        self.assertEqual(
+            sorted(self.cluster.messages()),
+            [b"first", b"last", *(b"of %d" % number for number in range(4))],
+        )
         self.assertEqual(len(list(self.client.kv_list("key "))), 4)
 
     def test_what_the_parent_began_is_refused_in_the_child(self):
@@ -91,9 +94,16 @@ class ForkTest(SharingTest):
             except NoAnswerError as error:
                 return "before the fork" in str(error) and not error.known
             return False
-        self.assert_ends_well(self.child(lambda: is_refused(lambda: list(stream))
-                                         and is_refused(lambda: next(watching))
-                                         and self.queue.enqueue("child") > 1))
+
+        self.assert_ends_well(
+            self.child(
+                lambda: (
+                    is_refused(lambda: list(stream))
+                    and is_refused(lambda: next(watching))
+                    and self.queue.enqueue("child") > 1
+                )
+            )
+        )
         self.assertEqual(len(list(stream)), 1)
         self.assertEqual(self.cluster.messages(b"s"), [b"a", b"b"])
 
@@ -102,6 +112,7 @@ class ForkTest(SharingTest):
             message.__exit__(None, None, None)
             message.__exit__(SystemExit, SystemExit(), None)
             return True
+
         (message,) = self.queue.lease(60)
         with message:
             self.assert_ends_well(self.child(leave_block))
@@ -114,10 +125,11 @@ class ForkTest(SharingTest):
             with self.assertRaisesRegex(NoAnswerError, "before the fork"):
                 next(messages)
             return True
+
         self.queue.enqueue_batch(["second", "third"])
         messages = iter(self.queue.consume(wait_s=0))
         next(messages)
-        next(messages)              # the third message is prefetched now
+        next(messages)  # the third message is prefetched now
         self.assert_ends_well(self.child(continue_loop))
         self.assertEqual(self.queue.describe().leased, 2)
         self.assertEqual([message.text for message in messages], ["third"])
@@ -150,6 +162,7 @@ class ThreadsTest(SharingTest):
         def take() -> None:
             while (message := self.queue.dequeue()) is not None:
                 got.append(message.text)
+
         self.run_all(*[take] * 6)
         self.assertEqual(sorted(got, key=int), [str(number) for number in range(count)])
 
@@ -160,8 +173,12 @@ class ThreadsTest(SharingTest):
             self.until(self.cluster.waits)
             for name in ("b", "a"):
                 self.client.queue(name).enqueue(name)
-        self.run_all(lambda: got.append(self.client.queue("a").dequeue(wait_s=_WAIT_S).text),
-                     lambda: got.append(self.client.queue("b").dequeue(wait_s=_WAIT_S).text), feed)
+
+        self.run_all(
+            lambda: got.append(self.client.queue("a").dequeue(wait_s=_WAIT_S).text),
+            lambda: got.append(self.client.queue("b").dequeue(wait_s=_WAIT_S).text),
+            feed,
+        )
         self.assertEqual(sorted(got), ["a", "b"])
 
     def test_tokens_and_indexes_are_a_threads_own(self):
@@ -175,6 +192,7 @@ class ThreadsTest(SharingTest):
             self.assertIsNone(self.client.read_index)
             self.queue.enqueue("y")
             self.queue.size()
+
         self.run_all(work)
         self.assertEqual((self.client.resume_token, self.client.read_index), (token, index))
 
@@ -182,6 +200,7 @@ class ThreadsTest(SharingTest):
         def feed() -> None:
             self.until(lambda: len(self.cluster.waits()) == 12)
             self.queue.enqueue_batch(["x"] * 12)
+
         self.run_all(*[lambda: self.queue.dequeue(wait_s=_WAIT_S)] * 12, feed)
         self.assertGreater(len(self.client._pool._free), 8)
         for channel in self.client._pool._free:
@@ -209,6 +228,7 @@ class InterruptTest(SharingTest):
             if not left:
                 raise kind("struck")
             return strike
+
         next_link(self.client).close()
         try:
             sys.settrace(strike)
@@ -224,11 +244,11 @@ class InterruptTest(SharingTest):
     @only_thorough
     @mock.patch.object(leadersearch, "DIAL_SPAN_S", 0.0)
     def test_in_any_line(self):
-        warnings.simplefilter("ignore", ResourceWarning)    # of a socket that was not kept yet
+        warnings.simplefilter("ignore", ResourceWarning)  # of a socket that was not kept yet
         # Python ignores what is raised while it collects an old generator: none is collected now.
         gc.disable()
         self.addCleanup(gc.enable)
-        place, struck, step = 1, 0, runs(5, 1)      # an odd step: either error in turn
+        place, struck, step = 1, 0, runs(5, 1)  # an odd step: either error in turn
         while self.strike_at(place, (KeyboardInterrupt, TimeoutError)[place % 2]):
             place += step
             struck += 1
@@ -243,6 +263,7 @@ class InterruptTest(SharingTest):
             if self.cluster.waits():
                 signal.setitimer(signal.ITIMER_REAL, 0)
                 raise TimeoutError("the job took too long")
+
         before = signal.signal(signal.SIGALRM, strike)
         self.addCleanup(signal.signal, signal.SIGALRM, before)
         self.addCleanup(signal.setitimer, signal.ITIMER_REAL, 0)
@@ -258,14 +279,19 @@ class PickleTest(unittest.TestCase):
     """Errors go from worker processes to whoever started them."""
 
     def test_every_error(self):
-        for error in (errors.NoAnswerError("a", False, "b:1"), errors.MalformedError("a"),
-                      errors.RefusedError(3, "a", "h:1"), errors.FrameError("a"),
-                      errors.CorruptFileError("p", 7, "a"),
-                      errors.StateRefusedError(2, "a", 5, b"v", 1)):
+        for error in (
+            errors.NoAnswerError("a", False, "b:1"),
+            errors.MalformedError("a"),
+            errors.RefusedError(3, "a", "h:1"),
+            errors.FrameError("a"),
+            errors.CorruptFileError("p", 7, "a"),
+            errors.StateRefusedError(2, "a", 5, b"v", 1),
+        ):
             with self.subTest(error):
                 again = pickle.loads(pickle.dumps(error))
-                self.assertEqual((type(again), str(again), vars(again)),
-                                 (type(error), str(error), vars(error)))
+                self.assertEqual(
+                    (type(again), str(again), vars(again)), (type(error), str(error), vars(error))
+                )
 
 
 if __name__ == "__main__":

@@ -33,9 +33,19 @@ class SingleCallTest(unittest.TestCase):
 
     def test_trouble_changes_nothing(self):
         self.shorten_waits()
-        for version, how in enumerate((
-                Refuse(ErrorCode.BUSY), fakenode.DROP_BEFORE, fakenode.DROP_AFTER, fakenode.GARBAGE,
-                fakenode.SPLIT, fakenode.LATE, fakenode.DEAF, fakenode.HALF), 1):
+        for version, how in enumerate(
+            (
+                Refuse(ErrorCode.BUSY),
+                fakenode.DROP_BEFORE,
+                fakenode.DROP_AFTER,
+                fakenode.GARBAGE,
+                fakenode.SPLIT,
+                fakenode.LATE,
+                fakenode.DEAF,
+                fakenode.HALF,
+            ),
+            1,
+        ):
             with self.subTest(how):
                 found = self.queue.enqueue("x")
                 self.node.script.append(how)
@@ -91,8 +101,9 @@ class SingleCallTest(unittest.TestCase):
             """One that looks like the network's."""
 
         for kind in (Stopped, Late):
+
             def strike(*_, kind: type[Exception] = kind) -> None:
-                if not self.node.script:        # the node has the request
+                if not self.node.script:  # the node has the request
                     signal.setitimer(signal.ITIMER_REAL, 0)
                     raise kind
 

@@ -46,11 +46,21 @@ class SingleMessagesTest(unittest.TestCase):
         self.fill()
         written = len(self.cluster.entries)
         now_ms, page = self.queue.inspect(state="all")
-        self.assertEqual([(each.id, each.state, each.retrying, each.due_ms and each.due_ms - now_ms)
-                          for each in page], [
-            (3, "ready", False, 0), (7, "ready", False, 0), (2, "delayed", True, 30_000),
-            (6, "delayed", False, 600_000), (1, "leased", False, 60_000), (4, "behind", False, 0),
-            (5, "behind", False, 0)])
+        self.assertEqual(
+            [
+                (each.id, each.state, each.retrying, each.due_ms and each.due_ms - now_ms)
+                for each in page
+            ],
+            [
+                (3, "ready", False, 0),
+                (7, "ready", False, 0),
+                (2, "delayed", True, 30_000),
+                (6, "delayed", False, 600_000),
+                (1, "leased", False, 60_000),
+                (4, "behind", False, 0),
+                (5, "behind", False, 0),
+            ],
+        )
         self.assertEqual((page.after, page.counts), (None, Counts(2, 1, 1, 1, 2)))
         self.assertEqual((page[4].consumer, page[4].delivery), (b"w", 1))
         self.assertEqual(len(self.cluster.entries), written)
@@ -61,16 +71,24 @@ class SingleMessagesTest(unittest.TestCase):
         leased = {each.id: each for each in self.queue.lease(60, 9)}
         self.client.release([leased[2], leased[7]], 40)
         leased[3].nack(50, "Timeout")
-        for state, ids in (("waiting", [2, 7]), ("retrying", [3]), ("scheduled", [6]),
-                           ("delayed", [2, 7, 3, 6])):
+        for state, ids in (
+            ("waiting", [2, 7]),
+            ("retrying", [3]),
+            ("scheduled", [6]),
+            ("delayed", [2, 7, 3, 6]),
+        ):
             self.assertEqual(self.ids(state=state), ids)
         _, page = self.queue.inspect(2, state="waiting")
         self.assertEqual((page.after, page.counts), (None, Counts(0, 3, 1, 1, 2)))
-        self.assertEqual(page.by_state, {"ready": 0, "scheduled": 1, "retrying": 1, "leased": 1,
-                                         "behind": 2, "waiting": 2})
+        self.assertEqual(
+            page.by_state,
+            {"ready": 0, "scheduled": 1, "retrying": 1, "leased": 1, "behind": 2, "waiting": 2},
+        )
         self.assertEqual(self.ids(state="waiting", after=2), [7])
-        self.assertEqual(self.queue.job(2).progress(),
-                         (1, "KeyError", "it is waiting, and runs again within 40s"))
+        self.assertEqual(
+            self.queue.job(2).progress(),
+            (1, "KeyError", "it is waiting, and runs again within 40s"),
+        )
 
     def test_a_cluster_of_state_version_4_lists_a_waiting_job_as_retrying(self):
         self.cluster.machine.state_version = 4
@@ -84,10 +102,18 @@ class SingleMessagesTest(unittest.TestCase):
     def test_selections(self):
         self.fill()
         for options, ids in (
-                ({"state": "delayed"}, [2, 6]), ({"state": "retrying"}, [2]), ({"id": 5}, [5]),
-                ({"id": 5, "state": "ready"}, []), ({"id": 99}, []), ({"find": "keyERROR"}, [2]),
-                ({"find": b"IR"}, [3, 5]), ({"after": 3}, [7]), ({"after": "3"}, [7]),
-                ({"after": 6, "state": "all"}, [1, 4, 5]), ({"preview": 1}, [3, 7])):
+            ({"state": "delayed"}, [2, 6]),
+            ({"state": "retrying"}, [2]),
+            ({"id": 5}, [5]),
+            ({"id": 5, "state": "ready"}, []),
+            ({"id": 99}, []),
+            ({"find": "keyERROR"}, [2]),
+            ({"find": b"IR"}, [3, 5]),
+            ({"after": 3}, [7]),
+            ({"after": "3"}, [7]),
+            ({"after": 6, "state": "all"}, [1, 4, 5]),
+            ({"preview": 1}, [3, 7]),
+        ):
             self.assertEqual(self.ids(**options), ids, options)
         _, (cut,) = self.queue.inspect(id=2, preview=3)
         self.assertEqual((cut.message, cut.size), (b"ret", 5))
@@ -98,7 +124,7 @@ class SingleMessagesTest(unittest.TestCase):
         for _ in range(7):
             _, page = self.queue.inspect(1, state="all", after=after)
             found, after = [*found, page[0].id], page.after
-            if not page[0].group:       # 4 would take the place of 3 in the group
+            if not page[0].group:  # 4 would take the place of 3 in the group
                 self.queue.cancel(page[0].id)
         self.assertEqual((found, after), ([3, 7, 2, 6, 1, 4, 5], None))
 
@@ -114,8 +140,9 @@ class SingleMessagesTest(unittest.TestCase):
         before = self.leader.served
         self.assertEqual((self.ids(find="needle"), self.leader.served - before), ([11], 3))
         _, page = self.queue.inspect(find="needle", requests_max=2)
-        self.assertEqual((page, self.ids(find="needle", after=page.after, requests_max=1)),
-                         ([], [11]))
+        self.assertEqual(
+            (page, self.ids(find="needle", after=page.after, requests_max=1)), ([], [11])
+        )
 
     def test_an_id_that_is_no_longer_ready_does_not_end_the_listing_silently(self):
         self.fill()
@@ -126,12 +153,15 @@ class SingleMessagesTest(unittest.TestCase):
     def test_cancel_and_promote(self):
         self.fill()
         promoted = self.queue.promote([6, 1, 3, 4, 99, 6])
-        self.assertEqual(promoted,
-                         {6: "promoted", 1: "leased", 3: "ready", 4: "behind", 99: "unknown"})
+        self.assertEqual(
+            promoted, {6: "promoted", 1: "leased", 3: "ready", 4: "behind", 99: "unknown"}
+        )
         self.assertEqual(promoted.failed, [1, 3, 4, 99])
-        self.leader.script.append(DROP_AFTER)       # the retry gets the first outcomes
-        self.assertEqual(self.queue.cancel(iter([3, 2, 1, 99])),
-                         {3: "cancelled", 2: "cancelled", 1: "leased", 99: "unknown"})
+        self.leader.script.append(DROP_AFTER)  # the retry gets the first outcomes
+        self.assertEqual(
+            self.queue.cancel(iter([3, 2, 1, 99])),
+            {3: "cancelled", 2: "cancelled", 1: "leased", 99: "unknown"},
+        )
         self.assertEqual(self.queue.job(3).outcome(), ("failed", b"cancelled"))
         self.assertEqual((self.ids(), self.queue.cancel([])), ([7, 6, 4], {}))
 
@@ -154,15 +184,18 @@ class SingleMessagesTest(unittest.TestCase):
         self.fill()
         steps = [{"cancel": "q", "ids": [3, 7]}, {"promote": "q", "ids": 6}]
         before = self.queue.inspect(state="all")
-        for failing, text in (({"cancel": "q", "ids": [2, 2, 1]}, 'position 3 of "ids" is leased'),
-                              ({"promote": "q", "ids": [7]}, "the message is not in the queue")):
+        for failing, text in (
+            ({"cancel": "q", "ids": [2, 2, 1]}, 'position 3 of "ids" is leased'),
+            ({"promote": "q", "ids": [7]}, "the message is not in the queue"),
+        ):
             with self.assertRaisesRegex(StateRefusedError, f"operation 3 .*{text}") as raised:
                 self.client.execute([*steps, failing])
             self.assertEqual(raised.exception.reason, Status.WRONG_STATE)
             self.assertEqual(self.queue.inspect(state="all"), before)
         self.assertEqual(self.queue.job(3).state(), "pending")
-        self.assertEqual(self.client.execute(steps),
-                         [{3: "cancelled", 7: "cancelled"}, {6: "promoted"}])
+        self.assertEqual(
+            self.client.execute(steps), [{3: "cancelled", 7: "cancelled"}, {6: "promoted"}]
+        )
 
     def test_waiters(self):
         self.assertEqual(self.queue.waiters(), [])
@@ -175,18 +208,26 @@ class SingleMessagesTest(unittest.TestCase):
         _, page = self.queue.inspect(3, state="all")
         copy, outcomes = pickle.loads(pickle.dumps((page, self.queue.cancel([1, 7]))))
         self.assertEqual((copy, vars(copy), outcomes.failed), (page, vars(page), [1]))
-        self.assertEqual((copy[0].group, copy[2].state, copy[2].due_ms),
-                         (b"\xff.", "delayed", page[2].due_ms))
+        self.assertEqual(
+            (copy[0].group, copy[2].state, copy[2].due_ms), (b"\xff.", "delayed", page[2].due_ms)
+        )
 
     def test_invalid_arguments_send_nothing(self):
         for options, text in (
-                ({"state": "dead"}, "state must be one of"), ({"state": ["ready"]}, "state must"),
-                ({"id": "1"}, "a message id must"), ({"id": 0}, "a message id must"),
-                ({"id": 1, "after": 1}, "cannot be combined"), ({"find": 1}, "find: expected"),
-                ({"find": "x" * 256}, "at most 255"), ({"after": "ready.1"}, "or the cursor"),
-                ({"after": f"ready.0.{2**64}"}, "or the cursor"), ({"after": 1.0}, "or the cursor"),
-                ({"after": "ready.0.1", "state": "leased"}, "among the ready messages"),
-                ({"limit": 0, "id": 1}, "limit must"), ({"requests_max": 0}, "requests_max must")):
+            ({"state": "dead"}, "state must be one of"),
+            ({"state": ["ready"]}, "state must"),
+            ({"id": "1"}, "a message id must"),
+            ({"id": 0}, "a message id must"),
+            ({"id": 1, "after": 1}, "cannot be combined"),
+            ({"find": 1}, "find: expected"),
+            ({"find": "x" * 256}, "at most 255"),
+            ({"after": "ready.1"}, "or the cursor"),
+            ({"after": f"ready.0.{2**64}"}, "or the cursor"),
+            ({"after": 1.0}, "or the cursor"),
+            ({"after": "ready.0.1", "state": "leased"}, "among the ready messages"),
+            ({"limit": 0, "id": 1}, "limit must"),
+            ({"requests_max": 0}, "requests_max must"),
+        ):
             with self.subTest(options), self.assertRaisesRegex(MalformedError, text):
                 self.queue.inspect(**options)
         for ids in ("12", b"12", None, [1, True], [[1]], [2**64], [*range(1, 1_002), 0]):
@@ -201,10 +242,16 @@ class SingleMessagesTest(unittest.TestCase):
         queue = self.queue
         queue.enqueue("a")
         self.cluster.machine.state_version = 3
-        for number, call in enumerate((
-                lambda: queue.inspect(state="ready"), lambda: queue.inspect(after=1), queue.waiters,
-                lambda: queue.cancel(1), lambda: queue.promote(1),
-                lambda: self.client.execute([{"cancel": "q", "ids": [1]}]))):
+        for number, call in enumerate(
+            (
+                lambda: queue.inspect(state="ready"),
+                lambda: queue.inspect(after=1),
+                queue.waiters,
+                lambda: queue.cancel(1),
+                lambda: queue.promote(1),
+                lambda: self.client.execute([{"cancel": "q", "ids": [1]}]),
+            )
+        ):
             with self.subTest(number), self.assertRaisesRegex(RefusedError, "upgrade raftnet on"):
                 call()
         self.assertEqual(self.ids(), [1])

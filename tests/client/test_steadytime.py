@@ -33,8 +33,10 @@ class BusyProcess(unittest.TestCase):
 
     def test_a_lock_does_not_expire_by_the_wall_clock(self):
         async def hold_lock():
-            async with (AsyncClient([self.cluster.node().address]) as client,
-                        client.lock("report", ttl_s=0.5) as lock):
+            async with (
+                AsyncClient([self.cluster.node().address]) as client,
+                client.lock("report", ttl_s=0.5) as lock,
+            ):
                 compute(0.6)
                 self.assertTrue(lock.held)
 

@@ -34,8 +34,9 @@ class StepReaderTest(unittest.TestCase):
         self.assertEqual(self.names(), ["step a", "step b"])
 
     def test_parts_that_are_folded_into_the_head(self):
-        self.client.execute([{"put": JOB.steps, "value": OTHER}, {"delete": JOB.part(0)},
-                             {"delete": JOB.part(1)}])
+        self.client.execute(
+            [{"put": JOB.steps, "value": OTHER}, {"delete": JOB.part(0)}, {"delete": JOB.part(1)}]
+        )
         self.assertEqual(self.names(), ["step c"])
 
     def test_parts_that_are_replaced_within_the_same_second(self):
@@ -54,7 +55,8 @@ class StepReaderTest(unittest.TestCase):
         self.client.kv_delete(JOB.part(1))
         self.assertRaisesRegex(ValueError, "a part has expired or was deleted", self.names)
         self.assertEqual(
-            perform(self.client, lambda _: read_unread_children(JOB, self.head_item)), [])
+            perform(self.client, lambda _: read_unread_children(JOB, self.head_item)), []
+        )
 
 
 if __name__ == "__main__":

@@ -34,7 +34,7 @@ class ForgottenSessionTest(unittest.TestCase):
         _, (new, *numbers), body = self.send()
         self.assertNotEqual(new, old)
         self.assertEqual((slot_of_session(new), numbers), (7, [1, 0, 3]))
-        self.assertEqual(body[requests.REQUEST_HEAD_BYTES:], B + C + D)
+        self.assertEqual(body[requests.REQUEST_HEAD_BYTES :], B + C + D)
         self.assertEqual([each.first_message_id for each in self.session.take_answers()], [50])
 
     def test_a_command_with_an_unknown_outcome_is_not(self):

@@ -33,8 +33,9 @@ class TimesTest(unittest.TestCase):
             self.queue.enqueue("a", delay_s=time, ttl_s=time)
             self.queue.enqueue_batch(["b"], delay_s=time, ttl_s=time)
             list(self.queue.enqueue_stream(["c"], delay_s=time, ttl_s=time))
-            self.client.execute([{"enqueue": "default", "messages": ["d"], "delay": time,
-                                  "ttl": time}])
+            self.client.execute(
+                [{"enqueue": "default", "messages": ["d"], "delay": time, "ttl": time}]
+            )
         for seconds, ready in ((299, 0), (2, 12), (298, 12), (2, 0)):
             now.let_pass(seconds)
             self.client.kv_put("tick", "")
@@ -48,17 +49,21 @@ class TimesTest(unittest.TestCase):
             self.client.kv_cas("put", "", "", ttl_s=time)
             self.client.execute([{"put": "list", "value": "", "ttl": time}])
             with self.client.lock("lock", time, time), self.client.leadership("lead", time, time):
-                ends |= {self.client.kv_get(key).expires_ms
-                         for key in ("put", "list", "lock", "lead")}
+                ends |= {
+                    self.client.kv_get(key).expires_ms for key in ("put", "list", "lock", "lead")
+                }
         self.assertEqual(len(ends), 1, "all forms end when 300 seconds do")
 
     def test_leases(self):
         ClusterTime(self.cluster)
         for time in FIVE_MINUTES:
             self.queue.enqueue_batch(list("abcdef"))
-            taken = [self.queue.dequeue(time, time), *self.queue.lease(time, 1, time),
-                     *next(iter(self.queue.lease_pieces(time, 1, time))),
-                     *self.client.execute([{"lease": "default", "seconds": time}])[0]]
+            taken = [
+                self.queue.dequeue(time, time),
+                *self.queue.lease(time, 1, time),
+                *next(iter(self.queue.lease_pieces(time, 1, time))),
+                *self.client.execute([{"lease": "default", "seconds": time}])[0],
+            ]
             self.assertEqual([message.lease_s for message in taken], [300] * 4)
             extended, delayed = self.queue.lease(1, 2)
             extended.extend(time)
@@ -85,25 +90,42 @@ class TimesTest(unittest.TestCase):
             self.assertEqual(Client("127.0.0.1:1", timeout_s=time).timeout_s, 300)
 
     def test_a_wrong_time_is_refused_with_the_arguments_name(self):
-        calls = [("delay_s", lambda time: self.queue.enqueue("a", delay_s=time)),
-                 ("ttl_s", lambda time: self.client.kv_put("a", "", ttl_s=time)),
-                 ("wait_s", self.queue.dequeue), ("lease_s", self.queue.lease),
-                 ("ttl_s", lambda time: self.client.lock("a", time)),
-                 ("timeout_s", lambda time: Client("127.0.0.1:1", time))]
+        calls = [
+            ("delay_s", lambda time: self.queue.enqueue("a", delay_s=time)),
+            ("ttl_s", lambda time: self.client.kv_put("a", "", ttl_s=time)),
+            ("wait_s", self.queue.dequeue),
+            ("lease_s", self.queue.lease),
+            ("ttl_s", lambda time: self.client.lock("a", time)),
+            ("timeout_s", lambda time: Client("127.0.0.1:1", time)),
+        ]
         for name, call in calls:
             for wrong in ("soon", "-5m", "1.000", [5], b"5"):
-                with self.subTest(name=name, wrong=wrong), \
-                        self.assertRaisesRegex(MalformedError, f"^{name}(:| must be) "):
+                with (
+                    self.subTest(name=name, wrong=wrong),
+                    self.assertRaisesRegex(MalformedError, f"^{name}(:| must be) "),
+                ):
                     call(wrong)
         with self.assertRaisesRegex(MalformedError, "^delay_s must be a non-negative"):
             self.queue.enqueue("a", delay_s=timedelta(seconds=-1))
         self.assertEqual(self.cluster.messages(), [])
 
     def test_settings_by_name(self):
-        given = {"dead_letter": "failed", "delivery_limit": 5, "ttl": 3600, "max_messages": 9,
-                 "max_bytes": 1024, "overflow": "dead-letter", "dedup_window": 300,
-                 "backoff": 0.25, "backoff_max": 600, "expired": "drop", "group_limit": 2,
-                 "max_leased": 3, "rate": 0.5, "paused": True}
+        given = {
+            "dead_letter": "failed",
+            "delivery_limit": 5,
+            "ttl": 3600,
+            "max_messages": 9,
+            "max_bytes": 1024,
+            "overflow": "dead-letter",
+            "dedup_window": 300,
+            "backoff": 0.25,
+            "backoff_max": 600,
+            "expired": "drop",
+            "group_limit": 2,
+            "max_leased": 3,
+            "rate": 0.5,
+            "paused": True,
+        }
         self.queue.configure(**given | {"ttl": timedelta(hours=1), "backoff": "250ms"})
         settings = self.queue.describe().settings
         self.assertEqual({name: settings[name] for name in given}, given)
@@ -127,14 +149,23 @@ class AsyncTimesTest(asyncface.OnAsyncClient, TimesTest):
 class SignaturesTest(unittest.TestCase):
     def test_no_public_time_argument_takes_seconds_only(self):
         classes = [getattr(library, name) for name in library.__all__]
-        times = [(function.__qualname__, parameter) for kind in (*classes, WorkerPool)
-                 for name, function in inspect.getmembers(kind, inspect.isfunction)
-                 if name[0] != "_" or name == "__init__" and "Client" in kind.__name__
-                 for parameter in inspect.signature(function).parameters.values()
-                 if parameter.name.endswith("_s")]
+        times = [
+            (function.__qualname__, parameter)
+            for kind in (*classes, WorkerPool)
+            for name, function in inspect.getmembers(kind, inspect.isfunction)
+            if name[0] != "_" or name == "__init__" and "Client" in kind.__name__
+            for parameter in inspect.signature(function).parameters.values()
+            if parameter.name.endswith("_s")
+        ]
         self.assertGreater(len(times), 50)
-        self.assertEqual([(name, parameter.name) for name, parameter in times
-                          if "timedelta" not in str(parameter.annotation)], [])
+        self.assertEqual(
+            [
+                (name, parameter.name)
+                for name, parameter in times
+                if "timedelta" not in str(parameter.annotation)
+            ],
+            [],
+        )
 
     def test_a_worker_pool(self):
         for time in FIVE_MINUTES:

@@ -17,9 +17,15 @@ from raftnet.wire.operations import Operation
 from raftnet.wire.watches import Change, EventType
 
 # The changes of each entry from 2 on: (key, value), None: deleted.
-ENTRIES = [[(b"a", b"1"), (b"b", b"2")], [(b"c", b"3")], [], [],
-           [(b"a", None), (b"d", b"4"), (b"a", b"5"), (b"e", b"6")], [(b"b", None)],
-           [(b"f", b"7"), (b"c", b"8")]]
+ENTRIES = [
+    [(b"a", b"1"), (b"b", b"2")],
+    [(b"c", b"3")],
+    [],
+    [],
+    [(b"a", None), (b"d", b"4"), (b"a", b"5"), (b"e", b"6")],
+    [(b"b", None)],
+    [(b"f", b"7"), (b"c", b"8")],
+]
 LAST = len(ENTRIES) + 1
 
 
@@ -34,9 +40,16 @@ class Node:
     def __init__(self, piece: int = 100, held_from: int = 0, applied: int = LAST):
         self.piece, self.held_from, self.applied = piece, held_from, applied
         changes = [(entry, *change) for entry, some in enumerate(ENTRIES, 2) for change in some]
-        self.changes = [Change(EventType.DELETED if value is None else EventType.PUT, key, version,
-                               entry, value or b"")
-                        for version, (entry, key, value) in enumerate(changes, 1)]
+        self.changes = [
+            Change(
+                EventType.DELETED if value is None else EventType.PUT,
+                key,
+                version,
+                entry,
+                value or b"",
+            )
+            for version, (entry, key, value) in enumerate(changes, 1)
+        ]
         self.left: list[Change] = []
         self.request_id = 0
         self.timeouts = Timeouts()
@@ -56,20 +69,25 @@ class Node:
         for _, self.request_id, body in FrameReader().feed(exchange.output(0.0)):
             asked = watches.decode_watch(body)
             if asked.from_index < self.held_from:
-                exchange.receive(Kind.ERROR, self.request_id,
-                                 requests.encode_error(ErrorCode.WATCH_GONE, "held no more"))
+                exchange.receive(
+                    Kind.ERROR,
+                    self.request_id,
+                    requests.encode_error(ErrorCode.WATCH_GONE, "held no more"),
+                )
                 return
             self.applied = LAST
-            self.left = [change for change in self.changes if change.index > asked.from_index
-                         and change.name.startswith(asked.name)]
-        told, self.left = self.left[:self.piece], self.left[self.piece:]
+            self.left = [
+                change
+                for change in self.changes
+                if change.index > asked.from_index and change.name.startswith(asked.name)
+            ]
+        told, self.left = self.left[: self.piece], self.left[self.piece :]
         index = self.left[0].index - 1 if self.left else LAST
-        exchange.receive(Kind.WATCH_EVENT, self.request_id,
-                         watches.encode_watch_event(index, told))
+        exchange.receive(Kind.WATCH_EVENT, self.request_id, watches.encode_watch_event(index, told))
 
     def finish(self, read, deadline: float) -> None:
         """Answer a read."""
-        (_, request_id, body), = FrameReader().feed(read.output(0.0))
+        ((_, request_id, body),) = FrameReader().feed(read.output(0.0))
         _, command = requests.decode_read(body)
         state = self.state(self.applied)
         if command[4] == Operation.KV_GET:
@@ -79,10 +97,15 @@ class Node:
         else:
             prefix, after, _ = kvcommands.decode_kv_list(command[4:])
             keys = [key for key in state if key.startswith(prefix) and key > after]
-            status, payload = Status.OK, kvcommands.encode_kv_list_result(
-                len(keys) > 1, [(key, state[key].version, state[key].value) for key in keys[:1]])
-        read.receive(Kind.READ_REPLY, request_id,
-                     requests.encode_read_reply(self.applied, status, payload))
+            status, payload = (
+                Status.OK,
+                kvcommands.encode_kv_list_result(
+                    len(keys) > 1, [(key, state[key].version, state[key].value) for key in keys[:1]]
+                ),
+            )
+        read.receive(
+            Kind.READ_REPLY, request_id, requests.encode_read_reply(self.applied, status, payload)
+        )
         self.applied = min(self.applied + 1, LAST)
 
 
@@ -119,12 +142,19 @@ class Resumed(unittest.TestCase):
             for event in events:
                 reader.take(event)
 
-    def check(self, make: Callable[[], Node], from_index: int, twice_max: int,
-              what: int = PREFIX, name: bytes = b"") -> None:
+    def check(
+        self,
+        make: Callable[[], Node],
+        from_index: int,
+        twice_max: int,
+        what: int = PREFIX,
+        name: bytes = b"",
+    ) -> None:
         """End after each number of events, and go on from either index."""
         whole = Reader()
-        right = {key: change.value for key, change in make().state(LAST).items()
-                 if key.startswith(name)}
+        right = {
+            key: change.value for key, change in make().state(LAST).items() if key.startswith(name)
+        }
         events = self.watch(make(), from_index, what, name)
         self.take_all(events, whole)
         self.assertEqual((whole.state, whole.twice, events.index), (right, 0, LAST))
@@ -143,7 +173,7 @@ class Resumed(unittest.TestCase):
     def test_after_each_change(self):
         for piece in (1, 2, 3, 100):
             with self.subTest(piece=piece):
-                self.check(partial(Node, piece), 1, 3)     # an entry has four changes at most
+                self.check(partial(Node, piece), 1, 3)  # an entry has four changes at most
                 self.check(partial(Node, piece), 1, 1, KEY, b"a")
 
     def test_within_a_listing(self):
@@ -152,7 +182,7 @@ class Resumed(unittest.TestCase):
         self.check(lambda: Node(2, held_from=4, applied=4), 2, 1, KEY, b"c")
 
     def test_an_index_that_was_never_reached(self):
-        node = Node(held_from=99, applied=LAST)     # refuses it
+        node = Node(held_from=99, applied=LAST)  # refuses it
         events = self.watch(node, 50)
         self.assertEqual(next(events).type, GONE)
         self.assertEqual(events.index, 1, "from 50 on much may be missed, once it is reached")
@@ -162,8 +192,11 @@ class Resumed(unittest.TestCase):
         events = self.watch(Node(), 0, KEY, b"k")
         exchange = events._exchange
         exchange.output(0.0)
-        exchange.receive(Kind.WATCH_EVENT, 1, watches.encode_watch_event(
-            7, [Change(EventType.PUT, b"k", 3, 7, b"v")]))
+        exchange.receive(
+            Kind.WATCH_EVENT,
+            1,
+            watches.encode_watch_event(7, [Change(EventType.PUT, b"k", 3, 7, b"v")]),
+        )
         self.assertEqual(events.index, 0)
         self.assertEqual((next(events).index, events.index), (7, 7))
 
@@ -172,8 +205,14 @@ class Resumed(unittest.TestCase):
         exchange = events._exchange
         exchange.output(0.0)
         for index, ready in ((4, 0), (6, 2)):
-            exchange.receive(Kind.WATCH_EVENT, 1, watches.encode_watch_event(
-                index, [Change(EventType.SIZE, b"q", ready, index, watches.encode_sizes(0, 0, 9))]))
+            exchange.receive(
+                Kind.WATCH_EVENT,
+                1,
+                watches.encode_watch_event(
+                    index,
+                    [Change(EventType.SIZE, b"q", ready, index, watches.encode_sizes(0, 0, 9))],
+                ),
+            )
         self.assertEqual([next(events)[2:4] for _ in range(2)], [(0, 4), (2, 6)])
         self.assertEqual(events.index, 6)
 
@@ -201,8 +240,9 @@ class Printed(unittest.TestCase):
     def test_lines(self):
         events = Watching(Node(), PREFIX, b"", 1, False, 9.0, lambda text: None)
         lines = [watch._line(next(events)).split(b"\t") for _ in range(3)]
-        self.assertEqual([(line[0], line[2]) for line in lines],
-                         [(b"1", b"a"), (b"2", b"b"), (b"3", b"c")])
+        self.assertEqual(
+            [(line[0], line[2]) for line in lines], [(b"1", b"a"), (b"2", b"b"), (b"3", b"c")]
+        )
 
 
 if __name__ == "__main__":

@@ -30,10 +30,13 @@ class WrappedCase(unittest.TestCase):
 
 class FailOverTest(WrappedCase):
     def test_the_next_node_is_tried_after_an_error_of_a_wrapped_socket(self):
-        errors = [ConnectionRefusedError(errno.ECONNREFUSED, "Connection refused"),
-                  OSError(errno.EHOSTUNREACH, "No route to host"), TimeoutError("timed out"),
-                  TimeoutError(errno.ETIMEDOUT, "Connection timed out"),
-                  OSError("the proxy cannot connect")]
+        errors = [
+            ConnectionRefusedError(errno.ECONNREFUSED, "Connection refused"),
+            OSError(errno.EHOSTUNREACH, "No route to host"),
+            TimeoutError("timed out"),
+            TimeoutError(errno.ETIMEDOUT, "Connection timed out"),
+            OSError("the proxy cannot connect"),
+        ]
 
         class Wrapped(socket.socket):
             def connect(self, address):
@@ -94,26 +97,36 @@ class SignalHandlerTest(WrappedCase):
 
         self.addCleanup(signal.signal, signal.SIGUSR1, signal.getsignal(signal.SIGUSR1))
         for handler in (strike, functools.partial(strike, 1), Striker(), Striker().__call__):
-            for error in (TimeoutError("timed out"), TimeoutError(errno.ETIMEDOUT, "too long"),
-                          BrokenPipeError(errno.EPIPE, "Broken pipe")):
+            for error in (
+                TimeoutError("timed out"),
+                TimeoutError(errno.ETIMEDOUT, "too long"),
+                BrokenPipeError(errno.EPIPE, "Broken pipe"),
+            ):
                 signal.signal(signal.SIGUSR1, handler)
-                with self.subTest(handler=handler, error=error), \
-                        mock.patch.object(socket, "socket", Interrupted), \
-                        self.assertRaises(OSError) as caught:
+                with (
+                    self.subTest(handler=handler, error=error),
+                    mock.patch.object(socket, "socket", Interrupted),
+                    self.assertRaises(OSError) as caught,
+                ):
                     self.enqueue([self.node.address])
                 self.assertIs(caught.exception, error)
 
 
 class ErrorWordsTest(WrappedCase):
     def test_the_codes_of_macos_and_windows_are_put_into_words(self):
-        errors = (socket.gaierror(8, "nodename nor servname provided, or not known"),
-                  socket.gaierror(11001, "getaddrinfo failed"),
-                  socket.gaierror(-2, "Name or service not known"),
-                  ConnectionRefusedError(10061, "the target machine refused it"))
+        errors = (
+            socket.gaierror(8, "nodename nor servname provided, or not known"),
+            socket.gaierror(11001, "getaddrinfo failed"),
+            socket.gaierror(-2, "Name or service not known"),
+            ConnectionRefusedError(10061, "the target machine refused it"),
+        )
         for error in errors:
             for client in (Client(DEAD), asyncface.Faced(AsyncClient(DEAD))):
-                with self.subTest(error=error, client=type(client)), client, \
-                        mock.patch.object(socket, "getaddrinfo", side_effect=error):
+                with (
+                    self.subTest(error=error, client=type(client)),
+                    client,
+                    mock.patch.object(socket, "getaddrinfo", side_effect=error),
+                ):
                     with self.assertRaises(NoAnswerError) as caught:
                         client.status(DEAD)
                     self.assertEqual(str(caught.exception), f"{DEAD}: {error.strerror.lower()}")

@@ -10,9 +10,9 @@ from tools.processes import LocalCluster
 
 ARGUMENTS = ("--memory", "96M", "--snapshot-after", "512K", "--keep-log", "256K")
 QUEUE = "backlog"
-LENGTH = 16_000     # messages: 8 MiB
+LENGTH = 16_000  # messages: 8 MiB
 _STEP = 250
-_PIECE = 4_000      # messages that fit into one reply
+_PIECE = 4_000  # messages that fit into one reply
 _REST_S = 0.05
 
 
@@ -21,7 +21,7 @@ class Backlog(LoadThread):
 
     def __init__(self, endpoint: Endpoint, timeout_s: float, stop: threading.Event):
         super().__init__("backlog", stop)
-        self.first = 0          # the number of the body at the head
+        self.first = 0  # the number of the body at the head
         self._endpoint = endpoint
         self._timeout_s = timeout_s
 
@@ -46,8 +46,10 @@ class Backlog(LoadThread):
         queue = client.queue(QUEUE)
         for first in range(self.first, self.first + LENGTH, _PIECE):
             expected = bodies(QUEUE, first, first + _PIECE)
-            found += [f"{address} has wrong bodies from {first} on"
-                      for address in cluster.wait_settled(self._timeout_s)
-                      if data_of(queue.peek(_PIECE, local=address)) != expected]
+            found += [
+                f"{address} has wrong bodies from {first} on"
+                for address in cluster.wait_settled(self._timeout_s)
+                if data_of(queue.peek(_PIECE, local=address)) != expected
+            ]
             queue.dequeue_many(_PIECE)
         return found + ["the backlog is too long"] * bool(queue.size().messages)

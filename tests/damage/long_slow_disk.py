@@ -31,8 +31,10 @@ class SlowDiskTest(unittest.TestCase):
         """Provide running nodes on quick disks and their client. There must be no election."""
         with LocalCluster(count) as cluster:
             self.setting = Path(cluster.directory, "slow")
-            with (mock.patch.object(processes, "NODE_PROGRAM", program),
-                  mock.patch.dict(os.environ, {slow_node.VARIABLE: str(self.setting)})):
+            with (
+                mock.patch.object(processes, "NODE_PROGRAM", program),
+                mock.patch.dict(os.environ, {slow_node.VARIABLE: str(self.setting)}),
+            ):
                 cluster.start(LIMIT_S)
             with Client(cluster.addresses, LIMIT_S) as client:
                 client.queue("mail").enqueue("first")
@@ -63,8 +65,12 @@ class SlowDiskTest(unittest.TestCase):
                 with self.subTest(nodes=count, sync_s=sync_s):
                     before = self.writes_per_second(count, sync_s, released)
                     today = self.writes_per_second(count, sync_s, slow_node.__file__)
-                    at_least(f"{count} node(s), syncs of {sync_s} s: {today:.2f} writes a second, "
-                             f"as a share of 0.2.0's {before:.2f}", today / before, SHARE_MIN)
+                    at_least(
+                        f"{count} node(s), syncs of {sync_s} s: {today:.2f} writes a second, "
+                        f"as a share of 0.2.0's {before:.2f}",
+                        today / before,
+                        SHARE_MIN,
+                    )
 
     def test_a_write_behind_the_floor_of_a_disk_that_has_just_turned_slow(self):
         """Two syncs of 2 s are more than the 3 s that a write may take."""
@@ -78,8 +84,11 @@ class SlowDiskTest(unittest.TestCase):
 
     def wait_for_floor(self, node, meta):
         syncs = Path(f"{self.setting}.{node.pid}")
-        wait_until(lambda: syncs.exists() and str(meta.stat().st_ino) in syncs.read_text().split(),
-                   LIMIT_S, "a sync of the floor begins")
+        wait_until(
+            lambda: syncs.exists() and str(meta.stat().st_ino) in syncs.read_text().split(),
+            LIMIT_S,
+            "a sync of the floor begins",
+        )
 
 
 if __name__ == "__main__":

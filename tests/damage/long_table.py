@@ -33,12 +33,17 @@ setUpModule = forks.instead_of_starts
 LIMIT_S = 120.0
 KEYS = [b"key%03d" % number for number in range(90)]
 VALUE = b"v" * 700
-IN_SNAPSHOT = 60        # so many keys; the log keeps about 35 of them
+IN_SNAPSHOT = 60  # so many keys; the log keeps about 35 of them
 
 # The file, and the bytes in it that the damage hits.
-PLACES = {"log_below_snapshot": ("log", KEYS[45]), "log_after_snapshot": ("log", KEYS[75]),
-          "log_end": ("log", KEYS[-1]), "snapshot": ("snapshot", KEYS[30]),
-          "meta": ("meta", b"META"), "identity": ("identity", b"IDEN")}
+PLACES = {
+    "log_below_snapshot": ("log", KEYS[45]),
+    "log_after_snapshot": ("log", KEYS[75]),
+    "log_end": ("log", KEYS[-1]),
+    "snapshot": ("snapshot", KEYS[30]),
+    "meta": ("meta", b"META"),
+    "identity": ("identity", b"IDEN"),
+}
 HOWS = ("zeroed", "shortened", "unreadable")
 VICTIMS = {"one": 1, "two": 2, "three": 3, "sole": 1}
 
@@ -50,8 +55,9 @@ class Case(NamedTuple):
     when: str
 
 
-CASES = [Case(*values) for values in itertools.product(PLACES, HOWS, VICTIMS,
-                                                       ("running", "stopped"))]
+CASES = [
+    Case(*values) for values in itertools.product(PLACES, HOWS, VICTIMS, ("running", "stopped"))
+]
 
 
 def directory_of(node):
@@ -65,7 +71,7 @@ def contents(directory):
 def keys_before(log, offset):
     """Return how many keys the snapshot and the whole records before this offset hold."""
     count = IN_SNAPSHOT
-    for start, _, entry in scan_records(lambda at, size: log[at:at + size], len(log)):
+    for start, _, entry in scan_records(lambda at, size: log[at : at + size], len(log)):
         if start + PREFIX_BYTES + len(entry.data) > offset:
             break
         count += any(key in entry.data for key in KEYS[IN_SNAPSHOT:])
@@ -88,11 +94,11 @@ class TableCase(unittest.TestCase):
         self.fill(1 if case.victims == "sole" else 3)
         leader = self.cluster.leader(LIMIT_S)
         nodes = sorted(self.cluster.nodes, key=lambda node: node is not leader)
-        victims = nodes[:VICTIMS[case.victims]]
+        victims = nodes[: VICTIMS[case.victims]]
         if case.when == "running":
             self.check_running(case, victims)
         else:
-            self.check_stopped(case, victims, nodes[len(victims):])
+            self.check_stopped(case, victims, nodes[len(victims) :])
 
     def check_running(self, case, victims):
         """Nothing is lost, not even an identity, and the new files survive a crash."""
@@ -106,7 +112,7 @@ class TableCase(unittest.TestCase):
     def check_stopped(self, case, victims, intact):
         self.cluster.kill()
         saved_keys = max(self.damage(node, case) for node in victims)
-        if (case.place, case.how) == ("meta", "zeroed"):        # the other slot is enough
+        if (case.place, case.how) == ("meta", "zeroed"):  # the other slot is enough
             self.assert_starts_as_before()
             return
         for node in intact:
@@ -118,8 +124,10 @@ class TableCase(unittest.TestCase):
             return
         if sets_aside:
             (finding,) = self.wait_for_findings("quorum_lost", 1)
-            self.assertIn(f"stop {intact[0].address} and restore" if intact else "saves the most",
-                          finding.advice)
+            self.assertIn(
+                f"stop {intact[0].address} and restore" if intact else "saves the most",
+                finding.advice,
+            )
         else:
             (finding,) = self.wait_for_findings("no_quorum" if intact else "nobody_answers", 1)
             self.assertIn("its last line says what to do", finding.advice)
@@ -131,8 +139,9 @@ class TableCase(unittest.TestCase):
             self.restore(self.advised_options(best, advice[best]), saved_keys)
 
     def fill(self, count):
-        self.cluster = self.enterContext(LocalCluster(count, arguments=["--keep-log", "28K"],
-                                                      secret=secret_file()))
+        self.cluster = self.enterContext(
+            LocalCluster(count, arguments=["--keep-log", "28K"], secret=secret_file())
+        )
         self.cluster.start(LIMIT_S)
         with Client(self.cluster.endpoint, LIMIT_S) as client:
             for key in KEYS[:IN_SNAPSHOT]:
@@ -144,17 +153,23 @@ class TableCase(unittest.TestCase):
             for key in KEYS[IN_SNAPSHOT:]:
                 client.kv[key] = VALUE
         self.node_ids = self.settled_ids()
-        wait_until(lambda: all(map(self.is_at_rest, self.cluster.nodes)), LIMIT_S,
-                   "the logs are compacted, and the floors have followed them")
+        wait_until(
+            lambda: all(map(self.is_at_rest, self.cluster.nodes)),
+            LIMIT_S,
+            "the logs are compacted, and the floors have followed them",
+        )
 
     def settled_ids(self):
         return [status.node_id for status in self.cluster.wait_settled(LIMIT_S).values()]
 
     def is_at_rest(self, node):
         meta = (directory_of(node) / "meta").read_bytes()
-        slot = decode_slot(meta[SLOT_OFFSETS[1]:][:SLOT_BYTES], "meta")
-        return (slot is not None and slot.floor_index == node.wait_ready(LIMIT_S).last_index
-                and KEYS[0] not in (directory_of(node) / "log").read_bytes())
+        slot = decode_slot(meta[SLOT_OFFSETS[1] :][:SLOT_BYTES], "meta")
+        return (
+            slot is not None
+            and slot.floor_index == node.wait_ready(LIMIT_S).last_index
+            and KEYS[0] not in (directory_of(node) / "log").read_bytes()
+        )
 
     def damage(self, node, case):
         """Return how many keys this node's files and the backup still hold."""
@@ -186,8 +201,11 @@ class TableCase(unittest.TestCase):
         node.start()
         if sets_aside:
             self.assertNotIn(node.wait_ready(LIMIT_S).node_id, self.node_ids)
-            return wait_until(lambda: re.search(r"renamed the damaged files.*\n", node.log_text()),
-                              LIMIT_S, "the advice")[0]
+            return wait_until(
+                lambda: re.search(r"renamed the damaged files.*\n", node.log_text()),
+                LIMIT_S,
+                "the advice",
+            )[0]
         self.assertEqual(node.wait(LIMIT_S), 1)
         self.assertEqual(contents(directory_of(node)), before)
         return node.last_line()
@@ -195,17 +213,26 @@ class TableCase(unittest.TestCase):
     def rejoin(self, node, advice):
         if not node.running:
             contact = re.search(r"a new data directory and --join (\S+)\. ", advice)[1]
-            node.arguments = [node.address, "--data", str(self.folder / "new"), "--join", contact,
-                              *self.cluster.arguments]
+            node.arguments = [
+                node.address,
+                "--data",
+                str(self.folder / "new"),
+                "--join",
+                contact,
+                *self.cluster.arguments,
+            ]
             node.start()
-        wait_until(lambda: node.wait_ready(LIMIT_S).role in ("follower", "leader"), LIMIT_S,
-                   "the node is a voter again")
+        wait_until(
+            lambda: node.wait_ready(LIMIT_S).role in ("follower", "leader"),
+            LIMIT_S,
+            "the node is a voter again",
+        )
         self.cluster.wait_settled(LIMIT_S)
         self.assert_keys(self.cluster.endpoint, len(KEYS))
 
     def advised_options(self, node, advice):
         if "put the backup in place of the copy's snapshot file" not in advice:
-            return shlex.split(advice[advice.rindex("--restore"):])
+            return shlex.split(advice[advice.rindex("--restore") :])
         copy = shutil.copytree(directory_of(node), self.folder / "copy")
         (snapshot,) = copy.glob("*snapshot")
         shutil.copyfile(self.folder / "backup", snapshot)
@@ -230,9 +257,13 @@ class TableCase(unittest.TestCase):
 
     def wait_for_findings(self, kind, count):
         def findings():
-            found = [finding for finding in explain(look_around(self.cluster.endpoint, LIMIT_S))
-                     if finding.kind == kind]
+            found = [
+                finding
+                for finding in explain(look_around(self.cluster.endpoint, LIMIT_S))
+                if finding.kind == kind
+            ]
             return found if len(found) == count else None
+
         return wait_until(findings, LIMIT_S, f"`why` reports {kind}")
 
     def assert_starts_as_before(self):
@@ -242,8 +273,10 @@ class TableCase(unittest.TestCase):
 
     def assert_keys(self, endpoint, count):
         with Client(endpoint, LIMIT_S) as client:
-            self.assertEqual([(key, value) for key, _, value in client.kv_list("key")],
-                             [(key, VALUE) for key in KEYS[:count]])
+            self.assertEqual(
+                [(key, value) for key, _, value in client.kv_list("key")],
+                [(key, VALUE) for key in KEYS[:count]],
+            )
 
 
 class Part(TableCase):
@@ -255,8 +288,9 @@ class Rest(TableCase):
 
 
 for number, each in enumerate(CASES):
-    setattr(Rest if number % 9 else Part, "test_" + "_".join(each),
-            partialmethod(TableCase.check, each))
+    setattr(
+        Rest if number % 9 else Part, "test_" + "_".join(each), partialmethod(TableCase.check, each)
+    )
 
 if __name__ == "__main__":
     unittest.main()

@@ -21,13 +21,14 @@ def slowed(sync):
                 print(os.fstat(handle).st_ino, file=syncs)
             time.sleep(float(setting.read_text()))
         return sync(handle, *arguments)
+
     return slow_sync
 
 
 def main():
     root = next(folder for folder in Path(__file__).parents if (folder / "node.py").exists())
     sys.path[0] = str(root)
-    for name in ("fsync", "fdatasync", "pwritev"):      # a node uses pwritev only to write and sync
+    for name in ("fsync", "fdatasync", "pwritev"):  # a node uses pwritev only to write and sync
         if hasattr(os, name):
             setattr(os, name, slowed(getattr(os, name)))
     runpy.run_path(str(root / "node.py"), run_name="__main__")

@@ -32,7 +32,7 @@ class FloorTest(unittest.TestCase):
     def test_a_floor_that_a_full_disk_interrupted_is_lowered_too(self):
         self.store.perform([job([], 4)])
         self.store.perform([job(entries(10, 12, term=4), 5)])
-        self.disk.fail_at(3, full=True)     # the write of the second slot
+        self.disk.fail_at(3, full=True)  # the write of the second slot
         self.store.raise_floor()
         self.store.perform([Job(2, None, entries(10, 10, term=3), rewound=True)])
         self.assertEqual(open_store(self.disk.crash(min)).last_index, 10)
@@ -42,8 +42,11 @@ class FloorTest(unittest.TestCase):
         clock = self.enterContext(mock.patch.object(worker, "time")).monotonic
         looked = threading.Semaphore(0)
         real = worker.DiskWorker._raise_floor
-        self.enterContext(mock.patch.object(worker.DiskWorker, "_raise_floor",
-                                            lambda self: (real(self), looked.release())))
+        self.enterContext(
+            mock.patch.object(
+                worker.DiskWorker, "_raise_floor", lambda self: (real(self), looked.release())
+            )
+        )
         presence = mock.Mock(free_and_total_bytes=lambda: (None, None))
         disk_worker = worker.DiskWorker(self.store, lambda: None, presence)
         self.addCleanup(disk_worker.stop, LIMIT_S)
@@ -113,8 +116,9 @@ class PaceTest(unittest.TestCase):
                 self.assertEqual([int(time_s) for time_s in times[:1_000]], list(range(1_000)))
 
     def test_it_takes_at_most_a_tenth_of_any_disk(self):
-        for sync_s, writes_until_s in itertools.product((0.049, 0.051, 0.1, 0.45, 0.5, 1.3, 3.0),
-                                                        (0, 1_000)):
+        for sync_s, writes_until_s in itertools.product(
+            (0.049, 0.051, 0.1, 0.45, 0.5, 1.3, 3.0), (0, 1_000)
+        ):
             with self.subTest(sync_s=sync_s, writes_until_s=writes_until_s):
                 times = floor_times(lambda _, sync_s=sync_s: sync_s, writes_until_s)
                 self.assertLessEqual(len(times) * 2 * sync_s, 100)
@@ -164,9 +168,16 @@ class PowerLossTest(unittest.TestCase):
         current_term = store.hard_state.current_term + chance.randint(0, 2)
         first = chance.choice((log.last_index + 1, chance.randint(2, log.last_index + 1)))
         term = chance.randint(log.term_at(first - 1), current_term)
-        store.perform([Job(1, HardState(current_term),
-                           entries(first, first + chance.randint(0, 4), term),
-                           rewound=first <= log.last_index)])
+        store.perform(
+            [
+                Job(
+                    1,
+                    HardState(current_term),
+                    entries(first, first + chance.randint(0, 4), term),
+                    rewound=first <= log.last_index,
+                )
+            ]
+        )
 
 
 if __name__ == "__main__":

@@ -41,8 +41,9 @@ class RunningTest(SnapshotCase):
         self.nodes.run_until(lambda: self.node.clock_ms >= end_ms)
 
     def wait_repaired(self):
-        self.nodes.run_until(lambda: any("replaced the damaged files" in line
-                                         for line in self.node.lines.lines))
+        self.nodes.run_until(
+            lambda: any("replaced the damaged files" in line for line in self.node.lines.lines)
+        )
 
     def restart(self):
         self.nodes.kill(self.node.begin.address)
@@ -88,16 +89,19 @@ class RunningTest(SnapshotCase):
         taken, data = self.read_snapshot(self.nodes, self.node)
         self.spoil("snapshot", MESSAGES[5])
         request = snapshots.encode_read_snapshot(taken.index, 0, taken.size)
-        self.assert_error(self.nodes.answer_to(self.node, Kind.READ_SNAPSHOT, request),
-                          ErrorCode.NO_SNAPSHOT)
+        self.assert_error(
+            self.nodes.answer_to(self.node, Kind.READ_SNAPSHOT, request), ErrorCode.NO_SNAPSHOT
+        )
         self.assertEqual(self.read_snapshot(self.nodes, self.node), (taken, data))
         self.assert_repaired()
 
     def test_a_client_that_reads_the_log_does_not_end_the_node(self):
         self.start(1)
         self.spoil("log", MESSAGES[5])
-        self.assert_error(self.nodes.answer_to(self.node, Kind.LOG, requests.encode_log(
-            True, 1, 100)), ErrorCode.NOT_READY)
+        self.assert_error(
+            self.nodes.answer_to(self.node, Kind.LOG, requests.encode_log(True, 1, 100)),
+            ErrorCode.NOT_READY,
+        )
         self.assert_repaired()
 
     def test_the_hourly_check_reads_unchanged_files_and_writes_nothing(self):
@@ -122,8 +126,13 @@ class RunningTest(SnapshotCase):
         self.start(3)
         for node in self.others:
             self.nodes.kill(node.begin.address)
-        self.nodes.ask(self.node, Kind.REQUEST, requests.encode_request(
-            requests.NO_SESSION, 1, 0, [commands.encode_enqueue(b"q", [b"uncommitted"])]))
+        self.nodes.ask(
+            self.node,
+            Kind.REQUEST,
+            requests.encode_request(
+                requests.NO_SESSION, 1, 0, [commands.encode_enqueue(b"q", [b"uncommitted"])]
+            ),
+        )
         self.nodes.run_until(lambda: b"uncommitted" in self.node.disk.get("log"))
         self.spoil("log", b"uncommitted")
         spot_check(self.node.state.store)
@@ -146,8 +155,11 @@ class RunningTest(SnapshotCase):
         self.start(1)
         self.spoil("log", MESSAGES[-1])
         spot_check(self.node.state.store)
-        with mock.patch.object(self.nodes, "make_snapshot",
-                               lambda node, order: node.replica.snapshots.failed(order, "no room")):
+        with mock.patch.object(
+            self.nodes,
+            "make_snapshot",
+            lambda node, order: node.replica.snapshots.failed(order, "no room"),
+        ):
             self.wait(5_000)
         self.assertEqual(self.node.state.store.log_base_index, 0)
         self.assertIn("keep this node running", self.node.replica.reads.status().note)

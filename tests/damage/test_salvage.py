@@ -26,7 +26,7 @@ class SalvageTest(unittest.TestCase):
     def setUp(self):
         self.disk = SimulatedDisk()
         self.store = founded(self.disk)
-        self.ends = {1: self.store.log_bytes}       # of each entry's newest record
+        self.ends = {1: self.store.log_bytes}  # of each entry's newest record
         self.append(entries(2, 12))
         self.compact(0)
 
@@ -109,8 +109,9 @@ class SalvageTest(unittest.TestCase):
         for index, term, last_index in ((4, 1, 12), (3, 1, 3), (8, 2, 8)):
             make_snapshot(self.disk, "snapshot", index, term)
             saved = salvage(self.disk)
-            self.assertEqual((saved.log.last_index, bool(saved.loss)),
-                             (last_index, last_index < 12))
+            self.assertEqual(
+                (saved.log.last_index, bool(saved.loss)), (last_index, last_index < 12)
+            )
 
     def test_a_snapshot_is_not_joined_to_the_log_of_another_history(self):
         self.append(entries(13, 14, term=3))

@@ -49,7 +49,7 @@ class SoleNodeTest(unittest.TestCase):
         gate = Path(self.enterContext(tempfile.TemporaryDirectory()), "gate")
         real = Capture.write
 
-        def write(capture, disk):       # the node is a fork, so it has this patch too
+        def write(capture, disk):  # the node is a fork, so it has this patch too
             wait_until(gate.exists, LIMIT_S, "the test lets the snapshot continue")
             real(capture, disk)
 
@@ -66,8 +66,10 @@ class SoleNodeTest(unittest.TestCase):
     def test_a_read_error_that_passes_costs_nothing(self):
         self.start()
         self.cluster.stop(LIMIT_S)
-        with (mock.patch.object(os, "pread", side_effect=OSError(errno.EIO, "I/O error")),
-              self.assertRaisesRegex(StorageError, "start the node again, because")):
+        with (
+            mock.patch.object(os, "pread", side_effect=OSError(errno.EIO, "I/O error")),
+            self.assertRaisesRegex(StorageError, "start the node again, because"),
+        ):
             open_store(Disk(self.data), ["127.0.0.1:1"], self.node.address, lambda: 7, nothing, 0)
         self.assert_restarts()
 
@@ -82,8 +84,10 @@ class SoleNodeTest(unittest.TestCase):
             client.kv["newer"] = "write"
         self.cluster.stop(LIMIT_S)
         self.assertEqual(self.node.start().wait(LIMIT_S), 1)
-        self.assertIn("to restart its node with all its data, start it without --restore and "
-                      "--accept-loss.", self.node.last_line())
+        self.assertIn(
+            "to restart its node with all its data, start it without --restore and --accept-loss.",
+            self.node.last_line(),
+        )
         self.node.arguments = usual
         self.assert_restarts()
         with Client(self.node.address, LIMIT_S) as client:

@@ -28,10 +28,22 @@ _DOCKERFILE = (DEPLOY / "Dockerfile").read_text()
 ENTRYPOINT = json.loads(re.search(r"(?m)^ENTRYPOINT (.*)", _DOCKERFILE)[1])
 USER = int(re.search(r"(?m)^USER (\d+)", _DOCKERFILE)[1])
 _VARIABLES = dict(re.findall(r"(?m)^ENV (\w+)=(.*)", _DOCKERFILE)) | {
-    "PATH": "/image/bin:/usr/bin:/bin:/usr/sbin:/sbin", "PYTHONPATH": "/image"}
+    "PATH": "/image/bin:/usr/bin:/bin:/usr/sbin:/sbin",
+    "PYTHONPATH": "/image",
+}
 _UNSHARE = ("unshare", "--mount", "--pid", "--fork", "--kill-child")
-_SYSTEM = ("/usr", "/bin", "/sbin", "/lib", "/lib64", "/etc/ssl", "/etc/ld.so.cache", "/dev/null",
-           "/dev/urandom", sys.base_prefix)
+_SYSTEM = (
+    "/usr",
+    "/bin",
+    "/sbin",
+    "/lib",
+    "/lib64",
+    "/etc/ssl",
+    "/etc/ld.so.cache",
+    "/dev/null",
+    "/dev/urandom",
+    sys.base_prefix,
+)
 
 
 @functools.cache
@@ -42,8 +54,12 @@ def unavailable():
     for program in ("unshare", "setpriv", "mount", "chroot", "openssl"):
         if shutil.which(program) is None:
             return f"the program {program} is missing"
-    done = subprocess.run([*_UNSHARE, "--mount-proc", "setpriv", f"--reuid={USER}", "true"],
-                          capture_output=True, text=True, check=False)
+    done = subprocess.run(
+        [*_UNSHARE, "--mount-proc", "setpriv", f"--reuid={USER}", "true"],
+        capture_output=True,
+        text=True,
+        check=False,
+    )
     return f"no mount and process namespaces ({done.stderr.strip()})" if done.returncode else ""
 
 
@@ -58,15 +74,20 @@ class Engine(contextlib.ExitStack):
         self.names = {"localhost": "127.0.0.1"}
         self._containers, self._lock = [], threading.Lock()
         self._numbers = itertools.count(1)
-        shutil.copytree(Path(ROOT, "raftnet"), self.image / "raftnet",
-                        ignore=shutil.ignore_patterns("__pycache__", "docs"))
+        shutil.copytree(
+            Path(ROOT, "raftnet"),
+            self.image / "raftnet",
+            ignore=shutil.ignore_patterns("__pycache__", "docs"),
+        )
         (self.image / "bin").mkdir()
         (self.image / "bin/python3").symlink_to(os.path.realpath(sys.executable))
         script = self.image / "bin/raftnet"
-        script.write_text("#!/image/bin/python3\nfrom raftnet.__main__ import main\n"
-                          "if __name__ == '__main__':\n    main()\n")
+        script.write_text(
+            "#!/image/bin/python3\nfrom raftnet.__main__ import main\n"
+            "if __name__ == '__main__':\n    main()\n"
+        )
         script.chmod(0o755)
-        for path in (self.image, *self.image.rglob("*")):       # Python stores its bytecode there
+        for path in (self.image, *self.image.rglob("*")):  # Python stores its bytecode there
             os.chown(path, USER, USER, follow_symlinks=False)
 
     def volume(self, name=None):
@@ -126,15 +147,22 @@ class Container:
         (root / "etc/nsswitch.conf").write_text("hosts: files\n")
         for path in (root, *root.rglob("*")):
             path.chmod(0o755)
-        lines.append(f"exec chroot . setpriv --reuid={USER} --regid={USER} --clear-groups "
-                     '--pdeathsig=keep "$@"')
+        lines.append(
+            f"exec chroot . setpriv --reuid={USER} --regid={USER} --clear-groups "
+            '--pdeathsig=keep "$@"'
+        )
         self._script = "\n".join(lines)
 
     def _popen(self, command, **files):
         with self.host.inside():
-            return subprocess.Popen([*_UNSHARE, "sh", "-c", self._script, "sh", *command],
-                                    env=self._variables, stdin=subprocess.DEVNULL, text=True,
-                                    preexec_fn=die_with_parent, **files)  # noqa: PLW1509
+            return subprocess.Popen(
+                [*_UNSHARE, "sh", "-c", self._script, "sh", *command],
+                env=self._variables,
+                stdin=subprocess.DEVNULL,
+                text=True,
+                preexec_fn=die_with_parent,  # noqa: PLW1509
+                **files,
+            )
 
     def start(self, command):
         """Start process 1."""

@@ -54,6 +54,7 @@ def count_voters(raftnet):
 
 def with_logs(test):
     """Add the containers' output to a failure."""
+
     @functools.wraps(test)
     def run(self):
         try:
@@ -61,6 +62,7 @@ def with_logs(test):
         except Exception as error:
             error.add_note(self.engine.logs())
             raise
+
     return run
 
 
@@ -71,8 +73,9 @@ class Pods(unittest.TestCase):
         self.engine, self.manual = self.enterContext(Engine(folder, 40)), Manual(folder)
 
     def start_producer(self, url):
-        producer = self.engine.start("producer", ["python3", "-c", PRODUCER], {"RAFTNET_URL": url},
-                                     {})
+        producer = self.engine.start(
+            "producer", ["python3", "-c", PRODUCER], {"RAFTNET_URL": url}, {}
+        )
         self.wait_for_enqueues(producer)
         return producer
 
@@ -80,6 +83,7 @@ class Pods(unittest.TestCase):
         def count():
             self.assertIsNone(producer.process.poll(), producer.log())
             return producer.log().count("\n")
+
         goal = count() + 10
         wait_until(lambda: count() >= goal, WAIT_S, "ten more enqueues")
 
@@ -90,8 +94,12 @@ class Pods(unittest.TestCase):
         lines = [line.split() for line in producer.log().splitlines()]
         for kind in ("lasting", "new"):
             times = [float(seconds) for _, client, seconds in lines if client == kind]
-            timelimits.at_most(f"{name}: the slowest of {len(times):,} enqueues of a {kind} client",
-                               max(times), 2, "s")
+            timelimits.at_most(
+                f"{name}: the slowest of {len(times):,} enqueues of a {kind} client",
+                max(times),
+                2,
+                "s",
+            )
         wanted = set(range(5, len(lines), 10))
         wait_until(lambda: set(numbers_in(worker.log())) == wanted, WAIT_S, "the pool is done")
         return [number for number in range(len(lines)) if number not in wanted]
@@ -125,8 +133,9 @@ class Pods(unittest.TestCase):
         kubectl.stale_s = 0.0
         self.manual.follow("Grow from three to five nodes", kubectl)
         self.assertEqual(count_voters(raftnet), 5)
-        orders = self.stop_producer(producer, pods["raftnet-worker"],
-                                    f"Kubernetes with old addresses for {STALE_S:g} s")
+        orders = self.stop_producer(
+            producer, pods["raftnet-worker"], f"Kubernetes with old addresses for {STALE_S:g} s"
+        )
         self.assertEqual(numbers_in(raftnet("dequeue", "-q", "orders", "-n", "10000")), orders)
         self.back_up(kubectl)
         kubectl.wait_ready("raftnet-web")
@@ -146,8 +155,11 @@ class Pods(unittest.TestCase):
         self.manual.follow("Restore", kubectl)
         self.assertEqual(count_voters(raftnet), 3)
         self.assertEqual(numbers_in(raftnet("dequeue", "-q", "orders", "-n", "10")), [1])
-        wait_until(lambda: kubectl.reconcile() or len(kubectl.restarts) == 2, WAIT_S,
-                   "the web process and the pool have exited")
+        wait_until(
+            lambda: kubectl.reconcile() or len(kubectl.restarts) == 2,
+            WAIT_S,
+            "the web process and the pool have exited",
+        )
         kubectl.wait_ready("raftnet-web")
         self.check_web_and_pool(pods["raftnet-web"], "raftnet-web", url, pods["raftnet-worker"])
 

@@ -30,8 +30,9 @@ class Manual:
 
     def __init__(self, top):
         self.folder, self._socket = Path(top, "deploy"), Path(top, "socket")
-        shutil.copytree(DEPLOY, self.folder,
-                        ignore=shutil.ignore_patterns("*.secret", "*.env", "*.backup"))
+        shutil.copytree(
+            DEPLOY, self.folder, ignore=shutil.ignore_patterns("*.secret", "*.env", "*.backup")
+        )
         self._programs = Path(install_programs(top))
         self._install("sudo", '#!/bin/sh\nexec "$@"\n')
         for name in ("kubectl", "docker"):
@@ -50,8 +51,9 @@ class Manual:
     def follow(self, heading, program):
         """Follow a section. `program(*words)` stands for kubectl and docker: it returns their
         output, or raises."""
-        found = [block for block in blocks.read("raftnet/docs/containers.md")
-                 if block.heading == heading]
+        found = [
+            block for block in blocks.read("raftnet/docs/containers.md") if block.heading == heading
+        ]
         assert found, heading
         for block in found:
             if block.language == "diff":
@@ -66,8 +68,13 @@ class Manual:
         variables |= {"PATH": f"{self._programs}:{variables['PATH']}", "PYTHONPATH": ROOT}
         self._socket.unlink(missing_ok=True)
         with socket.create_server(str(self._socket), family=socket.AF_UNIX) as server:
-            shell = subprocess.Popen(["sh", "-ec", script], cwd=self.folder, env=variables,
-                                     stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL)
+            shell = subprocess.Popen(
+                ["sh", "-ec", script],
+                cwd=self.folder,
+                env=variables,
+                stdin=subprocess.DEVNULL,
+                stdout=subprocess.DEVNULL,
+            )
             try:
                 deadline = time.monotonic() + WAIT_S
                 while shell.poll() is None:

@@ -13,7 +13,7 @@ from tests.deploy import yamlsubset
 from tests.deploy.containers import ENTRYPOINT, USER, WAIT_S
 
 NAMESPACE = "shop"
-_PROBE_EVERY_S = 1.5        # more often than the files say, so that a wrong pass is not missed
+_PROBE_EVERY_S = 1.5  # more often than the files say, so that a wrong pass is not missed
 
 
 def checked(done):
@@ -67,8 +67,11 @@ class Compose:
             case ("compose", "exec", "-T", name, *command):
                 return _execute(self.containers[name], command)
             case ("compose", "cp", source, "."):
-                shutil.copy(self._engine.volume(source.partition(":/data/")[0])
-                            / source.partition(":/data/")[2], self._folder)
+                shutil.copy(
+                    self._engine.volume(source.partition(":/data/")[0])
+                    / source.partition(":/data/")[2],
+                    self._folder,
+                )
             case _:
                 raise AssertionError(f"unknown command: docker {words}")
         return ""
@@ -80,13 +83,19 @@ class Compose:
             container = self.containers[name]
             if check := self._file["services"][name].get("healthcheck"):
                 assert check["test"][0] == "CMD"
-                wait_for_probe(container, lambda container=container, check=check: command_probe(
-                    container, check["test"][1:]))
+                wait_for_probe(
+                    container,
+                    lambda container=container, check=check: command_probe(
+                        container, check["test"][1:]
+                    ),
+                )
 
     def _start(self, name, service):
         given = _settings(self._folder / ".env")
-        variables = {key: re.sub(r"\$\{(\w+):-\}", lambda match: given.get(match[1], ""), value)
-                     for key, value in service["environment"].items()}
+        variables = {
+            key: re.sub(r"\$\{(\w+):-\}", lambda match: given.get(match[1], ""), value)
+            for key, value in service["environment"].items()
+        }
         mounts = {path: self._engine.volume() for path in service["tmpfs"]}
         for volume, path in (each.split(":") for each in service.get("volumes", ())):
             mounts[path] = self._engine.volume(volume)
@@ -108,8 +117,11 @@ class Kubernetes:
         self.pods, self.restarts, self.stale_s = {}, [], 0.0
 
     def __call__(self, *words):
-        match [part for word in words
-               for part in (word.split("=", 1) if word.startswith("--") else [word])]:
+        match [
+            part
+            for word in words
+            for part in (word.split("=", 1) if word.startswith("--") else [word])
+        ]:
             case ["create", "secret", "generic", name, "--from-file", file]:
                 self._secrets[name] = {file: (self._folder / file).read_text()}
             case ["create", "secret", "generic", name, "--from-env-file", file]:
@@ -186,15 +198,23 @@ class Kubernetes:
                 self._engine.publish(record, self.stale_s)
             self.wait_ready(name)
             assert self.pods[name].host.address in self._engine.names.values(), (
-                f"{name} is ready while DNS still has its old address")
+                f"{name} is ready while DNS still has its old address"
+            )
 
     def _start_node(self, name):
         """Start a pod of the StatefulSet, and return its record for DNS."""
         nodes = self._objects["statefulset/raftnet"]
-        pod = self._start(name, nodes["template"]["spec"], [
-            {"name": (claim := each["metadata"]["name"]),
-             "persistentVolumeClaim": {"claimName": f"{claim}-{name}"}}
-            for each in nodes["volumeClaimTemplates"]])
+        pod = self._start(
+            name,
+            nodes["template"]["spec"],
+            [
+                {
+                    "name": (claim := each["metadata"]["name"]),
+                    "persistentVolumeClaim": {"claimName": f"{claim}-{name}"},
+                }
+                for each in nodes["volumeClaimTemplates"]
+            ],
+        )
         service = nodes["serviceName"]
         assert self._objects[f"service/{service}"]["publishNotReadyAddresses"]
         return {f"{name}.{service}.{NAMESPACE}.svc": pod.host.address}
@@ -205,8 +225,9 @@ class Kubernetes:
         variables = {}
 
         def expand(text):
-            return re.sub(r"\$\$|\$\((\w+)\)", lambda match: variables[match[1]] if match[1]
-                          else "$", text)
+            return re.sub(
+                r"\$\$|\$\((\w+)\)", lambda match: variables[match[1]] if match[1] else "$", text
+            )
 
         for each in container["env"]:
             match each.get("valueFrom"):
@@ -219,8 +240,12 @@ class Kubernetes:
             variables[each["name"]] = value
         volumes = {each["name"]: self._volume(each, spec) for each in (*spec["volumes"], *claims)}
         command = container.get("command", ENTRYPOINT) + container.get("args", [])
-        self.pods[name] = self._engine.start(name, list(map(expand, command)), variables, {
-            each["mountPath"]: volumes[each["name"]] for each in container["volumeMounts"]})
+        self.pods[name] = self._engine.start(
+            name,
+            list(map(expand, command)),
+            variables,
+            {each["mountPath"]: volumes[each["name"]] for each in container["volumeMounts"]},
+        )
         return self.pods[name]
 
     def _volume(self, volume, spec):
@@ -238,8 +263,11 @@ class Kubernetes:
             self._wait_for(name, kind)
 
     def _wait_for(self, name, kind):
-        wait_for_probe(self.pods[name], lambda: self._probe(name, kind),
-                       _PROBE_EVERY_S if kind == "readinessProbe" else 0.1)
+        wait_for_probe(
+            self.pods[name],
+            lambda: self._probe(name, kind),
+            _PROBE_EVERY_S if kind == "readinessProbe" else 0.1,
+        )
 
     def _probe(self, name, kind):
         """Run a probe once, and return why it fails, or ""."""
@@ -257,8 +285,9 @@ class Kubernetes:
 
 
 def _https_probe(pod, port, path):
-    connection = http.client.HTTPSConnection(pod.host.address, port, timeout=WAIT_S,
-                                             context=ssl._create_unverified_context())
+    connection = http.client.HTTPSConnection(
+        pod.host.address, port, timeout=WAIT_S, context=ssl._create_unverified_context()
+    )
     try:
         with pod.host.inside():
             connection.request("GET", path)

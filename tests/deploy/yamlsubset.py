@@ -16,8 +16,9 @@ def read(path):
 
 class _Reader:
     def __init__(self, text):
-        lines = (re.sub(rf"({_QUOTED})|(^| )#.*", r"\1", line).rstrip()
-                 for line in text.splitlines())
+        lines = (
+            re.sub(rf"({_QUOTED})|(^| )#.*", r"\1", line).rstrip() for line in text.splitlines()
+        )
         self._lines, self._anchors = [line for line in lines if line], {}
 
     def _indent(self):
@@ -32,7 +33,7 @@ class _Reader:
             text = self._lines.pop(0)[indent:]
             if not is_list:
                 key = _KEY.match(text)
-                value = self._value(text[key.end():], indent)
+                value = self._value(text[key.end() :], indent)
                 found |= value if key[1] == "<<" else {key[1]: value}
             elif _KEY.match(text[2:]):
                 self._lines.insert(0, " " * (indent + 2) + text[2:])

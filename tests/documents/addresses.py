@@ -38,8 +38,10 @@ class Addresses:
     def ours(self, text: str) -> str:
         """With our addresses for those of the page. Raises ValueError where another machine would
         still be asked: nothing that a page says may leave this one."""
-        text = PLACE.sub(lambda found: self.of(f"{found[1]}:{found[3]}").replace(
-            ":", found[2]), _LOCALHOST.sub(HOST, text))
+        text = PLACE.sub(
+            lambda found: self.of(f"{found[1]}:{found[3]}").replace(":", found[2]),
+            _LOCALHOST.sub(HOST, text),
+        )
         others = set(_HOST.findall(text)) - {HOST}
         if others:
             raise ValueError(f"{', '.join(sorted(others))}: an address with a port is needed")
@@ -47,7 +49,9 @@ class Addresses:
 
     def theirs(self, text: str) -> str:
         """With the page's addresses for ours."""
+
         def place(found: re.Match) -> str:
             address = f"{found[1]}:{found[3]}"
             return self._theirs.get(address, address).replace(":", found[2])
+
         return PLACE.sub(place, text)

@@ -23,7 +23,7 @@ from tools.processes import ROOT
 
 SHELL, CONSOLE, PYTHON, UNIT, SCRIPT = "sh", "console", "python", "ini", "javascript"
 PICTURES = ("", "text", "yaml")
-END = "END"                # of every here-document
+END = "END"  # of every here-document
 
 
 class Block(NamedTuple):
@@ -33,7 +33,7 @@ class Block(NamedTuple):
     heading: str
     language: str
     text: str
-    line: int = 0               # of the first line of the text, from 1
+    line: int = 0  # of the first line of the text, from 1
 
     def __str__(self) -> str:
         return f"{self.page}, {self.heading}: {self.text.partition(chr(10))[0]}"
@@ -43,9 +43,9 @@ class Step(NamedTuple):
     """One command."""
 
     command: str
-    shown: str | None           # None: the page does not say
+    shown: str | None  # None: the page does not say
     status: int = 0
-    host: str = ""              # the name in its prompt
+    host: str = ""  # the name in its prompt
 
 
 def read(page: str, root: str = ROOT) -> list[Block]:
@@ -71,8 +71,7 @@ def steps(block: Block) -> list[Step]:
     """Of a terminal."""
     if block.language == SHELL:
         whole = block.text.replace("\\\n", " ")
-        return [Step(line, None) for line in whole.splitlines() 
-                if re.match(" *[^ #]", line)]
+        return [Step(line, None) for line in whole.splitlines() if re.match(" *[^ #]", line)]
     found = []
     parts = re.split(r"^(\w*)[$] ", block.text, flags=re.MULTILINE)
     for host, part in zip(parts[1::2], parts[2::2]):
@@ -92,8 +91,9 @@ def steps(block: Block) -> list[Step]:
 
 def printed(block: Block) -> str | None:
     """What a block of Python or JavaScript prints; None where it does not say."""
-    lines = re.findall(r"^ *(?:print|console\.log)\(.*\);? +(?:#|//) (.*)$", block.text,
-                       re.MULTILINE)
+    lines = re.findall(
+        r"^ *(?:print|console\.log)\(.*\);? +(?:#|//) (.*)$", block.text, re.MULTILINE
+    )
     return "".join(f"{line}\n" for line in lines) if lines else None
 
 

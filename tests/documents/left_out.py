@@ -44,8 +44,11 @@ BLOCKS = {
     "raftnet zatt import": "tests/zatt/test_clients.py does the same",
 }
 # `.ci/run` runs them, by long_examples.py.
-LONGER = ("python3 tools/exactlyonce.py", "python3 tools/simulate.py --seed ",
-          "python3 tools/bench.py --reference")
+LONGER = (
+    "python3 tools/exactlyonce.py",
+    "python3 tools/simulate.py --seed ",
+    "python3 tools/bench.py --reference",
+)
 
 
 def is_among(block: Block, beginnings: Iterable[str]) -> bool:

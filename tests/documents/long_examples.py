@@ -1,6 +1,6 @@
 """The examples of the documents that the suite has no time for; `.ci/run` calls it.
 
-    python3 -m unittest tests.documents.long_examples
+python3 -m unittest tests.documents.long_examples
 """
 
 import unittest

@@ -44,7 +44,9 @@ class Machines:
         os.mkdir(self._etc)
         self._of_services = {
             "PATH": system.install_programs(folder) + os.pathsep + os.environ["PATH"],
-            "PYTHONPATH": ROOT, "HOME": folder}
+            "PYTHONPATH": ROOT,
+            "HOME": folder,
+        }
         self._environment = self._of_services
 
     def ours(self, text: str) -> str:
@@ -71,16 +73,27 @@ class Machines:
         if is_assignment := system.sets_variables(command):
             command = system.saving_variables(command, variables)
         with self._hosts[name].inside():
-            done = subprocess.run(command, shell=True, cwd=self._folder, env=self._environment,
-                                  timeout=LIMIT_S, check=False, capture_output=True, text=True)
+            done = subprocess.run(
+                command,
+                shell=True,
+                cwd=self._folder,
+                env=self._environment,
+                timeout=LIMIT_S,
+                check=False,
+                capture_output=True,
+                text=True,
+            )
         if is_assignment and not done.returncode:
             self._environment = system.saved_variables(variables)
         return done.returncode, self.theirs(done.stdout + done.stderr * bool(done.returncode))
 
     def _line(self, command: str, name: str) -> str:
         """Return the command with our addresses, and with the paths of that machine."""
-        return re.sub(r"/var/lib/raftnet(-web)?", os.path.join(self._folder, name),
-                      self.ours(command).replace("/etc/", f"{self._etc}/"))
+        return re.sub(
+            r"/var/lib/raftnet(-web)?",
+            os.path.join(self._folder, name),
+            self.ours(command).replace("/etc/", f"{self._etc}/"),
+        )
 
     def _serve(self, verb: str, unit: str, name: str) -> None:
         if verb.startswith("kill"):
@@ -92,8 +105,12 @@ class Machines:
         os.mkdir(place)
         with self._hosts[name].inside(), open(f"{place}.log", "wb") as log:
             self._services[unit] = subprocess.Popen(
-                shlex.split(self._line(command, name)), cwd=self._folder,
-                env=self._of_services | variables, stdout=log, stderr=log)
+                shlex.split(self._line(command, name)),
+                cwd=self._folder,
+                env=self._of_services | variables,
+                stdout=log,
+                stderr=log,
+            )
 
     def log(self, name: str) -> str:
         """Of its service."""
@@ -117,17 +134,22 @@ class FourMachines(unittest.TestCase):
     def test_the_page(self):
         found = blocks.read(PAGE)
         (vagrantfile,) = [block.text for block in found if block.language == "ruby"]
-        units = {system.unit_name(block.text): with_the_pages_addresses(block.text)
-                 for block in blocks.read("raftnet/docs/operations.md")
-                 if block.language == blocks.UNIT}
+        units = {
+            system.unit_name(block.text): with_the_pages_addresses(block.text)
+            for block in blocks.read("raftnet/docs/operations.md")
+            if block.language == blocks.UNIT
+        }
         folder = self.enterContext(tempfile.TemporaryDirectory())
         network = self.enterContext(Network(4))
         machines = Machines(vagrantfile, units, network, folder)
         self.addCleanup(machines.stop)
-        steps = [step for block in found if block.language == blocks.CONSOLE
-                 for step in blocks.steps(block)]
-        self.assertEqual(sum("enable" in step.command for step in steps),
-                         len(machines.addresses))
+        steps = [
+            step
+            for block in found
+            if block.language == blocks.CONSOLE
+            for step in blocks.steps(block)
+        ]
+        self.assertEqual(sum("enable" in step.command for step in steps), len(machines.addresses))
         for step in steps:
             with self.subTest(step.command):
                 status, came = machines.take(step)
@@ -136,13 +158,17 @@ class FourMachines(unittest.TestCase):
                 shown = (step.shown or "").rstrip("\n")
                 self.assertTrue(blocks.comes(came.rstrip("\n"), shown), came)
                 if step.command.startswith("systemctl enable --now raftnet-web"):
-                    wait_until(lambda: "open https://" in machines.log("entry"), LIMIT_S,
-                               "the entry server listens")
+                    wait_until(
+                        lambda: "open https://" in machines.log("entry"),
+                        LIMIT_S,
+                        "the entry server listens",
+                    )
 
     def test_the_vagrantfile_starts_the_same(self):
         text = "".join(block.text for block in blocks.read(PAGE) if block.language == "ruby")
-        by_hand = "".join(block.text for block in blocks.read(PAGE)
-                          if block.language == blocks.CONSOLE)
+        by_hand = "".join(
+            block.text for block in blocks.read(PAGE) if block.language == blocks.CONSOLE
+        )
         for name, address in re.findall(r'"(\w+)" => "([\d.]+)"', text):
             service = "raftnet-web" if name == "entry" else f"raftnet@{address}:5001"
             self.assertIn(f"{name}$ systemctl enable --now {service}\n", by_hand)

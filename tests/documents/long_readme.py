@@ -18,8 +18,17 @@ from tests.support import bytecode
 from tests.systems.long_installed import free_row_of_ports
 from tools.processes import HOST, ROOT, wait_until
 
-CHECKOUT = (".ci", "README.md", "mqclient.py", "node.py", "protocol.md", "pyproject.toml",
-            "raftnet", "tests", "tools")
+CHECKOUT = (
+    ".ci",
+    "README.md",
+    "mqclient.py",
+    "node.py",
+    "protocol.md",
+    "pyproject.toml",
+    "raftnet",
+    "tests",
+    "tools",
+)
 
 
 class ReadmeTest(unittest.TestCase):
@@ -31,8 +40,12 @@ class ReadmeTest(unittest.TestCase):
         nodes = [f"{HOST}:{self.port + place}" for place in range(len(DEFAULTS))]
         self.addresses = Addresses()
         self.addresses.know(DEFAULTS, nodes)
-        self.variables = os.environ | {"RAFTNET_SERVERS": ",".join(nodes), "no_proxy": HOST,
-                                       "XDG_DATA_HOME": str(self.folder), "PIP_COMPILE": "no"}
+        self.variables = os.environ | {
+            "RAFTNET_SERVERS": ",".join(nodes),
+            "no_proxy": HOST,
+            "XDG_DATA_HOME": str(self.folder),
+            "PIP_COMPILE": "no",
+        }
 
     def test_in_bash(self):
         self.follow_readme("bash")
@@ -56,7 +69,7 @@ class ReadmeTest(unittest.TestCase):
                     self.type_in(second, step)
         self.assertRegex(second.text, r"(?i)\[3\][ +-]+killed")
 
-        second.run("kill $!")       # the pool
+        second.run("kill $!")  # the pool
         self.assertEqual(first.interrupt(), 0, first.text)
         wait_until(lambda: not second.processes(), LIMIT_S, "the nodes have stopped")
 
@@ -74,8 +87,10 @@ class ReadmeTest(unittest.TestCase):
         self.assertEqual(status, step.status, shell.text)
         # Background jobs write to the same terminal, so there may be other lines.
         for shown in (step.shown or "").splitlines():
-            self.assertTrue(any(blocks.comes(line, shown) for line in output.splitlines()),
-                            f"{shown!r} is missing:\n{shell.text}")
+            self.assertTrue(
+                any(blocks.comes(line, shown) for line in output.splitlines()),
+                f"{shown!r} is missing:\n{shell.text}",
+            )
 
 
 if __name__ == "__main__":

@@ -36,7 +36,7 @@ from tools.processes import HOST, ROOT, wait_until
 PAGE = "raftnet/docs/tutorial.md"
 TEXT = Path(ROOT, PAGE).read_text("utf-8")
 SOURCE = ("raftnet", ".ci", "pyproject.toml", "README.md", "protocol.md")
-SERVERS = ("raftnet cluster", "raftnet work ", "flask ")        # run until Ctrl-C
+SERVERS = ("raftnet cluster", "raftnet work ", "flask ")  # run until Ctrl-C
 
 
 def quoted(before: str) -> str:
@@ -55,14 +55,17 @@ class Reader(contextlib.ExitStack):
 
     def __init__(self):
         super().__init__()
-        self._browser = self.enter_context(Browser())   # first: it needs descriptors below 10
+        self._browser = self.enter_context(Browser())  # first: it needs descriptors below 10
         self._outside = Path(self.enter_context(tempfile.TemporaryDirectory(prefix="raftnet-")))
         self.folder = self._outside / "empty"
         self.folder.mkdir()
         self.terminals: dict[int, Shell] = {}
         self._addresses = Addresses()
-        self._variables = {name: value for name, value in os.environ.items()
-                           if not name.startswith(("PYTHON", "RAFTNET_", "FLASK_"))}
+        self._variables = {
+            name: value
+            for name, value in os.environ.items()
+            if not name.startswith(("PYTHON", "RAFTNET_", "FLASK_"))
+        }
         self._variables |= {"no_proxy": HOST, "XDG_DATA_HOME": str(self._outside)}
 
     def terminal(self, number: int) -> Shell:
@@ -75,7 +78,7 @@ class Reader(contextlib.ExitStack):
 
     def follow(self, block: blocks.Block) -> None:
         """Do what a block and the paragraph before it say."""
-        above = "\n".join(TEXT.splitlines()[:block.line - 2])
+        above = "\n".join(TEXT.splitlines()[: block.line - 2])
         paragraph = " ".join(above.strip().rpartition("\n\n")[2].split())
         if block.language == blocks.PYTHON:
             ((verb, name),) = re.findall(r"(Create|Append this to) `(.+?)`", paragraph)
@@ -123,7 +126,7 @@ class Reader(contextlib.ExitStack):
             port = free_row_of_ports()
             nodes = [f"{HOST}:{port + place}" for place in range(len(DEFAULTS))]
             self._addresses.know(DEFAULTS, nodes)
-            self._variables["RAFTNET_SERVERS"] = ",".join(nodes)    # for the other terminals
+            self._variables["RAFTNET_SERVERS"] = ",".join(nodes)  # for the other terminals
             command += " --port 5001 --web-port 8080"
         if command.startswith("pip install"):
             words = pinned_packages() | {"/path/to/raftnet": self._build_wheel()}
@@ -131,15 +134,24 @@ class Reader(contextlib.ExitStack):
         if "POOL" in command:
             pool = re.findall(r"the pool with pid (\d+)", self.terminal(2).text)[0]
             return command.replace("POOL", pool).replace("LEADER", self._leader())
-        return re.sub(r"(?<=port )\d+", lambda found: self._addresses.of(
-            f"{HOST}:{found[0]}").partition(":")[2], self._addresses.ours(command))
+        return re.sub(
+            r"(?<=port )\d+",
+            lambda found: self._addresses.of(f"{HOST}:{found[0]}").partition(":")[2],
+            self._addresses.ours(command),
+        )
 
     def _build_wheel(self) -> str:
         """Build it in a copy, because another check may be building in the checkout."""
         with tempfile.TemporaryDirectory(prefix="raftnet-") as copy:
             subprocess.run(["cp", "-R", *SOURCE, copy], cwd=ROOT, check=True)
-            pip(str(self.folder / ".venv/bin/python"), "wheel", "--no-deps", "--wheel-dir",
-                str(self._outside), copy)
+            pip(
+                str(self.folder / ".venv/bin/python"),
+                "wheel",
+                "--no-deps",
+                "--wheel-dir",
+                str(self._outside),
+                copy,
+            )
         (wheel,) = self._outside.glob("*.whl")
         return str(wheel)
 
@@ -180,8 +192,11 @@ def finish(reader: Reader) -> None:
     reader.interrupt(2)
     reader.interrupt(3)
     reader.run(1, quoted("2 and 3, and run"), None)
-    wait_until(lambda: not any(each.processes() for each in reader.terminals.values()), LIMIT_S,
-               "all processes have ended")
+    wait_until(
+        lambda: not any(each.processes() for each in reader.terminals.values()),
+        LIMIT_S,
+        "all processes have ended",
+    )
 
 
 def main() -> int:

@@ -20,8 +20,18 @@ from tests.documents import blocks
 from tools.processes import ROOT
 
 # The only packages that may be missing. `project` and `shop` are the reader's Django project.
-THIRD_PARTY = ("boto3", "celery", "django", "fastapi", "flask", "httpx", "PIL", "project", "shop",
-               "sqlalchemy")
+THIRD_PARTY = (
+    "boto3",
+    "celery",
+    "django",
+    "fastapi",
+    "flask",
+    "httpx",
+    "PIL",
+    "project",
+    "shop",
+    "sqlalchemy",
+)
 _CONFIG = f"""\
 [mypy]
 mypy_path = {ROOT}
@@ -45,32 +55,41 @@ def modules_of(page: str) -> list[str]:
             found[place] += "\n" * (block.line - 1 - found[place].count("\n")) + block.text
             continue
         statements = ast.parse(block.text, page).body
-        names = {node.id for each in statements for node in ast.walk(each)
-                 if isinstance(node, ast.Name) and isinstance(node.ctx, ast.Store)}
+        names = {
+            node.id
+            for each in statements
+            for node in ast.walk(each)
+            if isinstance(node, ast.Name) and isinstance(node.ctx, ast.Store)
+        }
         inherited = [*imports, *([] if "client" in names else ["client = Client()"])]
-        if re.match(r"# \w+/", block.text):     # a file of a project has all its imports
+        if re.match(r"# \w+/", block.text):  # a file of a project has all its imports
             inherited = []
         found.append("; ".join(inherited) + "\n" * (block.line - 1) + block.text)
-        imports += [ast.unparse(each) for each in statements
-                    if isinstance(each, ast.Import | ast.ImportFrom)]
+        imports += [
+            ast.unparse(each)
+            for each in statements
+            if isinstance(each, ast.Import | ast.ImportFrom)
+        ]
     return found
 
 
 def main(checker: list[str]) -> int:
     """Print the errors, and return the checker's exit status."""
-    pages = ["README.md", *sorted(glob.glob("raftnet/docs/**/*.md", root_dir=ROOT,
-                                            recursive=True))]
+    pages = ["README.md", *sorted(glob.glob("raftnet/docs/**/*.md", root_dir=ROOT, recursive=True))]
     modules = [(page, source) for page in pages for source in modules_of(page)]
-    modules += [(path, Path(ROOT, path).read_text("utf-8"))
-                for path in sorted(glob.glob("tests/documents/typed_*.py", root_dir=ROOT))]
+    modules += [
+        (path, Path(ROOT, path).read_text("utf-8"))
+        for path in sorted(glob.glob("tests/documents/typed_*.py", root_dir=ROOT))
+    ]
     with tempfile.TemporaryDirectory() as folder:
         Path(folder, "mypy.ini").write_text(_CONFIG)
         for number, (_, source) in enumerate(modules):
             Path(folder, f"example{number}.py").write_text(source, "utf-8")
             if name := re.search(r"(?m)^# (\w+\.py)", source):
                 Path(folder, name[1]).write_text(source, "utf-8")
-        done = subprocess.run([*checker, "."], cwd=folder, check=False, text=True,
-                              stdout=subprocess.PIPE)
+        done = subprocess.run(
+            [*checker, "."], cwd=folder, check=False, text=True, stdout=subprocess.PIPE
+        )
     print(re.sub(r"\S*example(\d+)\.py", lambda name: modules[int(name[1])][0], done.stdout))
     return done.returncode
 

@@ -13,14 +13,21 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Self
 
-LIMIT_S = 300.0             # only a guard against hanging
+LIMIT_S = 300.0  # only a guard against hanging
 _PROMPT = re.compile(r"\[status (\d+)\]\n")
 _COLOUR = re.compile(r"\x1b\[[\d;]*m")
 # Without start-up files and line editing. Each prompt shows the last exit status.
 _COMMANDS = {
     "bash": ["PS1=", 'PROMPT_COMMAND=echo "[status $?]"', "bash", "--norc", "--noediting"],
-    "zsh": ["PS1=[status %?]\n", "zsh", "-f", "--no-zle", "--no-prompt-cr", "--no-prompt-sp",
-            "--no-bg-nice"],        # or nodes in the background would starve beside other checks
+    "zsh": [
+        "PS1=[status %?]\n",
+        "zsh",
+        "-f",
+        "--no-zle",
+        "--no-prompt-cr",
+        "--no-prompt-sp",
+        "--no-bg-nice",
+    ],  # or nodes in the background would starve beside other checks
 }
 
 
@@ -31,16 +38,20 @@ class Shell:
         self._screen, theirs = pty.openpty()
         modes = termios.tcgetattr(theirs)
         modes[1] &= ~termios.ONLCR
-        modes[3] = modes[3] & ~termios.ECHO | termios.NOFLSH    # Ctrl-C discards no output
+        modes[3] = modes[3] & ~termios.ECHO | termios.NOFLSH  # Ctrl-C discards no output
         termios.tcsetattr(theirs, termios.TCSANOW, modes)
         self._shell = subprocess.Popen(
             # A check in the background inherits an ignored SIGINT.
             ["setsid", "--ctty", "env", "--default-signal=INT", *_COMMANDS[name]],
-            cwd=folder, stdin=theirs, stdout=theirs, stderr=theirs, env=variables | {
-                "TERM": "dumb", "HISTFILE": "", "VIRTUAL_ENV_DISABLE_PROMPT": "1"})
+            cwd=folder,
+            stdin=theirs,
+            stdout=theirs,
+            stderr=theirs,
+            env=variables | {"TERM": "dumb", "HISTFILE": "", "VIRTUAL_ENV_DISABLE_PROMPT": "1"},
+        )
         os.close(theirs)
         self._output = b""
-        self._seen = 0      # how much of `text` has been matched
+        self._seen = 0  # how much of `text` has been matched
 
     def __enter__(self) -> Self:
         self.wait_for_prompt()
@@ -63,7 +74,7 @@ class Shell:
         """Return the pids of the shell's descendants."""
         parents = {}
         for path in Path("/proc").glob("[0-9]*"):
-            with contextlib.suppress(OSError):      # it has just ended
+            with contextlib.suppress(OSError):  # it has just ended
                 fields = (path / "stat").read_bytes().rpartition(b")")[2].split()
                 parents[int(path.name)] = int(fields[1])
         found = [self._shell.pid]
@@ -88,7 +99,7 @@ class Shell:
     def wait_for_prompt(self) -> tuple[int, str]:
         """Return the exit status of the running command, and its output that was not matched."""
         found = self._wait("a prompt", _PROMPT.search)
-        return int(found[1]), found.string[:found.start()]
+        return int(found[1]), found.string[: found.start()]
 
     def wait_for_line(self, shown: str) -> None:
         """Wait for this line from the running command. `...` stands for any text."""
@@ -99,7 +110,7 @@ class Shell:
 
     def _wait(self, name: str, search: Callable[[str], re.Match | None]) -> re.Match:
         deadline = time.monotonic() + LIMIT_S
-        while not (found := search(self.text[self._seen:])):
+        while not (found := search(self.text[self._seen :])):
             left = deadline - time.monotonic()
             if left < 0 or not select.select([self._screen], [], [], left)[0]:
                 raise AssertionError(f"waited in vain for {name}:\n{self.text}")

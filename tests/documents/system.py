@@ -27,8 +27,9 @@ def unit_name(unit: str) -> str:
 
 def _settings(units: dict[str, str], name: str) -> dict[str, str]:
     template, at, _ = name.partition("@")
-    return dict(re.findall(r"(?m)^(\w+)=(.*)$",
-                           units[f"{template}{at}.service"].replace("\\\n", "")))
+    return dict(
+        re.findall(r"(?m)^(\w+)=(.*)$", units[f"{template}{at}.service"].replace("\\\n", ""))
+    )
 
 
 def make_state_directory(units: dict[str, str], name: str, var_lib: str) -> None:

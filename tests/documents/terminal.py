@@ -41,18 +41,20 @@ _NODE = re.compile(r"(python3 node\.py|raftnet node) ")
 _WEB = re.compile(r"(python3 tools/dashboard\.py|raftnet web) ")
 _POOL = re.compile(r"raftnet work .* &")
 _FILE = re.compile(r"# (\w+\.py)\n")
-_WEB_PLACE = f"{HOST}:8080"     # of a local cluster
+_WEB_PLACE = f"{HOST}:8080"  # of a local cluster
 _SERVICE = re.compile(r"systemctl (enable --now|stop|restart) (raftnet\S+)")
 # A node runs in the background anyway, and the READMEs of releases have comments.
 _IGNORED_END = re.compile(r"( &)?(\s+# .*)?$")
 _CTRL_C = "^C\n"
-_ADDS_NODES = "raftnet members --set "      # so they belong to no cluster before it
+_ADDS_NODES = "raftnet members --set "  # so they belong to no cluster before it
 _BEFORE_NODES = ("raftnet secret new ", "NODES=")
 # The lines that `backup`, `add` and `members --set` print on stderr if they take over a second.
 _PROGRESS = re.compile(
     r"^(mqclient|raftnet): (.* is taking a snapshot \(\d+ s so far\)|[\d.]+ \w+ of [\d.]+ \w+"
     r"|.*membership change.* is not committed yet|\S+ has not joined yet.*|\S+: learner, has .*"
-    r"|to be removed: .*)\n", re.MULTILINE)
+    r"|to be removed: .*)\n",
+    re.MULTILINE,
+)
 _NEEDS_SHELL = re.compile(r"[|<>&;$*~]")
 _PROGRAMS = {"python3": [sys.executable], "raftnet": [sys.executable, "-m", "raftnet"]}
 # `nc -q1 HOST PORT`, for machines without netcat
@@ -99,24 +101,27 @@ class Terminal(contextlib.ExitStack):
         super().__init__()
         self.folder = self.enter_context(tempfile.TemporaryDirectory(prefix="raftnet-"))
         self._addresses = addresses.Addresses()
-        self._shown = ""                            # by all commands
-        self._unready: list[tuple[str, list[str]]] = []     # new nodes, and their secret files
+        self._shown = ""  # by all commands
+        self._unready: list[tuple[str, list[str]]] = []  # new nodes, and their secret files
         self._client: Client | None = None
-        self._names: dict[str, object] = {}         # of the page's Python
-        self._units: dict[str, str] = {}            # by name
-        self._services: dict[str, Running] = {}     # by name
+        self._names: dict[str, object] = {}  # of the page's Python
+        self._units: dict[str, str] = {}  # by name
+        self._services: dict[str, Running] = {}  # by name
         self._machine = HOST
         self._etc = os.path.join(self.folder, "etc")
         os.mkdir(self._etc)
         programs = system.install_programs(self.folder)
-        self._of_services = os.environ | {"PATH": programs + os.pathsep + os.environ["PATH"],
-                                          "HOME": self.folder, "XDG_DATA_HOME": ""}
+        self._of_services = os.environ | {
+            "PATH": programs + os.pathsep + os.environ["PATH"],
+            "HOME": self.folder,
+            "XDG_DATA_HOME": "",
+        }
         self._environment = dict(self._of_services)
         for name in _FILES:
             os.symlink(os.path.join(root, name), os.path.join(self.folder, name))
         bytecode.share(self.folder, root)
         with open(os.path.join(self.folder, ".curlrc"), "w", encoding="utf-8") as file:
-            file.write("silent\nshow-error\n")     # as where somebody reads what comes
+            file.write("silent\nshow-error\n")  # as where somebody reads what comes
         if shutil.which("nc") is None:
             with open(os.path.join(programs, "nc"), "w", encoding="utf-8") as file:
                 os.chmod(file.fileno(), 0o700)
@@ -161,7 +166,7 @@ class Terminal(contextlib.ExitStack):
         else:
             status, came = self._run(step.command)
         came = self._addresses.theirs(_PROGRESS.sub("", came))
-        if "mqclient.py" not in step.command:       # an installed raftnet signs with that name
+        if "mqclient.py" not in step.command:  # an installed raftnet signs with that name
             came = re.sub(r"(?m)^mqclient: ", "raftnet: ", came)
         self._shown += came
         if status != step.status:
@@ -177,17 +182,25 @@ class Terminal(contextlib.ExitStack):
         self._names["client"] = self._client
         out = io.StringIO()
         with contextlib.redirect_stdout(out), contextlib.chdir(self.folder):
-            exec(compile(self._addresses.ours(text), "<page>", "exec"),     # noqa: S102  # as shown
-                 self._names)
+            exec(  # noqa: S102  # as shown
+                compile(self._addresses.ours(text), "<page>", "exec"),
+                self._names,
+            )
         return out.getvalue()
 
     def _run_script(self, text: str) -> str:
         """What it prints in node."""
         self._begin()
         return subprocess.run(
-            ["node", "--input-type=module"], input=self._addresses.ours(text), cwd=self.folder,
-            env=self._environment, timeout=LIMIT_S, check=True, capture_output=True, text=True
-            ).stdout
+            ["node", "--input-type=module"],
+            input=self._addresses.ours(text),
+            cwd=self.folder,
+            env=self._environment,
+            timeout=LIMIT_S,
+            check=True,
+            capture_output=True,
+            text=True,
+        ).stdout
 
     def _run(self, command: str) -> tuple[int, str]:
         """Its exit status, and what came."""
@@ -200,10 +213,15 @@ class Terminal(contextlib.ExitStack):
         if is_assignment := system.sets_variables(command):
             command = system.saving_variables(command, variables)
         done = subprocess.run(
-            self._words(command.replace(f" <<{blocks.END}", "")), cwd=self.folder,
-            env=self._environment, timeout=LIMIT_S, check=False,
-            input=document.removesuffix(f"{blocks.END}\n").encode(), stdout=subprocess.PIPE,
-            stderr=subprocess.STDOUT)
+            self._words(command.replace(f" <<{blocks.END}", "")),
+            cwd=self.folder,
+            env=self._environment,
+            timeout=LIMIT_S,
+            check=False,
+            input=document.removesuffix(f"{blocks.END}\n").encode(),
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+        )
         if is_assignment and not done.returncode:
             self._environment = system.saved_variables(variables)
         came = done.stdout.decode().replace("\r\n", "\n")
@@ -273,16 +291,28 @@ class Terminal(contextlib.ExitStack):
             if own:
                 return port_is_taken(f"{own[1]}:{own[3]}")
             return "raftnet: ready" in running.text and port_is_taken(
-                self._addresses.of(_WEB_PLACE))
+                self._addresses.of(_WEB_PLACE)
+            )
+
         wait_until(is_there, LIMIT_S, command)
         if shown is not None:
-            with contextlib.suppress(RaftnetError):     # the caller compares, and says it
-                wait_until(lambda: blocks.comes(self._addresses.theirs(running.text), shown),
-                           LIMIT_S, shown)
+            with contextlib.suppress(RaftnetError):  # the caller compares, and says it
+                wait_until(
+                    lambda: blocks.comes(self._addresses.theirs(running.text), shown),
+                    LIMIT_S,
+                    shown,
+                )
         if own and not _WEB.match(command):
-            self._unready.append((f"{own[1]}:{own[3]}", [
-                os.path.join(self.folder, path) for option, path in itertools.pairwise(words)
-                if option == "--secret"]))
+            self._unready.append(
+                (
+                    f"{own[1]}:{own[3]}",
+                    [
+                        os.path.join(self.folder, path)
+                        for option, path in itertools.pairwise(words)
+                        if option == "--secret"
+                    ],
+                )
+            )
         return running
 
     def _run_until_ready(self, command: str) -> tuple[int, str]:
@@ -295,8 +325,14 @@ class Terminal(contextlib.ExitStack):
     def _start(self, words: list[str], environment: dict[str, str]) -> Running:
         descriptor, path = tempfile.mkstemp(dir=self.folder)
         with open(descriptor, "wb") as output:
-            process = subprocess.Popen(words, cwd=self.folder, env=environment,
-                                       stdin=subprocess.DEVNULL, stdout=output, stderr=output)
+            process = subprocess.Popen(
+                words,
+                cwd=self.folder,
+                env=environment,
+                stdin=subprocess.DEVNULL,
+                stdout=output,
+                stderr=output,
+            )
         running = Running(process, path)
         self.callback(running.stop)
         return running
@@ -306,9 +342,14 @@ class Terminal(contextlib.ExitStack):
         if not self._addresses:
             port = free_row_of_ports()
             self._know([f"{HOST}:{port + place}" for place in range(len(DEFAULTS))])
-        return ["--port", self._addresses.of(DEFAULTS[0]).partition(":")[2],
-                "--web-port", self._addresses.of(_WEB_PLACE).partition(":")[2],
-                "--data", os.path.join(self.folder, _DATA)]
+        return [
+            "--port",
+            self._addresses.of(DEFAULTS[0]).partition(":")[2],
+            "--web-port",
+            self._addresses.of(_WEB_PLACE).partition(":")[2],
+            "--data",
+            os.path.join(self.folder, _DATA),
+        ]
 
     def _serve(self, verb: str, name: str) -> tuple[int, str]:
         """Do what systemd does with the page's unit."""

@@ -8,10 +8,13 @@ import unittest
 from tests.systems.test_oldpython import SCRIPTS
 from tools.processes import ROOT
 
-PROGRAMS = [*([script] for script in SCRIPTS), ["tools/exactlyonceworker.py"],
-            ["-m", "raftnet.zatt.zattd"],
-            *(["-m", "raftnet", *words] for words in ([], ["cluster"], ["node"], ["web"]))]
-OVERVIEWS = (["mqclient.py"], ["-m", "raftnet"])        # each of their commands has examples
+PROGRAMS = [
+    *([script] for script in SCRIPTS),
+    ["tools/exactlyonceworker.py"],
+    ["-m", "raftnet.zatt.zattd"],
+    *(["-m", "raftnet", *words] for words in ([], ["cluster"], ["node"], ["web"])),
+]
+OVERVIEWS = (["mqclient.py"], ["-m", "raftnet"])  # each of their commands has examples
 
 
 class Help(unittest.TestCase):
@@ -19,9 +22,15 @@ class Help(unittest.TestCase):
         for program in PROGRAMS:
             with self.subTest(program):
                 text = subprocess.run(
-                    [sys.executable, *program, "--help"], cwd=ROOT, timeout=60, check=True,
-                    env=os.environ | {"COLUMNS": "80"}, stdin=subprocess.DEVNULL,
-                    capture_output=True, text=True).stdout
+                    [sys.executable, *program, "--help"],
+                    cwd=ROOT,
+                    timeout=60,
+                    check=True,
+                    env=os.environ | {"COLUMNS": "80"},
+                    stdin=subprocess.DEVNULL,
+                    capture_output=True,
+                    text=True,
+                ).stdout
                 self.assertIn("usage: ", text)
                 self.assertEqual([line for line in text.splitlines() if len(line) > 80], [])
                 if program not in OVERVIEWS:

@@ -14,8 +14,14 @@ from tools.processes import ROOT
 setUpModule = forks.instead_of_starts
 
 MANUAL = "raftnet/docs"
-PAGES = ["README.md", *(f"{MANUAL}/{name}" for name in sorted(
-    glob.glob("**/*.md", root_dir=f"{ROOT}/{MANUAL}", recursive=True)) if name not in DOCUMENTS)]
+PAGES = [
+    "README.md",
+    *(
+        f"{MANUAL}/{name}"
+        for name in sorted(glob.glob("**/*.md", root_dir=f"{ROOT}/{MANUAL}", recursive=True))
+        if name not in DOCUMENTS
+    ),
+]
 
 
 class Pages(unittest.TestCase):
@@ -32,12 +38,13 @@ class Pages(unittest.TestCase):
                 if program and shutil.which(program) is None:
                     missing.add(program)
                     if program == "openssl":
-                        break       # the rest of the page needs the secret
+                        break  # the rest of the page needs the secret
                 else:
                     terminal.read(block)
         if missing:
-            self.skipTest(f"all but the examples with {', '.join(sorted(missing))}, which this "
-                          "machine lacks")
+            self.skipTest(
+                f"all but the examples with {', '.join(sorted(missing))}, which this machine lacks"
+            )
 
 
 for _page in PAGES:

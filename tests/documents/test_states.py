@@ -21,7 +21,7 @@ class Watched(Nodes):
         self.changes: set[tuple[str, str]] = set()
         self.said: dict[str, set[str]] = {role: set() for role in ROLES}
         self._roles: dict[Node, str] = {}
-        self._seen: dict[Node, int] = {}        # how many of its lines
+        self._seen: dict[Node, int] = {}  # how many of its lines
 
     def turn(self, node: Node) -> None:
         before = self._roles.get(node, node.state.role_name)
@@ -29,7 +29,7 @@ class Watched(Nodes):
         after = self._roles[node] = node.state.role_name
         if before != after:
             self.changes.add((before, after))
-        self.said[after] |= set(node.lines.lines[self._seen.get(node, 0):])
+        self.said[after] |= set(node.lines.lines[self._seen.get(node, 0) :])
         self._seen[node] = len(node.lines.lines)
 
 
@@ -57,8 +57,9 @@ class States(ReplicaCase):
         nodes.run_until(nodes.settled)
         leader = nodes.serving()
         gone = next(node for node in nodes.alive() if node is not leader)
-        nodes.answer_to(leader, Kind.CHANGE, joining.encode_change(
-            joining.CHANGE_REMOVE, [gone.begin.address]))
+        nodes.answer_to(
+            leader, Kind.CHANGE, joining.encode_change(joining.CHANGE_REMOVE, [gone.begin.address])
+        )
         nodes.run_until(lambda: gone.state.role_name == "removed")
         return nodes
 
@@ -68,5 +69,7 @@ class States(ReplicaCase):
         rows = re.findall(r"^\| `(\w+)` \| `(.+?)` \|", text, re.MULTILINE)
         self.assertEqual({state for state, _ in rows}, set(ROLES))
         for state, line in rows:
-            self.assertTrue(any(comes(said, line) for said in nodes.said[state]),
-                            f"{state}: {line}: {sorted(nodes.said[state])}")
+            self.assertTrue(
+                any(comes(said, line) for said in nodes.said[state]),
+                f"{state}: {line}: {sorted(nodes.said[state])}",
+            )

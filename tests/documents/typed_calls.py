@@ -30,14 +30,14 @@ def blocking(client: Client) -> Description:
     assert_type(queue.enqueue_batch(json=[1], dedup=[7])[0], int)
     assert_type(queue.enqueue_many(json=[{}], group=7), list[int])
     queue.submit("a", delay_s=DUE, dedup=uuid4(), group=7)
-    queue.enqueue("a", ttl_s=DUE)       # type: ignore[arg-type]
+    queue.enqueue("a", ttl_s=DUE)  # type: ignore[arg-type]
     queue.configure(**queue.describe().settings.by_name())
     for message in queue.consume():
         assert_type(message, LeasedMessage)
         assert_type(message.client, Client)
         message.nack(DUE)
     print(queue.describe().settings["ttl"], Retry(DUE))
-    print(raftnet.Clint)                # type: ignore[attr-defined]
+    print(raftnet.Clint)  # type: ignore[attr-defined]
     return queue.describe()
 
 

@@ -35,11 +35,20 @@ class HistoryTest(BrowserShopCase):
     def add_later_orders(self, left_out):
         """Record a mail for each order number, so that many numbers contain the searched one."""
         ended_ms = round(1000 * time.time())
-        records = [record(1_000_000 + order, order, task="mail", ended_ms=ended_ms + order // 50,
-                          sent_ms=ended_ms - order % 997, duration_us=order % 4999)
-                   for order in range(RECORDS + 1) if order != left_out]
+        records = [
+            record(
+                1_000_000 + order,
+                order,
+                task="mail",
+                ended_ms=ended_ms + order // 50,
+                sent_ms=ended_ms - order % 997,
+                duration_us=order % 4999,
+            )
+            for order in range(RECORDS + 1)
+            if order != left_out
+        ]
         for start in range(0, RECORDS, BATCH_RECORDS):
-            append(self.client, records[start:start + BATCH_RECORDS])
+            append(self.client, records[start : start + BATCH_RECORDS])
 
     def search(self, text):
         self.page.click("text=Overview")

@@ -14,9 +14,20 @@ NOW_MS = round(1000 * time.time())
 def record(job_id, *args, task="ship", **fields):
     """Return the record of a call that has just succeeded."""
     message = json.dumps({"task": task, "args": args}, ensure_ascii=False)
-    usual = Record(job_id, task, message, len(message), group="", outcome="done", reason="",
-                   attempts=1, pool="host:1", sent_ms=NOW_MS - 5_000, ended_ms=NOW_MS,
-                   duration_us=1_500)
+    usual = Record(
+        job_id,
+        task,
+        message,
+        len(message),
+        group="",
+        outcome="done",
+        reason="",
+        attempts=1,
+        pool="host:1",
+        sent_ms=NOW_MS - 5_000,
+        ended_ms=NOW_MS,
+        duration_us=1_500,
+    )
     return usual._replace(**fields)
 
 
@@ -27,8 +38,12 @@ def append(client, *batches, queue="shop", kept_ms=WEEK_MS):
 
 
 def search(client, queue="shop", limit=1_000_000, after=None, requests_max=None, **query):
-    return perform(client, lambda _: historysearch.search(
-        queue, historysearch.Query(**query), limit, after, requests_max=requests_max))
+    return perform(
+        client,
+        lambda _: historysearch.search(
+            queue, historysearch.Query(**query), limit, after, requests_max=requests_max
+        ),
+    )
 
 
 def found_records(client, queue="shop", **query):

@@ -18,8 +18,9 @@ class InspectTest(HistoryCase):
         append(self.client, [record(7, 4711), record(8, 4712)])
         status, out, err = self.inspect("--find", "4711")
         self.assertEqual((status, out), (3, ""))
-        self.assertRegex(err,
-                         r"7 +done +task ship +attempts 1 +ended .* took 2 ms +by host:1 .*4711")
+        self.assertRegex(
+            err, r"7 +done +task ship +attempts 1 +ended .* took 2 ms +by host:1 .*4711"
+        )
         self.assertNotRegex(err, "4712|no finished job")
         self.assertEqual(self.inspect("--find", "4711", "--json")[:2], (3, "[]\n"))
 
@@ -28,21 +29,30 @@ class InspectTest(HistoryCase):
         append(self.client, [record(7, steps=steps, steps_omitted=3)])
         status, shown = self.run_on_terminal("inspect", "-q", "shop", "--id", "7")
         self.assertEqual(status, 3)
-        self.assertRegex(shown, r"\n7 +done .*\n +3 earlier steps not shown\n"
-                                r".* gather +mails +done +1 s +2 children\n")
+        self.assertRegex(
+            shown,
+            r"\n7 +done .*\n +3 earlier steps not shown\n"
+            r".* gather +mails +done +1 s +2 children\n",
+        )
         status, out, _ = self.inspect("--id", "7", "--state", "finished", "--json")
         (job,) = json.loads(out)
-        self.assertEqual((status, job["outcome"], job["ended"], job["steps"][0]["count"]),
-                         (0, "done", NOW_MS / 1000, 2))
+        self.assertEqual(
+            (status, job["outcome"], job["ended"], job["steps"][0]["count"]),
+            (0, "done", NOW_MS / 1000, 2),
+        )
 
     def test_an_empty_search_explains_the_history(self):
         searches = [("--find", "4711"), ("--id", "9"), ("--state", "finished", "--find", "4711")]
         for words in searches:
-            self.assertIn("is off or empty: to record finished jobs, run the pools with --history",
-                          self.inspect(*words)[2])
+            self.assertIn(
+                "is off or empty: to record finished jobs, run the pools with --history",
+                self.inspect(*words)[2],
+            )
         day_ms = 86_400_000
-        append(self.client, [record(1, ended_ms=NOW_MS - 3 * day_ms),
-                             record(2, ended_ms=NOW_MS - day_ms)])
+        append(
+            self.client,
+            [record(1, ended_ms=NOW_MS - 3 * day_ms), record(2, ended_ms=NOW_MS - day_ms)],
+        )
         for words in searches:
             status, _, err = self.inspect(*words)
             self.assertEqual(status, 3)
@@ -50,7 +60,7 @@ class InspectTest(HistoryCase):
 
     def test_a_search_says_which_part_of_a_job_it_covers(self):
         covered = f"covers only the first {MESSAGE_BYTES} bytes of each message, the task's name"
-        self.assertNotIn(covered, self.inspect("--find", "4711")[2])    # there is no history
+        self.assertNotIn(covered, self.inspect("--find", "4711")[2])  # there is no history
         append(self.client, [record(7, 4711), record(8, 4711)])
         finished = ("--state", "finished")
         for options in ((), finished, (*finished, "--json"), (*finished, "-n", "1")):
@@ -76,11 +86,31 @@ class InspectTest(HistoryCase):
         self.assertEqual(self.inspect("--state", "finished", "--after", "7")[0], 2)
 
     def test_users_text_stays_text(self):
-        append(self.client, [record(
-            7, task=HOSTILE, message=HOSTILE, group=HOSTILE, reason=HOSTILE, pool=HOSTILE,
-            steps=[Step("step", HOSTILE, "done", None, None, 0)])])
-        words = ("inspect", "-q", "shop", "--state", "finished", "--id", "7",
-                 "-s", self.leader.address)
+        append(
+            self.client,
+            [
+                record(
+                    7,
+                    task=HOSTILE,
+                    message=HOSTILE,
+                    group=HOSTILE,
+                    reason=HOSTILE,
+                    pool=HOSTILE,
+                    steps=[Step("step", HOSTILE, "done", None, None, 0)],
+                )
+            ],
+        )
+        words = (
+            "inspect",
+            "-q",
+            "shop",
+            "--state",
+            "finished",
+            "--id",
+            "7",
+            "-s",
+            self.leader.address,
+        )
         for shown in (self.run_on_terminal(*words)[1], self.run_words(*words)[1]):
             self.assertEqual(shown.count("\n"), 3)
             self.assertNotRegex(shown, "[\x1b\r\x9b\u202e]")

@@ -35,9 +35,22 @@ class MemoryTest(unittest.TestCase):
 
     def run_pool(self, queue, *options):
         """Run the jobs of a queue, and return the pool's warnings."""
-        pool = launch.start(self, self.addresses, "work", "tests.workers.jobs:run", "-q", queue,
-                            "--burst", "--processes", "1", "--history", "7d", *options,
-                            stderr=subprocess.PIPE, text=True)
+        pool = launch.start(
+            self,
+            self.addresses,
+            "work",
+            "tests.workers.jobs:run",
+            "-q",
+            queue,
+            "--burst",
+            "--processes",
+            "1",
+            "--history",
+            "7d",
+            *options,
+            stderr=subprocess.PIPE,
+            text=True,
+        )
         _, log = pool.communicate(timeout=LIMIT_S)
         self.assertEqual(pool.returncode, 0)
         self.assertEqual(log.count("attempt 1, "), 20)

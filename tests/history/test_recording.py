@@ -32,9 +32,10 @@ class AppTest(PoolCase):
         workflow = orders.ship.enqueue(4711)
         failed_workflow = orders.give_up.enqueue(values.STEPS_MAX + 2)
         hanging = orders.hang.enqueue()
-        self.client.kv["shop/held/" + 20 * "a"] = "[0, 1]"      # it was never committed
+        self.client.kv["shop/held/" + 20 * "a"] = "[0, 1]"  # it was never committed
         rolled_back = self.client.queue("shop").enqueue(
-            json={"task": "mail", "args": [1], "parent": "shop/held/" + 20 * "a"})
+            json={"task": "mail", "args": [1], "parent": "shop/held/" + 20 * "a"}
+        )
         self.start_pool(APP, ["shop"], history_s="7d")
         self.until(lambda: hanging.progress().value, "the job hangs")
         hanging.cancel(running=True)
@@ -48,19 +49,30 @@ class AppTest(PoolCase):
             workflow.id: ("ship", "done", "", 1),
             failed_workflow.id: ("give_up", "failed", "given up", 1),
             hanging.id: ("hang", "cancelled", "", 1),
-            rolled_back: ("mail", "skipped", "", 1)}
+            rolled_back: ("mail", "skipped", "", 1),
+        }
         for job_id, fields in expected.items():
             each = records[job_id]
             self.assertEqual((each.task, each.outcome, each.reason, each.attempts), fields)
             self.assertTrue(each.pool.endswith(f":{os.getpid()}"))
             self.assertTrue(began_ms < each.ended_ms - each.duration_us / 1000 < 1000 * time.time())
         self.assertEqual((len(records[done.id].message), records[done.id].group), (300, "ada"))
-        self.assertEqual([step[:3] for step in records[workflow.id].steps], [
-            ("step", "charge", "done"), ("sleep", "cool down", "done"),
-            ("gather", "mails", "done"), ("step", "pack", "done")])
-        self.assertTrue(all(step.started > began_ms / 1000 and step.seconds >= 0
-                            for step in records[workflow.id].steps))
-        self.assertNotIn("card", repr(records))      # the result of a step
+        self.assertEqual(
+            [step[:3] for step in records[workflow.id].steps],
+            [
+                ("step", "charge", "done"),
+                ("sleep", "cool down", "done"),
+                ("gather", "mails", "done"),
+                ("step", "pack", "done"),
+            ],
+        )
+        self.assertTrue(
+            all(
+                step.started > began_ms / 1000 and step.seconds >= 0
+                for step in records[workflow.id].steps
+            )
+        )
+        self.assertNotIn("card", repr(records))  # the result of a step
         self.assertEqual([step.name for step in records[hanging.id].steps], ["begin"])
         long_record = records[failed_workflow.id]
         self.assertEqual((len(long_record.steps), long_record.steps_omitted), (values.STEPS_MAX, 2))
@@ -76,8 +88,17 @@ class FunctionTest(PoolCase):
     def test_a_pool_writes_its_last_records_in_one_request(self):
         self.enterContext(mock.patch.object(history, "INTERVAL_S", 3600))
         self.queue.enqueue_batch(["nothing"] * 2000)
-        status, _, _ = self.run_words("work", "tests.workers.jobs:run", "-q", "jobs", "--burst",
-                                      "--processes=1", "--prefetch=50", "--history=2h", "--quiet")
+        status, _, _ = self.run_words(
+            "work",
+            "tests.workers.jobs:run",
+            "-q",
+            "jobs",
+            "--burst",
+            "--processes=1",
+            "--prefetch=50",
+            "--history=2h",
+            "--quiet",
+        )
         self.assertEqual(status, 0)
         self.assertCountEqual(found_ids(self.client, "jobs"), range(1, 2001))
         self.assertEqual(sum(b"history" in body for body in self.cluster.bodies), 1)
@@ -90,7 +111,8 @@ class FunctionTest(PoolCase):
 
         def enqueue():
             return self.queue.enqueue_batch(
-                [f"evaluate '{chance.randbytes(100).hex()}'" for _ in range(1000)])
+                [f"evaluate '{chance.randbytes(100).hex()}'" for _ in range(1000)]
+            )
 
         options = {"history_s": "7d", "history_size": 200_000, "prefetch": 50}
         enqueue()
@@ -129,17 +151,24 @@ class FunctionTest(PoolCase):
 
     def test_the_attributes_of_sqs_do_not_displace_the_body(self):
         attributes = {"padding": envelope.Attribute("String", "x" * 500)}
-        self.burst(envelope.wrap(envelope.Contents(b"order 123", attributes)),
-                   function="nothing", history_s="7d")
+        self.burst(
+            envelope.wrap(envelope.Contents(b"order 123", attributes)),
+            function="nothing",
+            history_s="7d",
+        )
         (found,) = found_records(self.client, "jobs", find="123")
         self.assertEqual((found.message, found.size), ("order 123", 9))
 
     def test_wrong_options(self):
-        wrong = [({"history_s": 0}, "above 0"), ({"history_s": "366d"}, "maximum"),
-                 ({"history_s": True}, "history_s must be"), ({"history_size": "1M"}, "is off"),
-                 ({"history_s": 60, "history_size": "1K"}, "at least 1M"),
-                 ({"history_s": 60, "history_size": 1e9}, "number of bytes"),
-                 ({"history_s": 60, "history_size": "much"}, "size")]
+        wrong = [
+            ({"history_s": 0}, "above 0"),
+            ({"history_s": "366d"}, "maximum"),
+            ({"history_s": True}, "history_s must be"),
+            ({"history_size": "1M"}, "is off"),
+            ({"history_s": 60, "history_size": "1K"}, "at least 1M"),
+            ({"history_s": 60, "history_size": 1e9}, "number of bytes"),
+            ({"history_s": 60, "history_size": "much"}, "size"),
+        ]
         for options, text in wrong:
             with self.assertRaisesRegex(MalformedError, text):
                 WorkerPool(self.queue, "tests.workers.jobs:run", **options)

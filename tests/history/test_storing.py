@@ -43,11 +43,31 @@ def large_batch(first_id):
 class AppendingTest(HistoryCase):
     def test_the_stored_format(self):
         value = encode_batch([record(7, 4711, sent_ms=1, ended_ms=2)], kept_ms=3)
-        self.assertEqual(value[:HEADER_BYTES].hex(), "01" + "".join(
-            f"{number:016x}" for number in (2, 2, 7, 7, 3)))
-        self.assertEqual(json.loads(zlib.decompress(value[HEADER_BYTES:])), [[
-            7, "ship", '{"task": "ship", "args": [4711]}', 32, "", "done", "", 1, "host:1", 1, 2,
-            1500, [], 0]])
+        self.assertEqual(
+            value[:HEADER_BYTES].hex(),
+            "01" + "".join(f"{number:016x}" for number in (2, 2, 7, 7, 3)),
+        )
+        self.assertEqual(
+            json.loads(zlib.decompress(value[HEADER_BYTES:])),
+            [
+                [
+                    7,
+                    "ship",
+                    '{"task": "ship", "args": [4711]}',
+                    32,
+                    "",
+                    "done",
+                    "",
+                    1,
+                    "host:1",
+                    1,
+                    2,
+                    1500,
+                    [],
+                    0,
+                ]
+            ],
+        )
         self.assertEqual(key_of("shop", 16), "shop/raftnet.history/ffffffffffef")
 
     def test_small_batches_share_a_key(self):
@@ -66,6 +86,7 @@ class AppendingTest(HistoryCase):
     def test_a_pool_that_was_slower_overwrites_nothing(self):
         check_room = history._check_room
         for other_batch in ([record(1)], [record(2)], large_batch(100), large_batch(200)):
+
             def let_other_pool_append(caller, queue, batch=other_batch):
                 with mock.patch.object(history, "_check_room", check_room):
                     append(self.client, batch)
@@ -73,8 +94,9 @@ class AppendingTest(HistoryCase):
 
             with mock.patch.object(history, "_check_room", let_other_pool_append):
                 append(self.client, [record(1000 + other_batch[0].id)])
-        self.assertCountEqual(found_ids(self.client),
-                              [1, 2, *range(100, 300), 1001, 1002, 1100, 1200])
+        self.assertCountEqual(
+            found_ids(self.client), [1, 2, *range(100, 300), 1001, 1002, 1100, 1200]
+        )
 
     def test_trimming_keeps_the_newest_batches_and_foreign_keys(self):
         foreign_keys = [b"shop/raftnet.history/!", b"shop/raftnet.history/zzz"]
@@ -91,23 +113,45 @@ class AppendingTest(HistoryCase):
 
 class SearchingTest(HistoryCase):
     def test_each_condition(self):
-        append(self.client, [
-            record(1, 4711),
-            record(2, 'Zoë "Z" \\ \n', task="ship_all"),
-            record(3, "ship", task="mail", group="ada"),
-            record(4711, outcome="failed", reason="KeyError: 'VAT'"),
-            record(5, task="", message="\udcff\x00raw")])
+        append(
+            self.client,
+            [
+                record(1, 4711),
+                record(2, 'Zoë "Z" \\ \n', task="ship_all"),
+                record(3, "ship", task="mail", group="ada"),
+                record(4711, outcome="failed", reason="KeyError: 'VAT'"),
+                record(5, task="", message="\udcff\x00raw"),
+            ],
+        )
         expected = [
-            ({"find": "4711"}, [1]), ({"id": 4711}, [4711]), ({"id": 4}, []),
-            ({"find": "zoë"}, [2]), ({"find": '\\"z\\" \\\\ \\n'}, [2]), ({"find": "vat"}, [4711]),
-            ({"find": "\udcff\x00R"}, [5]), ({"task": "ship"}, [4711, 1]), ({"group": "ada"}, [3]),
-            ({"find": "host:1"}, []), ({"find": "done"}, []), ({"task": "ship", "find": "z"}, [])]
+            ({"find": "4711"}, [1]),
+            ({"id": 4711}, [4711]),
+            ({"id": 4}, []),
+            ({"find": "zoë"}, [2]),
+            ({"find": '\\"z\\" \\\\ \\n'}, [2]),
+            ({"find": "vat"}, [4711]),
+            ({"find": "\udcff\x00R"}, [5]),
+            ({"task": "ship"}, [4711, 1]),
+            ({"group": "ada"}, [3]),
+            ({"find": "host:1"}, []),
+            ({"find": "done"}, []),
+            ({"task": "ship", "find": "z"}, []),
+        ]
         for query, ids in expected:
             self.assertEqual(found_ids(self.client, **query), ids, query)
 
     def test_a_number_matches_only_as_a_whole(self):
-        texts = ["123", "1234", "5123", "order-123.pdf", "order-1230", "\x01123", "12 123",
-                 "ORD-00123", "10123"]
+        texts = [
+            "123",
+            "1234",
+            "5123",
+            "order-123.pdf",
+            "order-1230",
+            "\x01123",
+            "12 123",
+            "ORD-00123",
+            "10123",
+        ]
         append(self.client, *([record(job_id, message=text)] for job_id, text in enumerate(texts)))
         self.assertEqual(found_ids(self.client, find="123"), [7, 6, 5, 3, 0])
         self.assertEqual(found_ids(self.client, find="Order-123"), [4, 3])
@@ -119,16 +163,22 @@ class SearchingTest(HistoryCase):
         self.assertEqual(read_page.call_count, 1)
 
     def test_pages_of_any_size_have_each_match_once(self):
-        append(self.client, *([record(10 * batch + number, "abc"[number]) for number in range(3)]
-                              for batch in range(1, 121)))
+        append(
+            self.client,
+            *(
+                [record(10 * batch + number, "abc"[number]) for number in range(3)]
+                for batch in range(1, 121)
+            ),
+        )
         expected = found_ids(self.client, find='"b"')
         self.assertEqual(len(expected), 120)
         for limit, requests_max in ((7, None), (50, 1), (1000, 1), (120, None)):
             ids = []
             after = None
             while True:
-                found = search(self.client, find='"b"', limit=limit, after=after,
-                               requests_max=requests_max)
+                found = search(
+                    self.client, find='"b"', limit=limit, after=after, requests_max=requests_max
+                )
                 ids += [match.record.id for match in found.matches]
                 if found.after is None:
                     break
@@ -159,14 +209,25 @@ class SearchingTest(HistoryCase):
         header = value[:HEADER_BYTES]
         append(self.client, [record(1)])
         chance = random.Random(1)
-        values = [b"", value[:9], value[:-9], b"\x02" + value[1:], b"\x01" + b"\xff" * 99,
-                  header + zlib.compress(b"[" * 10**7), header + zlib.compress(b'{"a": 1}')]
+        values = [
+            b"",
+            value[:9],
+            value[:-9],
+            b"\x02" + value[1:],
+            b"\x01" + b"\xff" * 99,
+            header + zlib.compress(b"[" * 10**7),
+            header + zlib.compress(b'{"a": 1}'),
+        ]
         for _ in range(300):
             rows = json.loads(text_of(value))
             damage(rows, chance)
             values.append(header + zlib.compress(json.dumps(rows).encode()))
-        self.client.execute([{"put": key_of("shop", 1000 * number), "value": each}
-                             for number, each in enumerate(values, 1)])
+        self.client.execute(
+            [
+                {"put": key_of("shop", 1000 * number), "value": each}
+                for number, each in enumerate(values, 1)
+            ]
+        )
         *survivors, oldest = found_records(self.client)
         self.assertEqual(oldest.id, 1)
         self.assertLess(len(survivors), 150)

@@ -24,8 +24,17 @@ class TokensTest(ShopCase):
         self.pool("--history", "7d", target="tests.history.orders:app")
 
         def found(queue):
-            done = launch.mqclient(self.servers, "inspect", "-q", queue, "--state", "finished",
-                                   "--find", "4711", "--json")
+            done = launch.mqclient(
+                self.servers,
+                "inspect",
+                "-q",
+                queue,
+                "--state",
+                "finished",
+                "--find",
+                "4711",
+                "--json",
+            )
             return [job["task"] for job in json.loads(done.stdout)]
 
         self.servers = [reader]

@@ -17,10 +17,16 @@ from tools.processes import HOST, wait_until
 
 SENDERS = ("send_by_client", "send_by_app", "send_by_django", "send_by_celery")
 WSGI_ACTIONS = (*SENDERS, "read", "read_by_consume", "lock")
-ASGI_ACTIONS = (*WSGI_ACTIONS, "send_by_async_client", "send_by_async_app", "send_by_async_django",
-                "read_async", "lock_async")
+ASGI_ACTIONS = (
+    *WSGI_ACTIONS,
+    "send_by_async_client",
+    "send_by_async_app",
+    "send_by_async_django",
+    "read_async",
+    "lock_async",
+)
 THREADS = 12
-ROUND = 200         # the least number of requests before, between and after faults
+ROUND = 200  # the least number of requests before, between and after faults
 
 
 class Answer(NamedTuple):
@@ -32,7 +38,7 @@ class Answer(NamedTuple):
     ended_at: float
     result: Any = None
     error: str | None = None
-    pid: int | None = None          # None if the host did not answer
+    pid: int | None = None  # None if the host did not answer
     import_mark: str | None = None
     holds_inherited_lock: bool = False
 

@@ -48,13 +48,17 @@ MARK = re.compile(r"mark-[\w-]+")
 
 def install(folder, commit):
     """Put the application into the folder, and raftnet beside it."""
-    shutil.copytree(Path(__file__).with_name("application"), folder, dirs_exist_ok=True,
-                    ignore=shutil.ignore_patterns("__*"))
+    shutil.copytree(
+        Path(__file__).with_name("application"),
+        folder,
+        dirs_exist_ok=True,
+        ignore=shutil.ignore_patterns("__*"),
+    )
     options = ("install", "--no-compile", "--target", folder)
     if commit is not None:
         pip(sys.executable, *options, f"git+file://{ROOT}@{commit}")
         return
-    with tempfile.TemporaryDirectory() as copy:     # another check may be building in the checkout
+    with tempfile.TemporaryDirectory() as copy:  # another check may be building in the checkout
         subprocess.run(["cp", "-R", *SOURCE, copy], cwd=ROOT, check=True)
         pip(sys.executable, *options, copy)
 
@@ -87,14 +91,25 @@ def cluster_of(kind):
 def serving(host, folder, variables, log):
     """Start the host, and yield its port."""
     (port,) = free_ports(1)
-    command = host.command.format(port=port, workers=WORKERS, folder=folder,
-                                  libraries=sysconfig.get_path("purelib"))
-    with subprocess.Popen(shlex.split(command), cwd=folder, stdin=subprocess.PIPE, stdout=log,
-                          stderr=log, env=environment() | variables, start_new_session=True,
-                          preexec_fn=die_with_parent) as process:       # noqa: PLW1509
+    command = host.command.format(
+        port=port, workers=WORKERS, folder=folder, libraries=sysconfig.get_path("purelib")
+    )
+    with subprocess.Popen(
+        shlex.split(command),
+        cwd=folder,
+        stdin=subprocess.PIPE,
+        stdout=log,
+        stderr=log,
+        env=environment() | variables,
+        start_new_session=True,
+        preexec_fn=die_with_parent,  # noqa: PLW1509
+    ) as process:
         try:
-            wait_until(lambda: port_is_taken(f"{HOST}:{port}") or process.poll(), WAIT_S,
-                       "the host listens")
+            wait_until(
+                lambda: port_is_taken(f"{HOST}:{port}") or process.poll(),
+                WAIT_S,
+                "the host listens",
+            )
             if process.returncode:
                 raise RaftnetError(f"the host has exited with status {process.returncode}")
             yield port
@@ -138,8 +153,10 @@ def take_stored(operator):
 
 def run(host, kind, folder, log):
     """Yield the problems of one host with one kind of cluster."""
-    with (cluster_of(kind) as (cluster, operator, variables),
-          serving(host, folder, variables, log) as port):
+    with (
+        cluster_of(kind) as (cluster, operator, variables),
+        serving(host, folder, variables, log) as port,
+    ):
         injections, faults = [], []
         if kind == FAILOVER:
             injections += [lambda: kill_leader(cluster)] * KILLS
@@ -173,7 +190,7 @@ def passes(name, kind, folder):
     output = path.read_text("utf-8", "replace")
     if "Traceback" in output:
         problems.append("the host has logged a traceback")
-        print(*output[output.index("Traceback"):].splitlines()[:LOG_LINES], sep="\n")
+        print(*output[output.index("Traceback") :].splitlines()[:LOG_LINES], sep="\n")
     elif problems:
         print(*output.splitlines()[-LOG_LINES:], sep="\n")
     for problem in problems:
@@ -185,20 +202,25 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("hosts", nargs="+", choices=HOSTS, metavar="HOST", help=", ".join(HOSTS))
     parser.add_argument("--commit", help="install this commit instead of the working tree")
-    parser.add_argument("--cluster", action="append", choices=(PLAIN, SECURED, FAILOVER),
-                        help="one node; two shards with a secret and a prefixed token; or three "
-                             "nodes whose leader is killed (default: each in turn)")
+    parser.add_argument(
+        "--cluster",
+        action="append",
+        choices=(PLAIN, SECURED, FAILOVER),
+        help="one node; two shards with a secret and a prefixed token; or three "
+        "nodes whose leader is killed (default: each in turn)",
+    )
     arguments = parser.parse_args()
     sys.stdout.reconfigure(line_buffering=True)
-    signal.signal(signal.SIGTERM, signal.default_int_handler)       # stop the host then too
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # stop the host then too
     results = []
     with tempfile.TemporaryDirectory(prefix="raftnet-") as folder:
         install(folder, arguments.commit)
-        os.chmod(folder, 0o755)         # Apache's workers never run as root
+        os.chmod(folder, 0o755)  # Apache's workers never run as root
         for name in arguments.hosts:
             if HOSTS[name].build:
-                subprocess.run(shlex.split(HOSTS[name].build), cwd=folder, env=environment(),
-                               check=True)
+                subprocess.run(
+                    shlex.split(HOSTS[name].build), cwd=folder, env=environment(), check=True
+                )
             for kind in arguments.cluster or (PLAIN, SECURED, FAILOVER):
                 results.append(passes(name, kind, folder))
     return 0 if all(results) else 1

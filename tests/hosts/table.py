@@ -10,51 +10,68 @@ WORKERS = 3
 
 
 class Host(NamedTuple):
-    command: str                # with the fields {port}, {workers}, {folder} and {libraries}
-    preloads: bool = False      # it imports the application once, and then forks its workers
+    command: str  # with the fields {port}, {workers}, {folder} and {libraries}
+    preloads: bool = False  # it imports the application once, and then forks its workers
     is_asgi: bool = False
     kills_hung_workers: bool = False
-    build: str = ""             # a command that runs once, before the first start
+    build: str = ""  # a command that runs once, before the first start
 
 
-_UWSGI = ("--master --processes {workers} --http-socket 127.0.0.1:{port} --module shop:wsgi "
-          "--need-app --die-on-term --disable-logging")
-_GUNICORN = ("gunicorn shop:wsgi --preload --workers {workers} --bind 127.0.0.1:{port} "
-             "--timeout 120 --no-control-socket")
+_UWSGI = (
+    "--master --processes {workers} --http-socket 127.0.0.1:{port} --module shop:wsgi "
+    "--need-app --die-on-term --disable-logging"
+)
+_GUNICORN = (
+    "gunicorn shop:wsgi --preload --workers {workers} --bind 127.0.0.1:{port} "
+    "--timeout 120 --no-control-socket"
+)
 _GRANIAN = "granian --workers {workers} --host 127.0.0.1 --port {port}"
-_APACHE = ("apache2 -DFOREGROUND -d {folder} -f httpd.conf -C 'Define FOLDER {folder}' "
-           "-C 'Define PORT {port}' -C 'Define WORKERS {workers}' "
-           "-C 'Define LIBRARIES {libraries}'")
+_APACHE = (
+    "apache2 -DFOREGROUND -d {folder} -f httpd.conf -C 'Define FOLDER {folder}' "
+    "-C 'Define PORT {port}' -C 'Define WORKERS {workers}' "
+    "-C 'Define LIBRARIES {libraries}'"
+)
 
 HOSTS = {
     # pyuwsgi is uWSGI as a wheel. Its forks run no handlers of os.register_at_fork either.
     "uwsgi": Host(f"pyuwsgi {_UWSGI}", preloads=True),
     "uwsgi-threads": Host(f"pyuwsgi {_UWSGI} --threads 4", preloads=True),
-    "uwsgi-harakiri": Host(f"pyuwsgi {_UWSGI} --harakiri 120", preloads=True,
-                           kills_hung_workers=True),
+    "uwsgi-harakiri": Host(
+        f"pyuwsgi {_UWSGI} --harakiri 120", preloads=True, kills_hung_workers=True
+    ),
     "uwsgi-lazy": Host(f"pyuwsgi {_UWSGI} --lazy-apps"),
-    "uwsgi-lazy-harakiri": Host(f"pyuwsgi {_UWSGI} --lazy-apps --harakiri 120",
-                                kills_hung_workers=True),
-    "uwsgi-debian": Host(f"uwsgi_python3 {_UWSGI} --enable-threads --pythonpath {{libraries}}",
-                         preloads=True),
+    "uwsgi-lazy-harakiri": Host(
+        f"pyuwsgi {_UWSGI} --lazy-apps --harakiri 120", kills_hung_workers=True
+    ),
+    "uwsgi-debian": Host(
+        f"uwsgi_python3 {_UWSGI} --enable-threads --pythonpath {{libraries}}", preloads=True
+    ),
     "gunicorn-sync": Host(_GUNICORN, preloads=True),
     "gunicorn-gthread": Host(f"{_GUNICORN} --threads 4", preloads=True),
     # gunicorn applies gevent's monkey patch after the fork, unless its configuration does so.
     "gunicorn-gevent": Host(f"{_GUNICORN} --worker-class gevent", preloads=True),
-    "gunicorn-gevent-early": Host(f"{_GUNICORN} --worker-class gevent --config monkeypatch.py",
-                                  preloads=True),
-    "uvicorn": Host("uvicorn asyncshop:asgi --loop uvloop --workers {workers} --host 127.0.0.1 "
-                    "--port {port} --lifespan off --no-access-log "
-                    "--timeout-worker-healthcheck 120", is_asgi=True),
+    "gunicorn-gevent-early": Host(
+        f"{_GUNICORN} --worker-class gevent --config monkeypatch.py", preloads=True
+    ),
+    "uvicorn": Host(
+        "uvicorn asyncshop:asgi --loop uvloop --workers {workers} --host 127.0.0.1 "
+        "--port {port} --lifespan off --no-access-log "
+        "--timeout-worker-healthcheck 120",
+        is_asgi=True,
+    ),
     "granian-wsgi": Host(f"{_GRANIAN} --interface wsgi --blocking-threads 4 shop:wsgi"),
-    "granian-asgi": Host(f"{_GRANIAN} --interface asginl --loop uvloop asyncshop:asgi",
-                         is_asgi=True),
-    "mod_wsgi": Host(_APACHE),      # by default, the application runs in a subinterpreter
+    "granian-asgi": Host(
+        f"{_GRANIAN} --interface asginl --loop uvloop asyncshop:asgi", is_asgi=True
+    ),
+    "mod_wsgi": Host(_APACHE),  # by default, the application runs in a subinterpreter
     "mod_wsgi-global": Host(f"{_APACHE} -DMAIN_INTERPRETER"),
     "double-fork": Host("python daemon.py {port} {workers}", preloads=True),
-    "pyinstaller": Host("dist/daemon/daemon {port} {workers}", preloads=True,
-                        build="pyinstaller daemon.py --paths . --log-level WARN "
-                              "--hidden-import raftnet.tasks.django "
-                              "--collect-submodules celery --collect-submodules kombu "
-                              "--collect-submodules django_tasks --copy-metadata django-tasks"),
+    "pyinstaller": Host(
+        "dist/daemon/daemon {port} {workers}",
+        preloads=True,
+        build="pyinstaller daemon.py --paths . --log-level WARN "
+        "--hidden-import raftnet.tasks.django "
+        "--collect-submodules celery --collect-submodules kombu "
+        "--collect-submodules django_tasks --copy-metadata django-tasks",
+    ),
 }

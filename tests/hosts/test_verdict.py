@@ -12,7 +12,8 @@ IMPORTED = [f"import-{sender}" for sender in SENDERS]
 
 def answer(action, mark="a", **fields):
     return Answer(action, mark, sent_at=1, ended_at=2, pid=7, import_mark="import")._replace(
-        **fields)
+        **fields
+    )
 
 
 def holder(start, end, number):
@@ -24,14 +25,23 @@ class VerdictTest(unittest.TestCase):
         return "\n".join(verdict.problems(HOSTS["uwsgi"], answers, Counter(stored), faults))
 
     def test_right_answers_are_no_problem(self):
-        self.assertEqual(self.problems(answer("send_by_app"), answer("read", result="a"),
-                                       holder(3, 4, 9), holder(1, 2, 8), stored=[*IMPORTED, "a"]),
-                         "")
+        self.assertEqual(
+            self.problems(
+                answer("send_by_app"),
+                answer("read", result="a"),
+                holder(3, 4, 9),
+                holder(1, 2, 8),
+                stored=[*IMPORTED, "a"],
+            ),
+            "",
+        )
 
     def test_a_confirmed_message_must_be_stored(self):
         self.assertIn("1 confirmed messages are lost", self.problems(answer("send_by_app")))
-        self.assertIn("1 confirmed messages are lost",
-                      self.problems(answer("read", result="a"), stored=IMPORTED[1:]))
+        self.assertIn(
+            "1 confirmed messages are lost",
+            self.problems(answer("read", result="a"), stored=IMPORTED[1:]),
+        )
 
     def test_a_request_may_fail_during_a_fault_but_is_never_stored_twice(self):
         failed, faults = answer("send_by_app", error="timeout"), [verdict.Fault(1.5, 3)]
@@ -49,8 +59,9 @@ class VerdictTest(unittest.TestCase):
         self.assertIn("parent's lock", self.problems(answer("keep", holds_inherited_lock=True)))
 
     def test_a_host_that_preloads_must_import_once(self):
-        self.assertIn("after its fork",
-                      self.problems(answer("keep"), answer("keep", import_mark="another")))
+        self.assertIn(
+            "after its fork", self.problems(answer("keep"), answer("keep", import_mark="another"))
+        )
 
 
 if __name__ == "__main__":

@@ -61,7 +61,7 @@ from tests.support.timelimits import at_most
 
 RATIO_MAX = 15
 LENGTHS = (1_000, 10_000, 100_000)
-NEGLIGIBLE_S = 0.000_2      # a shorter time mostly shows the processor's caches
+NEGLIGIBLE_S = 0.000_2  # a shorter time mostly shows the processor's caches
 REFUSALS = (RaftnetError, Problem, ValueError, argparse.ArgumentTypeError, SystemExit)
 ROUTER, PARSER = Router(ROUTES), parsers.build_parser()
 Parser = Callable[[str], object]
@@ -69,8 +69,8 @@ Parser = Callable[[str], object]
 
 def setUpModule():
     """Let glibc keep freed memory. Otherwise only the longer input pays for page faults."""
-    ctypes.CDLL(None).mallopt(-1, 2 ** 30)      # M_TRIM_THRESHOLD
-    ctypes.CDLL(None).mallopt(-3, 2 ** 25)      # M_MMAP_THRESHOLD
+    ctypes.CDLL(None).mallopt(-1, 2**30)  # M_TRIM_THRESHOLD
+    ctypes.CDLL(None).mallopt(-3, 2**25)  # M_MMAP_THRESHOLD
 
 
 def ignore(_: str) -> None:
@@ -99,11 +99,34 @@ def header(name: str, read: Callable[[Request], object]) -> Parser:
 
 
 NUMBERS = ("<1>", "<1>!", "1< 000>!", "1.<1>x", "<1s>", "1< >s", "<1>.5k")
-ADDRESSES = ("<a>:1", "<a:1,>", "<:>", "[<a>", "<a://>", "<,>", "raftnet://<a>@a:1/",
-             "<raftnet://>")
+ADDRESSES = (
+    "<a>:1",
+    "<a:1,>",
+    "<:>",
+    "[<a>",
+    "<a://>",
+    "<,>",
+    "raftnet://<a>@a:1/",
+    "<raftnet://>",
+)
 DOCUMENTS = ('{<"#":1,>"z":1,"z":1}', "[<1.0,>1]", "<[>", "<9>", '"<\\">', "[<,>", "[1,< >]")
-LINES = ("<a>", "<a >", '"<a>"', '"<\\">', 'f("<\\">)', "f('<\\'>)", "f(<“>)", "f(<‘>)", 'f("<é>")',
-         "f(<1,>)", "<f()→>f()", "f<()>", "f(<(>)", "f(<1 >)", "<''>")
+LINES = (
+    "<a>",
+    "<a >",
+    '"<a>"',
+    '"<\\">',
+    'f("<\\">)',
+    "f('<\\'>)",
+    "f(<“>)",
+    "f(<‘>)",
+    'f("<é>")',
+    "f(<1,>)",
+    "<f()→>f()",
+    "f<()>",
+    "f(<(>)",
+    "f(<1 >)",
+    "<''>",
+)
 # fmt: off
 # A parser, and the shapes of its inputs. The part in <> is repeated, and # in it counts up.
 TABLE: dict[str, tuple[Parser, tuple[str, ...]]] = {
@@ -194,8 +217,10 @@ def worst_ratio(parse: Callable[[Any], object], texts: list[Any]) -> float:
     """Return the largest ratio of two neighbours' times. A miss ends the measurement."""
     worst = 0.0
     for short, long in itertools.pairwise(texts):
-        ratios = [cpu_s(parse, long) / max(fmean(cpu_s(parse, short) for _ in range(5)),
-                                           NEGLIGIBLE_S) for _ in range(5)]
+        ratios = [
+            cpu_s(parse, long) / max(fmean(cpu_s(parse, short) for _ in range(5)), NEGLIGIBLE_S)
+            for _ in range(5)
+        ]
         worst = max(worst, median(ratios))
         if worst > RATIO_MAX:
             break
@@ -218,8 +243,11 @@ def expressions() -> Iterator[tuple[str, re.Pattern, str]]:
             elif isinstance(getattr(value, "__self__", None), re.Pattern):
                 yield f"{name}.{key}", value.__self__, value.__name__
         for node in ast.walk(ast.parse(source)):
-            if isinstance(node, ast.Call) and (call := re.fullmatch(
-                    r"re\.(?:(\w*match)|search|sub|split|find\w+)", ast.unparse(node.func))):
+            if isinstance(node, ast.Call) and (
+                call := re.fullmatch(
+                    r"re\.(?:(\w*match)|search|sub|split|find\w+)", ast.unparse(node.func)
+                )
+            ):
                 first = node.args[0]
                 pattern = getattr(first, "value", None) or names.get(getattr(first, "id", ""))
                 if pattern is not None:
@@ -228,10 +256,13 @@ def expressions() -> Iterator[tuple[str, re.Pattern, str]]:
 
 def repetitions(pattern: re.Pattern, length: int) -> list[Any]:
     """Return texts that repeat one or two pieces of the pattern, and then fail to match."""
-    pieces = sorted({"1", "a", " ", *re.findall(r"[A-Za-z_]{3,}[=:/]*|[^\w()?*+^$|{}]",
-                                                str(pattern.pattern))})
-    texts = [(first + second) * (length // len(first + second)) + "\0"
-             for first, second in itertools.combinations(["", *pieces], 2)]
+    pieces = sorted(
+        {"1", "a", " ", *re.findall(r"[A-Za-z_]{3,}[=:/]*|[^\w()?*+^$|{}]", str(pattern.pattern))}
+    )
+    texts = [
+        (first + second) * (length // len(first + second)) + "\0"
+        for first, second in itertools.combinations(["", *pieces], 2)
+    ]
     return texts if isinstance(pattern.pattern, str) else [text.encode() for text in texts]
 
 
@@ -243,10 +274,16 @@ class TestParsers(unittest.TestCase):
                 at_most(f"{title}, ten times the input ({name})", ratio, RATIO_MAX, "times")
 
     def test_parsers(self):
-        self.report("a parser", {
-            f"{name}: {json.dumps(shape[:40])}":
-                worst_ratio(parse, [text_of(shape, length) for length in LENGTHS])
-            for name, (parse, shapes) in TABLE.items() for shape in shapes})
+        self.report(
+            "a parser",
+            {
+                f"{name}: {json.dumps(shape[:40])}": worst_ratio(
+                    parse, [text_of(shape, length) for length in LENGTHS]
+                )
+                for name, (parse, shapes) in TABLE.items()
+                for shape in shapes
+            },
+        )
 
     def test_regular_expressions(self):
         ratios = {}

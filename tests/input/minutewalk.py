@@ -28,11 +28,13 @@ RULES = {
     "* 0-3,23 * * *": lambda t: t.hour <= 3 or t.hour == 23,
     "5-55/10 0-23 * * *": lambda t: t.minute % 10 == 5,
     "0 9-17/4 * * MON-FRI": lambda t: t.minute == 0 and t.hour in (9, 13, 17) and t.weekday() < SAT,
-    "20 2 13,31 * mon": lambda t: ((t.hour, t.minute) == (2, 20)
-                                   and (t.day in (13, 31) or t.weekday() == MON)),
+    "20 2 13,31 * mon": lambda t: (
+        (t.hour, t.minute) == (2, 20) and (t.day in (13, 31) or t.weekday() == MON)
+    ),
     "10 0 */2 * sun": lambda t: (t.hour, t.minute) == (0, 10) and t.day % 2 and t.weekday() == SUN,
-    "20/20 2 1-7 apr,oct *": lambda t: (t.minute in (20, 40) and t.hour == 2 and t.day <= 7
-                                        and t.month in (4, 10)),
+    "20/20 2 1-7 apr,oct *": lambda t: (
+        t.minute in (20, 40) and t.hour == 2 and t.day <= 7 and t.month in (4, 10)
+    ),
     "0 0 29 2 *": lambda t: (t.month, t.day, t.hour, t.minute) == (2, 29, 0, 0),
 }
 
@@ -60,7 +62,7 @@ def walk(zone, start_s, end_s):
     for now_s in range(start_s + 60, end_s, 60):
         now = datetime.fromtimestamp(now_s, zone)
         tick, shown = (now_s, now.utcoffset().total_seconds()), [now.replace(tzinfo=None)]
-        new = []        # the minutes that the clock has reached or passed for the first time
+        new = []  # the minutes that the clock has reached or passed for the first time
         while latest < shown[0]:
             latest += MINUTE
             new.append(latest)

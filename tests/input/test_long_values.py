@@ -60,16 +60,26 @@ class TestErrors(unittest.TestCase):
         nested: list = []
         for _ in range(5_000):
             nested = [nested]
-        for value in ([LONG], {LONG: 1}, nested, -10 ** 5_000):
+        for value in ([LONG], {LONG: 1}, nested, -(10**5_000)):
             for operation in (
-                    value, {"get": value}, {"size": value}, {"ack": value}, {"get": "k", LONG: 1},
-                    {"peek": "q", "count": value}, {"purge": "q", "leased": value},
-                    {"enqueue": "q", "messages": ["m"], "priority": value},
-                    {"put": "k", "value": "v", "ttl": value}, {"reject": "1:1", "reason": value},
-                    {"cancel": "q", "ids": [value]}, {"configure": "q", "settings": value},
-                    *({"configure": "q", "settings": {name: value}}
-                      for name in ("ttl_ms", "overflow", "max-bytes", "rate", LONG)),
-                    json_object([(LONG, 1), (LONG, 2)])):
+                value,
+                {"get": value},
+                {"size": value},
+                {"ack": value},
+                {"get": "k", LONG: 1},
+                {"peek": "q", "count": value},
+                {"purge": "q", "leased": value},
+                {"enqueue": "q", "messages": ["m"], "priority": value},
+                {"put": "k", "value": "v", "ttl": value},
+                {"reject": "1:1", "reason": value},
+                {"cancel": "q", "ids": [value]},
+                {"configure": "q", "settings": value},
+                *(
+                    {"configure": "q", "settings": {name: value}}
+                    for name in ("ttl_ms", "overflow", "max-bytes", "rate", LONG)
+                ),
+                json_object([(LONG, 1), (LONG, 2)]),
+            ):
                 self.assertIn("operation 1: ", self.refusal(encode_list, [operation]))
             for condition in ({"kv": "k", "version": value}, {"leased": "1:1", LONG: 1}):
                 self.refusal(encode_list, [{"get": "k"}], [condition])
@@ -77,11 +87,12 @@ class TestErrors(unittest.TestCase):
     def test_items_are_counted_before_they_are_encoded(self):
         """None is no valid item, so encoding one would raise another error."""
         for limit, operations, when in (
-                ("execute_operations_max", [None] * 1_001, None),
-                ("conditions_max", [None], [None] * 1_001),
-                ("request_bytes_max", [{"enqueue": "q", "messages": [None] * 600}] * 1_000, None),
-                ("request_bytes_max", [{"enqueue": "q", "json": [...] * 700_000}], None),
-                ("request_bytes_max", [{"ack": [None] * 10_000}] * 14, None)):
+            ("execute_operations_max", [None] * 1_001, None),
+            ("conditions_max", [None], [None] * 1_001),
+            ("request_bytes_max", [{"enqueue": "q", "messages": [None] * 600}] * 1_000, None),
+            ("request_bytes_max", [{"enqueue": "q", "json": [...] * 700_000}], None),
+            ("request_bytes_max", [{"ack": [None] * 10_000}] * 14, None),
+        ):
             with self.assertRaises(RefusedError) as caught:
                 encode_list(operations, when)
             self.assertEqual(caught.exception.limit, limit)
@@ -93,19 +104,27 @@ class TestErrors(unittest.TestCase):
 
     def test_configuration_files(self):
         path = os.path.join(self.enterContext(tempfile.TemporaryDirectory()), "conf")
-        for text in (json.dumps({LONG: 1}), json.dumps({"secret": [[LONG]]}),
-                     json.dumps({"cluster": [[LONG]]}), '"' + '\\"' * 200_000):
+        for text in (
+            json.dumps({LONG: 1}),
+            json.dumps({"secret": [[LONG]]}),
+            json.dumps({"cluster": [[LONG]]}),
+            '"' + '\\"' * 200_000,
+        ):
             with open(path, "w", encoding="utf-8") as file:
                 file.write(text)
             self.refusal(read_settings, path, {}, (), print)
-        self.assertIn("invalid JSON", self.refusal(
-            settings.read, settings.parser().parse_args(["-c", path]), [], {}))
+        self.assertIn(
+            "invalid JSON",
+            self.refusal(settings.read, settings.parser().parse_args(["-c", path]), [], {}),
+        )
 
     def test_the_command_line(self):
-        for words, expected in ((["size", "a" * 9_000], "unrecognized"),
-                                (["a" * 9_000], "is not a command"),
-                                (["enqueue", "--" + "a" * 9_000], "put it after --"),
-                                (["size", *["-qa"] * 5_001], "pass at most 5000")):
+        for words, expected in (
+            (["size", "a" * 9_000], "unrecognized"),
+            (["a" * 9_000], "is not a command"),
+            (["enqueue", "--" + "a" * 9_000], "put it after --"),
+            (["size", *["-qa"] * 5_001], "pass at most 5000"),
+        ):
             with contextlib.redirect_stderr(io.StringIO()) as said, self.assertRaises(SystemExit):
                 parsers.build_parser(words).parse_args(words)
             self.assertIn(expected, said.getvalue())
@@ -123,8 +142,9 @@ class TestResults(unittest.TestCase):
 
     def test_the_scope_of_a_signature(self):
         header = "Credential=" * 100_000 + " Credential=k/20260101/eu/sns/aws4_request"
-        self.assertEqual(scope_of(Request("POST", "/", "", {"authorization": header})),
-                         ("eu", "sns"))
+        self.assertEqual(
+            scope_of(Request("POST", "/", "", {"authorization": header})), ("eu", "sns")
+        )
 
     def test_long_lines_at_the_prompt(self):
         text = "a" * 4_000_000

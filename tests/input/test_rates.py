@@ -8,15 +8,43 @@ from raftnet.input.rates import read_rate
 
 class RatesTest(unittest.TestCase):
     def test_forms(self):
-        for rate, per_day in ((10, 864_000), (0.5, 43_200), ("10", 864_000), ("10/s", 864_000),
-                              ("100/m", 144_000), (" 100 / min ", 144_000), ("5/h", 120),
-                              ("2/d", 2), ("1e3", 86_400_000), (0, 0), ("0/h", 0), (1 / 86_400, 1)):
+        for rate, per_day in (
+            (10, 864_000),
+            (0.5, 43_200),
+            ("10", 864_000),
+            ("10/s", 864_000),
+            ("100/m", 144_000),
+            (" 100 / min ", 144_000),
+            ("5/h", 120),
+            ("2/d", 2),
+            ("1e3", 86_400_000),
+            (0, 0),
+            ("0/h", 0),
+            (1 / 86_400, 1),
+        ):
             with self.subTest(rate):
                 self.assertEqual(read_rate(rate), per_day)
 
     def test_invalid_rates(self):
-        for rate in ("", "fast", "-1", "1/", "/s", "1/w", "1/M", "1,000", "nan", "1\n/s", "9" * 999,
-                     "1e-999", -1, True, None, b"1", float("nan")):
+        for rate in (
+            "",
+            "fast",
+            "-1",
+            "1/",
+            "/s",
+            "1/w",
+            "1/M",
+            "1,000",
+            "nan",
+            "1\n/s",
+            "9" * 999,
+            "1e-999",
+            -1,
+            True,
+            None,
+            b"1",
+            float("nan"),
+        ):
             with self.subTest(rate), self.assertRaisesRegex(MalformedError, "^.{1,40} is not a"):
                 read_rate(rate)
 

@@ -18,16 +18,32 @@ def warnings(parser, *words: str) -> list[str]:
 
 class RepeatedOptions(unittest.TestCase):
     def test_web(self):
-        self.assertEqual(warnings(web._parser(), "--plots", "a", "--plots", "b",
-                                  "--allowed-host", "c", "--allowed-host", "d"),
-                         ["--plots was given more than once: using 'b', ignoring 'a'"])
+        self.assertEqual(
+            warnings(
+                web._parser(),
+                "--plots",
+                "a",
+                "--plots",
+                "b",
+                "--allowed-host",
+                "c",
+                "--allowed-host",
+                "d",
+            ),
+            ["--plots was given more than once: using 'b', ignoring 'a'"],
+        )
 
     def test_node_cluster_and_zattd(self):
-        for parser, option, more in ((node._parser(), "--data", ["h:1"]),
-                                     (cluster._parser(), "--data", []), (zattd.parser(), "-s", [])):
+        for parser, option, more in (
+            (node._parser(), "--data", ["h:1"]),
+            (cluster._parser(), "--data", []),
+            (zattd.parser(), "-s", []),
+        ):
             with self.subTest(parser.prog):
-                self.assertRegex("\n".join(warnings(parser, *more, option, "a", option, "b")),
-                                 r"^\S+ was given more than once: using 'b', ignoring 'a'$")
+                self.assertRegex(
+                    "\n".join(warnings(parser, *more, option, "a", option, "b")),
+                    r"^\S+ was given more than once: using 'b', ignoring 'a'$",
+                )
 
     def test_a_second_pass_is_silent(self):
         parser, words = web._parser(), ["--plots", "a", "--plots", "b"]

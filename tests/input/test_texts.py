@@ -15,14 +15,14 @@ class LinesTest(unittest.TestCase):
 
     def clean(self, data: bytes, size: int = 1 << 20) -> tuple[bytes, list[str]]:
         said: list[str] = []
-        blocks = [data[place:place + size] for place in range(0, len(data), size)]
+        blocks = [data[place : place + size] for place in range(0, len(data), size)]
         found = clean_blocks(iter([None, *blocks, b""]), said.append)
         return b"".join(block for block in found if block is not None), said
 
     def test_all_ways_to_save_a_text_give_the_same(self):
         for encoding, windows, ended in itertools.product(
-                ("utf-8", "utf-8-sig", "utf-16", "utf-16-be", "utf-32"), (False, True),
-                (False, True)):
+            ("utf-8", "utf-8-sig", "utf-16", "utf-16-be", "utf-32"), (False, True), (False, True)
+        ):
             text = CLEAN if ended else CLEAN[:-1]
             data = (text.replace("\n", "\r\n") if windows else text).encode(encoding)
             if encoding == "utf-16-be":
@@ -43,8 +43,9 @@ class LinesTest(unittest.TestCase):
             data = "a\nb\nwörld\nwörld\n".encode("latin-1")
             found, said = self.clean(data, size)
             self.assertEqual((found, len(said)), (data, 1))
-            self.assertIn(r"\xf6rld' is not valid UTF-8" if size > 4 else "is not valid UTF-8",
-                          said[0])
+            self.assertIn(
+                r"\xf6rld' is not valid UTF-8" if size > 4 else "is not valid UTF-8", said[0]
+            )
         data = "ab\ncd\n".encode("utf-16-le")
         found, said = self.clean(data)
         self.assertEqual((found, len(said)), (data, 1))
@@ -75,12 +76,19 @@ class JsonTest(unittest.TestCase):
             read_json(b"\xff\xfe[\x00\x00\xd8]\x00", said.append)
 
     def test_reasons(self):
-        for text, words in (('{“a”: 1}', "not “"), ("{'a': 1}", "not '"), ("[1,]",
-                                                                           "remove the comma"),
-                            ('{"a": 1,\n}', "remove the comma"), ("[1] // one", "one list"),
-                            ("{} {}", "one list"), ("[// x\n1]", "not allow comments"),
-                            ('["C:\\data"]', r"write a backslash as \\\\"), ("[True]", "true"),
-                            ("[1", "Expecting"), ("[" * 100_000, "invalid JSON")):
+        for text, words in (
+            ("{“a”: 1}", "not “"),
+            ("{'a': 1}", "not '"),
+            ("[1,]", "remove the comma"),
+            ('{"a": 1,\n}', "remove the comma"),
+            ("[1] // one", "one list"),
+            ("{} {}", "one list"),
+            ("[// x\n1]", "not allow comments"),
+            ('["C:\\data"]', r"write a backslash as \\\\"),
+            ("[True]", "true"),
+            ("[1", "Expecting"),
+            ("[" * 100_000, "invalid JSON"),
+        ):
             with self.subTest(text[:9]), self.assertRaisesRegex(MalformedError, words):
                 read_json(text.encode(), self.fail)
 

@@ -26,9 +26,14 @@ class TestRules(unittest.TestCase):
     def test_the_stored_texts(self):
         for every_s, stored in ((1, "every 1s"), (60.0, "every 60s"), (1.1 * 3600, "every 3960s")):
             self.assertEqual(checked_rule(every_s, None, None), (stored, "UTC"))
-        for cron, stored in ((" 0\t0  *\u00a0* *\r\n", DAILY), ("@Daily", DAILY),
-                             ("@midnight", DAILY), ("@annually", "0 0 1 1 *"),
-                             ("@weekly", "0 0 * * 0"), ("05 4 * JAN Sun", "05 4 * JAN Sun")):
+        for cron, stored in (
+            (" 0\t0  *\u00a0* *\r\n", DAILY),
+            ("@Daily", DAILY),
+            ("@midnight", DAILY),
+            ("@annually", "0 0 1 1 *"),
+            ("@weekly", "0 0 * * 0"),
+            ("05 4 * JAN Sun", "05 4 * JAN Sun"),
+        ):
             self.assertEqual(checked_rule(None, cron, "utc"), (stored, "UTC"))
 
     def test_exactly_one_kind_of_rule(self):
@@ -42,14 +47,27 @@ class TestRules(unittest.TestCase):
 
     def test_bad_cron_rules(self):
         for cron, part in (
-                ("", "five fields"), ("* * * * * *", "five fields"), ("@reboot", "five fields"),
-                ("every 5s", "five fields"), ("60 * * * *", "'60' is not a valid minute"),
-                ("* 24 * * *", "hour; use 0 to 23"), ("* * 0 * *", "use 1 to 31"),
-                ("* * * mon *", "jan to dec"), ("* * * * 8", "sun to sat"),
-                ("* * ? * *", "'?'"), ("1,,2 * * * *", "''"), ("*/0 * * * *", "step"),
-                ("*/90 * * * *", "step"), ("* 22-2 * * *", "backwards"), ("² * * * *", "minute"),
-                ("\x1b[2J * * * *", "minute"), ("0 0 30 2 *", "never due"),
-                ("0 0 31 apr,jun */2", "never due"), ("1," * 10**6, "at most 255"), (5, "a text")):
+            ("", "five fields"),
+            ("* * * * * *", "five fields"),
+            ("@reboot", "five fields"),
+            ("every 5s", "five fields"),
+            ("60 * * * *", "'60' is not a valid minute"),
+            ("* 24 * * *", "hour; use 0 to 23"),
+            ("* * 0 * *", "use 1 to 31"),
+            ("* * * mon *", "jan to dec"),
+            ("* * * * 8", "sun to sat"),
+            ("* * ? * *", "'?'"),
+            ("1,,2 * * * *", "''"),
+            ("*/0 * * * *", "step"),
+            ("*/90 * * * *", "step"),
+            ("* 22-2 * * *", "backwards"),
+            ("² * * * *", "minute"),
+            ("\x1b[2J * * * *", "minute"),
+            ("0 0 30 2 *", "never due"),
+            ("0 0 31 apr,jun */2", "never due"),
+            ("1," * 10**6, "at most 255"),
+            (5, "a text"),
+        ):
             with self.subTest(cron=str(cron)[:20]):
                 self.assert_refused(part, cron=cron)
 
@@ -57,7 +75,8 @@ class TestRules(unittest.TestCase):
         choose = random.Random(1).choices
         pieces = ("*", "*", "0", "2", "7", "30", "31", "feb", "sun", "1-3", "*/7", "2,4", "-", "/")
         texts = ["every 0s", "every 9999999999s", "every 1s\n"] + [
-            " ".join(choose(pieces, k=5)).replace(" -", "-") for _ in range(runs(500, 50_000))]
+            " ".join(choose(pieces, k=5)).replace(" -", "-") for _ in range(runs(500, 50_000))
+        ]
         accepted = 0
         for text in texts:
             try:
@@ -69,8 +88,21 @@ class TestRules(unittest.TestCase):
         self.assertGreater(accepted, 10)
 
     def test_texts_that_are_no_zone_names(self):
-        for zone in ("", "/etc/passwd", "../zoneinfo/UTC", "Europe/../UTC", "UTC\0", "UTC\n",
-                     "A" * 10**6, "Europe/Zürich", "zone.tab", "localtime", "\ud800", b"UTC", 2):
+        for zone in (
+            "",
+            "/etc/passwd",
+            "../zoneinfo/UTC",
+            "Europe/../UTC",
+            "UTC\0",
+            "UTC\n",
+            "A" * 10**6,
+            "Europe/Zürich",
+            "zone.tab",
+            "localtime",
+            "\ud800",
+            b"UTC",
+            2,
+        ):
             with self.subTest(zone=repr(zone)[:20]):
                 self.assert_refused("unknown time zone", cron=DAILY, zone=zone)
 
@@ -83,9 +115,9 @@ class TestRules(unittest.TestCase):
 
     @needs_zones
     def test_zone_objects(self):
-        for name in ("Europe/Berlin", "UTC"):       # a ZoneInfo, and datetime.UTC
+        for name in ("Europe/Berlin", "UTC"):  # a ZoneInfo, and datetime.UTC
             self.assertEqual(checked_rule(None, DAILY, load_zone(name)), (DAILY, name))
-        fixed = timezone(timedelta(hours=1), "CET")     # unlike that zone, it has no summer time
+        fixed = timezone(timedelta(hours=1), "CET")  # unlike that zone, it has no summer time
         self.assert_refused("use a name", cron=DAILY, zone=fixed)
 
     def test_without_zone_data_utc_works_and_the_leader_decides(self):

@@ -13,9 +13,15 @@ from raftnet.server import command as node
 from raftnet.web import command as web
 from raftnet.zatt import DistributedDict
 
-URLS = ("redis://localhost:6379/0", "amqp://me:hunter2@localhost:5672/", "https://me:hunter2@h:1",
-        "redis://:hunter2,hunter2/hunter2@hunter2?hunter2;@h:1", "rediss://:hunter2/x@h:1",
-        "redis://h:1?password=hunter2", "http://h:1/?a=b,hunter2")
+URLS = (
+    "redis://localhost:6379/0",
+    "amqp://me:hunter2@localhost:5672/",
+    "https://me:hunter2@h:1",
+    "redis://:hunter2,hunter2/hunter2@hunter2?hunter2;@h:1",
+    "rediss://:hunter2/x@h:1",
+    "redis://h:1?password=hunter2",
+    "http://h:1/?a=b,hunter2",
+)
 
 
 class UrlErrorTest(unittest.TestCase):
@@ -43,9 +49,16 @@ class UrlErrorTest(unittest.TestCase):
                     self.check_call(url, Client)
 
     def test_the_programs(self):
-        cases = [(url, *case) for url in URLS for case in (
-            (commandline.main, ["-s", url, "size"]), (web.main, ["-s", url]), (node.main, [url]),
-            (node.main, ["127.0.0.1:1", "--cluster", url]))]
+        cases = [
+            (url, *case)
+            for url in URLS
+            for case in (
+                (commandline.main, ["-s", url, "size"]),
+                (web.main, ["-s", url]),
+                (node.main, [url]),
+                (node.main, ["127.0.0.1:1", "--cluster", url]),
+            )
+        ]
         for url, main, words in (*cases, ("http://", node.main, ["http://localhost", "1"])):
             said = io.TextIOWrapper(io.BytesIO(), write_through=True)
             with self.subTest(words), contextlib.redirect_stderr(said):

@@ -34,15 +34,23 @@ from tools.processes import (
 MESSAGES, GROUPS, JOBS = 10_000, 100, 1_000
 TOPIC, QUEUES = "orders", ("bills", "stock")
 ROUNDS, ROUND_S = 10, 6
-WAIT_S = 240            # only a guard against hanging
+WAIT_S = 240  # only a guard against hanging
 NODE_OPTIONS = ("--snapshot-after", "64K", "--keep-log", "4K")
-INSTALLED = "installed the leader's snapshot"       # in a node's log
+INSTALLED = "installed the leader's snapshot"  # in a node's log
 # The run proves nothing unless each of these happened at least so often.
-MINIMUMS = {"leaders killed": 10, "consumers killed": 20, "pools killed": 5,
-            "pool processes killed": 5, "restarts from a snapshot": 10, "snapshots installed": 1,
-            "messages behind at a snapshot": 1, "messages retried": 1, "jobs retried": 1,
-            "ticks": ROUNDS * ROUND_S}
-_BATCH = 5              # messages in one enqueue
+MINIMUMS = {
+    "leaders killed": 10,
+    "consumers killed": 20,
+    "pools killed": 5,
+    "pool processes killed": 5,
+    "restarts from a snapshot": 10,
+    "snapshots installed": 1,
+    "messages behind at a snapshot": 1,
+    "messages retried": 1,
+    "jobs retried": 1,
+    "ticks": ROUNDS * ROUND_S,
+}
+_BATCH = 5  # messages in one enqueue
 
 
 class Producer(LoadThread):
@@ -54,7 +62,8 @@ class Producer(LoadThread):
         self._client = client
         self._number = number
         self._groups = [f"g{each}" for each in range(GROUPS)] * (
-            MESSAGES // ROUNDS // GROUPS // _BATCH)
+            MESSAGES // ROUNDS // GROUPS // _BATCH
+        )
         chance.shuffle(self._groups)
 
     def work(self):
@@ -66,7 +75,7 @@ class Producer(LoadThread):
             self._client.queue(TOPIC).enqueue_batch(json=numbers, group=group)
             self.published += [(group, number) for number in numbers]
             if first % (MESSAGES // JOBS) == 0:
-                self.expected[self._client.queue("jobs").submit(json=first).id] = first ** 2
+                self.expected[self._client.queue("jobs").submit(json=first).id] = first**2
 
 
 class Worker:
@@ -81,11 +90,15 @@ class Worker:
         self._seen = 0
 
     def start(self):
-        self._pids.unlink(missing_ok=True)      # an orphan may still write to the old file
+        self._pids.unlink(missing_ok=True)  # an orphan may still write to the old file
         with self._pids.open("ab") as pids, self.log.open("ab") as log:
             self._process = subprocess.Popen(
-                [sys.executable, *self._arguments], cwd=self._checkout, stdout=pids, stderr=log,
-                preexec_fn=die_with_parent)  # noqa: PLW1509  # it only calls prctl
+                [sys.executable, *self._arguments],
+                cwd=self._checkout,
+                stdout=pids,
+                stderr=log,
+                preexec_fn=die_with_parent,  # noqa: PLW1509  # it only calls prctl
+            )
 
     def kill(self):
         self._process.kill()
@@ -100,7 +113,7 @@ class Worker:
     def active_pid(self):
         """Return the last process that started on a message since `forget_activity`, or None."""
         self.check_running()
-        pids = self._pids.read_text().split()[self._seen:]
+        pids = self._pids.read_text().split()[self._seen :]
         return int(pids[-1]) if pids else None
 
 
@@ -114,11 +127,26 @@ class Run:
         self._chance = chance
         self._published, self._expected = [], {}
         folder, servers = Path(cluster.directory), ",".join(cluster.addresses)
-        self._consumers = [[Worker(folder / f"{name}-{each}", "-m", "tests.jobs.workers", servers,
-                                   name) for each in (1, 2)] for name in QUEUES]
-        self._pool = Worker(folder / "pool", "mqclient.py", "work", "-s", servers, "-q", "jobs",
-                            "tests.jobs.workers:square_slowly", "--processes=2", "--quiet",
-                            f"--lease={LEASE_S}")
+        self._consumers = [
+            [
+                Worker(folder / f"{name}-{each}", "-m", "tests.jobs.workers", servers, name)
+                for each in (1, 2)
+            ]
+            for name in QUEUES
+        ]
+        self._pool = Worker(
+            folder / "pool",
+            "mqclient.py",
+            "work",
+            "-s",
+            servers,
+            "-q",
+            "jobs",
+            "tests.jobs.workers:square_slowly",
+            "--processes=2",
+            "--quiet",
+            f"--lease={LEASE_S}",
+        )
         self._workers = [self._pool, *(each for pair in self._consumers for each in pair)]
 
     def run(self):
@@ -142,11 +170,18 @@ class Run:
         client.queue("ticks").unschedule("second")
         ticks = self._drain("ticks")
         self.counts["ticks"] = len(ticks)
-        problems = [*self._group_problems(), *self._job_problems(), *self._log_problems(),
-                    *verdict.tick_problems(ticks, first_tick, last_tick)]
-        assert len(self._cluster.wait_settled(WAIT_S)) == 3     # it compares the digests
-        return problems + [f"only {self.counts[name]} {name}, of at least {least}"
-                           for name, least in MINIMUMS.items() if self.counts[name] < least]
+        problems = [
+            *self._group_problems(),
+            *self._job_problems(),
+            *self._log_problems(),
+            *verdict.tick_problems(ticks, first_tick, last_tick),
+        ]
+        assert len(self._cluster.wait_settled(WAIT_S)) == 3  # it compares the digests
+        return problems + [
+            f"only {self.counts[name]} {name}, of at least {least}"
+            for name, least in MINIMUMS.items()
+            if self.counts[name] < least
+        ]
 
     def _round(self, number):
         for worker in self._workers:
@@ -168,8 +203,11 @@ class Run:
     def _kill_workers(self, whole_pool):
         """Kill workers that have just started on a message."""
         for pair in self._consumers:
-            consumer = wait_until(lambda pair=pair: next(filter(Worker.active_pid, pair), None),
-                                  WAIT_S, "a consumer gets messages")
+            consumer = wait_until(
+                lambda pair=pair: next(filter(Worker.active_pid, pair), None),
+                WAIT_S,
+                "a consumer gets messages",
+            )
             self._restart(consumer, "consumers killed")
         pid = wait_until(self._pool.active_pid, WAIT_S, "the pool starts a job")
         if whole_pool:
@@ -194,11 +232,12 @@ class Run:
             node.kill()
         self.counts["leaders killed"] += 1
         if outdate and not everybody:
-            client.queue("ballast").enqueue(bytes(16_384), ttl_s=1)     # more than --keep-log
+            client.queue("ballast").enqueue(bytes(16_384), ttl_s=1)  # more than --keep-log
             client.snapshot(cluster.leader(WAIT_S).address)
         cluster.start(WAIT_S)
         self.counts["restarts from a snapshot"] += sum(
-            node.wait_ready(WAIT_S).snapshot_index > 0 for node in victims)
+            node.wait_ready(WAIT_S).snapshot_index > 0 for node in victims
+        )
 
     def _is_drained(self):
         for worker in self._workers:
@@ -206,16 +245,20 @@ class Run:
         return not any(self._client.queue(name).describe().held_bytes for name in (*QUEUES, "jobs"))
 
     def _drain(self, name):
-        return [message.json() for piece in self._client.queue(name).dequeue_pieces()
-                for message in piece]
+        return [
+            message.json()
+            for piece in self._client.queue(name).dequeue_pieces()
+            for message in piece
+        ]
 
     def _group_problems(self):
         assert len(self._published) == MESSAGES
         for name in QUEUES:
             results = self._drain(f"{name}-results")
             self.counts["messages retried"] += sum(attempt > 1 for *_, attempt in results)
-            yield from verdict.group_problems(name, self._published,
-                                              [(group, number) for group, number, _ in results])
+            yield from verdict.group_problems(
+                name, self._published, [(group, number) for group, number, _ in results]
+            )
 
     def _job_problems(self):
         assert len(self._expected) == JOBS
@@ -236,13 +279,16 @@ class Run:
 
 def main():
     """Run the test once."""
-    parser = argparse.ArgumentParser(prog="python3 -m tests.jobs.long_crash",
-                                     description=__doc__.split("\n")[0])
+    parser = argparse.ArgumentParser(
+        prog="python3 -m tests.jobs.long_crash", description=__doc__.split("\n")[0]
+    )
     parser.add_argument("--seed", type=int, default=random.randrange(1 << 32))
     seed, began = parser.parse_args().seed, time.monotonic()
     print(f"seed {seed}", flush=True)
-    with (LocalCluster(3, arguments=NODE_OPTIONS, status_s=WAIT_S) as cluster,
-          Client(cluster.addresses, WAIT_S) as client):
+    with (
+        LocalCluster(3, arguments=NODE_OPTIONS, status_s=WAIT_S) as cluster,
+        Client(cluster.addresses, WAIT_S) as client,
+    ):
         try:
             run = Run(cluster.start(WAIT_S), client, random.Random(seed))
             problems = run.run()
@@ -250,8 +296,10 @@ def main():
         except Exception:
             print(f"FAILED; the logs are in {cluster.keep()}", flush=True)
             raise
-    print(f"passed in {time.monotonic() - began:.0f} s; "
-          + ", ".join(f"{name}: {run.counts[name]}" for name in MINIMUMS))
+    print(
+        f"passed in {time.monotonic() - began:.0f} s; "
+        + ", ".join(f"{name}: {run.counts[name]}" for name in MINIMUMS)
+    )
 
 
 if __name__ == "__main__":

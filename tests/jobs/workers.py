@@ -13,7 +13,7 @@ from raftnet.client import Client, StateRefusedError
 
 LEASE_S = 3
 _BATCH = 20
-_BATCH_S = 0.1          # the time that a batch or a job takes, so that most kills interrupt one
+_BATCH_S = 0.1  # the time that a batch or a job takes, so that most kills interrupt one
 _JOB_S = 0.06
 
 
@@ -41,7 +41,7 @@ def consume(client, name):
         results = [[each.group, each.json(), each.deliveries] for each in reversed(messages)]
         try:
             client.execute([{"ack": messages}, {"enqueue": f"{name}-results", "json": results}])
-        except StateRefusedError:       # the lease has expired
+        except StateRefusedError:  # the lease has expired
             client.nack(messages)
 
 

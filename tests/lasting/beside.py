@@ -21,8 +21,12 @@ class Beside:
     def __init__(self, program: ModuleType, addresses: list[str], *arguments: str):
         self._name = program.__name__
         self._process = subprocess.Popen(
-            [sys.executable, "-m", self._name, ",".join(addresses), *arguments], cwd=ROOT,
-            stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+            [sys.executable, "-m", self._name, ",".join(addresses), *arguments],
+            cwd=ROOT,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            text=True,
+        )
         assert self._process.stdout is not None
         self._process.stdout.readline()
 

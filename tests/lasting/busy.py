@@ -25,10 +25,10 @@ from tests.lasting.talk import Talk, read, request, results, waits
 from tests.support import timelimits
 from tools.processes import LocalCluster
 
-TURN_MS_MAX = 100.0         # twice the goal
-_PUT_MS_MAX = 50.0          # more than without the load, for 99 of 100
-_LIMIT_S = 60.0            # of any load
-_ALONE_S = 1.5              # puts without a load
+TURN_MS_MAX = 100.0  # twice the goal
+_PUT_MS_MAX = 50.0  # more than without the load, for 99 of 100
+_LIMIT_S = 60.0  # of any load
+_ALONE_S = 1.5  # puts without a load
 _STALLED_S = 5.0
 _HOUR_MS = 3_600_000
 _LINE = b"0123456789"
@@ -45,14 +45,19 @@ class BusyRun:
     `say(text)` hears the figures. With `judges_puts`, the puts of the other client are reported
     against their goal too. Raises RaftnetError."""
 
-    def __init__(self, seed: int, share: float = 1.0,
-                 say: Callable[[str], None] = lambda text: None, only: str = "",
-                 judges_puts: bool = False):
+    def __init__(
+        self,
+        seed: int,
+        share: float = 1.0,
+        say: Callable[[str], None] = lambda text: None,
+        only: str = "",
+        judges_puts: bool = False,
+    ):
         self._share = share
         self._say = say
         self._only = only
         self._judges_puts = judges_puts
-        self._killed = 0            # leaders, by the load that runs
+        self._killed = 0  # leaders, by the load that runs
         self._chance = random.Random(seed)
 
     def run(self) -> None:
@@ -62,8 +67,10 @@ class BusyRun:
             ("short lines with a delay", self._lines(delay_s=3_600)),
             ("short lines with a priority", self._lines(priority=3)),
             ("short lines into a queue with a time to live", self._configured({"ttl_s": 3_600})),
-            ("short lines into a queue with a maximum",
-             self._configured({"messages_max": 10_000_000})),
+            (
+                "short lines into a queue with a maximum",
+                self._configured({"messages_max": 10_000_000}),
+            ),
             ("64 clients with lists of 1,000 commands", self._lists),
             ("one request of 2 MB", self._large_request),
             ("one request of 2 MB that inspects", self._inspecting_request),
@@ -80,17 +87,21 @@ class BusyRun:
             ("48,000 watches begin and are told", self._watches),
             ("300 clients ask for much and take nothing", self._stalled),
             ("a million messages are dequeued, 10,000 at once", self._dequeues),
-            ("300,000 keys are listed, 10,000 at once", self._listed)]
-        with tempfile.TemporaryDirectory() as folder, mock.patch.dict(
-                os.environ, {timednode.VARIABLE: os.path.join(folder, "turns")}), (
-                mock.patch.object(processes, "NODE_PROGRAM", timednode.__file__)):
+            ("300,000 keys are listed, 10,000 at once", self._listed),
+        ]
+        with (
+            tempfile.TemporaryDirectory() as folder,
+            mock.patch.dict(os.environ, {timednode.VARIABLE: os.path.join(folder, "turns")}),
+            mock.patch.object(processes, "NODE_PROGRAM", timednode.__file__),
+        ):
             for name, load in loads:
                 if self._only in name:
                     with LocalCluster(3).start() as cluster:
                         self._one(name, load, cluster, folder)
 
-    def _one(self, name: str, load: Callable[[LocalCluster], None], cluster: LocalCluster,
-             folder: str) -> None:
+    def _one(
+        self, name: str, load: Callable[[LocalCluster], None], cluster: LocalCluster, folder: str
+    ) -> None:
         term, self._killed = cluster.leader().wait_ready().term, 0
         before = Beside(puts, cluster.addresses)
         time.sleep(_ALONE_S)
@@ -109,16 +120,22 @@ class BusyRun:
                 longest = max([longest, *map(float, file)])
             os.remove(path)
         shown = f"{longest:.0f}" if longest else f"under {timednode.LONG_S * 1000:.0f}"
-        self._say(f"{name}: {took_s:.1f} s, the longest turn {shown} ms, "
-                  f"{terms} changes of term; puts of another client: 99 % within {slow_ms:.0f} ms, "
-                  f"without the load {alone_ms:.0f} ms")
+        self._say(
+            f"{name}: {took_s:.1f} s, the longest turn {shown} ms, "
+            f"{terms} changes of term; puts of another client: 99 % within {slow_ms:.0f} ms, "
+            f"without the load {alone_ms:.0f} ms"
+        )
         timelimits.at_most(f"busy, {name}: longest turn", longest, TURN_MS_MAX, "ms")
         if self._killed:
-            return                  # puts wait for the next leader
+            return  # puts wait for the next leader
         timelimits.at_most(f"busy, {name}: elections", terms, 0)
         if self._judges_puts:
-            timelimits.at_most(f"busy, {name}: added p99 of another client's puts",
-                               slow_ms - alone_ms, _PUT_MS_MAX, "ms")
+            timelimits.at_most(
+                f"busy, {name}: added p99 of another client's puts",
+                slow_ms - alone_ms,
+                _PUT_MS_MAX,
+                "ms",
+            )
 
     def _count(self, whole: int) -> int:
         return max(1, round(whole * self._share))
@@ -129,8 +146,10 @@ class BusyRun:
         def load(cluster: LocalCluster) -> None:
             with Client(cluster.addresses, _LIMIT_S) as client:
                 for _ in client.queue("lines").enqueue_stream(
-                        iter([_LINE] * self._count(300_000)), **options):
+                    iter([_LINE] * self._count(300_000)), **options
+                ):
                     pass
+
         return load
 
     def _configured(self, settings: dict[str, int]) -> Callable[[LocalCluster], None]:
@@ -138,6 +157,7 @@ class BusyRun:
             with Client(cluster.addresses, _LIMIT_S) as client:
                 client.queue("lines").configure(**settings)
             self._lines()(cluster)
+
         return load
 
     def _lists(self, cluster: LocalCluster) -> None:
@@ -145,8 +165,10 @@ class BusyRun:
         for again in range(5):
             frames = []
             for number in range(64):
-                puts = [kvcommands.encode_kv_put(b"%d %d" % (number, each), b"x")
-                        for each in range(self._count(1_000))]
+                puts = [
+                    kvcommands.encode_kv_put(b"%d %d" % (number, each), b"x")
+                    for each in range(self._count(1_000))
+                ]
                 frames.append(request(commands.encode_execute(puts)))
             for status, _ in results(talk.ask(frames)):
                 assert not status, (again, status)
@@ -154,10 +176,26 @@ class BusyRun:
 
     def _large_request(self, cluster: LocalCluster) -> None:
         talk = Talk(cluster.leader().address)
-        talk.ask([request(*[kvcommands.encode_kv_put(b"%07d" % number, b"x")
-                            for number in range(self._count(60_000))])])
-        talk.ask([request(*[commands.encode_enqueue(b"%d" % (number % 2), [b""])
-                            for number in range(self._count(130_000))])])
+        talk.ask(
+            [
+                request(
+                    *[
+                        kvcommands.encode_kv_put(b"%07d" % number, b"x")
+                        for number in range(self._count(60_000))
+                    ]
+                )
+            ]
+        )
+        talk.ask(
+            [
+                request(
+                    *[
+                        commands.encode_enqueue(b"%d" % (number % 2), [b""])
+                        for number in range(self._count(130_000))
+                    ]
+                )
+            ]
+        )
         talk.close()
 
     def _inspecting_request(self, cluster: LocalCluster) -> None:
@@ -168,15 +206,24 @@ class BusyRun:
 
     def _listings(self, cluster: LocalCluster) -> None:
         talk = Talk(cluster.leader().address)
-        talk.ask([request(*[kvcommands.encode_kv_put(b"%d" % number, b"")
-                            for number in range(20_000)])])
-        talk.ask([request(commands.encode_execute(
-            [kvcommands.encode_kv_list(b"", b"", 200)] * self._count(1_000)))])
+        talk.ask(
+            [request(*[kvcommands.encode_kv_put(b"%d" % number, b"") for number in range(20_000)])]
+        )
+        talk.ask(
+            [
+                request(
+                    commands.encode_execute(
+                        [kvcommands.encode_kv_list(b"", b"", 200)] * self._count(1_000)
+                    )
+                )
+            ]
+        )
         talk.close()
 
     def _fill(self, talk: Talk, count: int) -> None:
-        for status, _ in results(talk.ask([request(commands.encode_enqueue(b"q", [_LINE] * 10_000))
-                                            ] * (count // 10_000))):
+        for status, _ in results(
+            talk.ask([request(commands.encode_enqueue(b"q", [_LINE] * 10_000))] * (count // 10_000))
+        ):
             assert not status
 
     def _reads(self, cluster: LocalCluster) -> None:
@@ -203,26 +250,36 @@ class BusyRun:
         self._fill(talk, count)
         receipts = []
         for _ in range(count // 10_000):
-            for _, payload in results(talk.ask([request(
-                    queuecommands.encode_lease(b"q", _HOUR_MS, 10_000))])):
+            for _, payload in results(
+                talk.ask([request(queuecommands.encode_lease(b"q", _HOUR_MS, 10_000))])
+            ):
                 receipts += [tuple(row[:2]) for row in decode_lease_result(payload)]
         self._chance.shuffle(receipts)
-        return receipts         # type: ignore[return-value]
+        return receipts  # type: ignore[return-value]
 
     def _receipts(self, cluster: LocalCluster) -> None:
         talk = Talk(cluster.leader().address)
         receipts = self._lease(talk, 200_000)
         for start in range(0, len(receipts), 10_000):
-            some = receipts[start:start + 10_000]
-            talk.ask([request((queuecommands.encode_nack if start % 20_000 else
-                               queuecommands.encode_ack)(some))])
+            some = receipts[start : start + 10_000]
+            talk.ask(
+                [
+                    request(
+                        (queuecommands.encode_nack if start % 20_000 else queuecommands.encode_ack)(
+                            some
+                        )
+                    )
+                ]
+            )
         talk.close()
 
     def _many_receipts(self, cluster: LocalCluster) -> None:
         talk = Talk(cluster.leader().address)
         receipts = self._lease(talk, 120_000)
-        nacks = [queuecommands.encode_nack(receipts[start:start + 10_000])
-                 for start in range(0, len(receipts), 10_000)]
+        nacks = [
+            queuecommands.encode_nack(receipts[start : start + 10_000])
+            for start in range(0, len(receipts), 10_000)
+        ]
         talk.ask([request(commands.encode_execute(nacks))])
         talk.close()
 
@@ -231,8 +288,9 @@ class BusyRun:
         count = self._count(1_000_000)
         for start in range(0, count, 10_000):
             ids = [b"%d" % number for number in range(start, start + 10_000)]
-            talk.ask([request(queuecommands.encode_enqueue_with(b"q", [b""] * 10_000,
-                                                                dedup_ids=ids))])
+            talk.ask(
+                [request(queuecommands.encode_enqueue_with(b"q", [b""] * 10_000, dedup_ids=ids))]
+            )
             talk.ask([request(queuecommands.encode_purge(b"q", 10_000))])
         talk.ask([request(queuecommands.encode_delete_queue(b"q"))])
         talk.close()
@@ -277,16 +335,21 @@ class BusyRun:
 
     def _until_waiting(self, cluster: LocalCluster, count: int) -> None:
         with Client(cluster.addresses, _LIMIT_S) as client:
-            processes.wait_until(lambda: client.queue("w").describe().waiting == count, _LIMIT_S,
-                                 f"{count} wait")
+            processes.wait_until(
+                lambda: client.queue("w").describe().waiting == count, _LIMIT_S, f"{count} wait"
+            )
 
     def _watches(self, cluster: LocalCluster) -> None:
         count = self._count(48_000)
         talk = Talk(cluster.leader().address, 100)
         body = encode_watch(False, WatchWhat.KEY, 0, b"k")
-        for start in range(0, count, 8_000):        # so many reads may wait
-            talk.ask([encode_frame(Kind.WATCH, number, body)
-                      for number in range(start, min(start + 8_000, count))])
+        for start in range(0, count, 8_000):  # so many reads may wait
+            talk.ask(
+                [
+                    encode_frame(Kind.WATCH, number, body)
+                    for number in range(start, min(start + 8_000, count))
+                ]
+            )
         with Client(cluster.addresses, _LIMIT_S) as client:
             client.kv_put("k", "v")
         talk.ask([], count)
@@ -311,8 +374,16 @@ class BusyRun:
     def _listed(self, cluster: LocalCluster) -> None:
         talk = Talk(cluster.leader().address)
         for start in range(0, self._count(300_000), 10_000):
-            talk.ask([request(*[kvcommands.encode_kv_put(b"%07d" % number, b"value")
-                                for number in range(start, start + 10_000)])])
+            talk.ask(
+                [
+                    request(
+                        *[
+                            kvcommands.encode_kv_put(b"%07d" % number, b"value")
+                            for number in range(start, start + 10_000)
+                        ]
+                    )
+                ]
+            )
         for start in range(0, self._count(300_000), 10_000):
             talk.ask([read(kvcommands.encode_kv_list(b"", b"%07d" % start, 10_000))] * 3)
         talk.close()

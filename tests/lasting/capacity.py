@@ -14,9 +14,9 @@ from tools.experiments.load import Load
 from tools.experiments.raftnetsystem import Raftnet
 from tools.experiments.system import Write
 
-SIZES = (10, 100, 1_000, 10_000, 100_000)       # bytes of a value
+SIZES = (10, 100, 1_000, 10_000, 100_000)  # bytes of a value
 _CLIENTS = 4
-_OUTSTANDING_BYTES = 200_000            # of each client
+_OUTSTANDING_BYTES = 200_000  # of each client
 _OUTSTANDING_MAX = 500
 _SNAPSHOT_S = 120.0
 
@@ -31,15 +31,16 @@ def measure(memory_bytes: int, say: Callable[[str], None]) -> None:
     for size in SIZES:
         with system.cluster(3):
             count = _fill(system, size)
-            with Client([node.address for node in system.nodes],
-                        timeout_s=_SNAPSHOT_S) as client:
+            with Client([node.address for node in system.nodes], timeout_s=_SNAPSHOT_S) as client:
                 held = client.snapshot()
             if len(system.running) != len(system.nodes):
                 raise CapacityFailure(f"values of {size} bytes: a node ended")
             peak = max(peak_bytes(node.pid) for node in system.nodes if node.pid is not None)
-        say(f"{count:,} keys with values of {size:,} bytes, {count * size / MIB:.0f} "
+        say(
+            f"{count:,} keys with values of {size:,} bytes, {count * size / MIB:.0f} "
             f"MiB; a snapshot of {held.size / MIB:.0f} MiB; a node took {peak / MIB:.0f} MiB at "
-            "most")
+            "most"
+        )
 
 
 def _fill(system: Raftnet, size: int) -> int:

@@ -21,8 +21,8 @@ from tools.processes import LocalCluster, NodeProcess, wait_until
 
 CLIENTS = 1_000
 STRANGERS = 5_000
-NEWCOMERS = 20              # one alone could be lucky
-_ARRIVAL_S = 0.37           # between them
+NEWCOMERS = 20  # one alone could be lucky
+_ARRIVAL_S = 0.37  # between them
 _GROWTH_BYTES_MAX = 100 * MIB
 _LIMIT_S = 120.0
 _DRIP_S = 1.0
@@ -46,11 +46,13 @@ def connect_at_once(secret: str, say: Callable[[str], None]) -> None:
 
 async def _enqueue_at_once(endpoint: Endpoint) -> float:
     async with contextlib.AsyncExitStack() as stack:
-        clients = [await stack.enter_async_context(AsyncClient(endpoint, _LIMIT_S))
-                   for _ in range(CLIENTS)]
+        clients = [
+            await stack.enter_async_context(AsyncClient(endpoint, _LIMIT_S)) for _ in range(CLIENTS)
+        ]
         began_s = time.monotonic()
-        await asyncio.gather(*(client.queue("q").enqueue(str(number))
-                               for number, client in enumerate(clients)))
+        await asyncio.gather(
+            *(client.queue("q").enqueue(str(number)) for number, client in enumerate(clients))
+        )
         return time.monotonic() - began_s
 
 
@@ -61,15 +63,20 @@ def serve_among_strangers(secret: str, say: Callable[[str], None]) -> None:
         _enqueue(connected)
         term, before = leader.wait_ready().term, rss_bytes(leader.pid)
         with _Strangers(endpoint_of(url).at([leader.address])) as strangers:
-            wait_until(lambda: strangers.closed >= NetConfig().strangers_max or strangers.error,
-                       _LIMIT_S, "the node closes strangers to make room")
+            wait_until(
+                lambda: strangers.closed >= NetConfig().strangers_max or strangers.error,
+                _LIMIT_S,
+                "the node closes strangers to make room",
+            )
             calls_s, waits_s = _use(connected, url)
         growth = peak_bytes(leader.pid) - before
         elections = cluster.leader().wait_ready().term - term
         assert connected.queue("q").size().messages == 1 + 2 * NEWCOMERS, "not all were enqueued"
-    say(f"{STRANGERS} strangers, opened again {strangers.closed} times: the slowest of {NEWCOMERS} "
+    say(
+        f"{STRANGERS} strangers, opened again {strangers.closed} times: the slowest of {NEWCOMERS} "
         f"new clients took {max(waits_s):.1f} s, the slowest call of a connected client "
-        f"{max(calls_s):.2f} s; the node grew by {growth / MIB:.0f} MiB; {elections} elections")
+        f"{max(calls_s):.2f} s; the node grew by {growth / MIB:.0f} MiB; {elections} elections"
+    )
     assert growth < _GROWTH_BYTES_MAX, f"the node grew by {growth / MIB:.0f} MiB"
     timelimits.at_most(f"a new client among {STRANGERS} strangers", max(waits_s), 10, "s")
     timelimits.at_most("a call of a connected client among them", max(calls_s), 1, "s")
@@ -78,6 +85,7 @@ def serve_among_strangers(secret: str, say: Callable[[str], None]) -> None:
 
 def _use(connected: Client, url: str) -> tuple[list[float], list[float]]:
     """Return the durations of the connected client's calls, and of new clients' first calls."""
+
     def newcomer() -> float:
         with Client(url, _LIMIT_S) as client:
             return _enqueue(client)
@@ -121,8 +129,10 @@ class _Strangers(LoadThread):
     async def _run(self) -> None:
         manners = (self._stay_silent, self._send_half_a_hello, self._shake_hands, self._drip)
         async with asyncio.TaskGroup() as group:
-            tasks = [group.create_task(self._keep_open(manners[number % len(manners)]))
-                     for number in range(STRANGERS)]
+            tasks = [
+                group.create_task(self._keep_open(manners[number % len(manners)]))
+                for number in range(STRANGERS)
+            ]
             while not self._stop_event.is_set():
                 await asyncio.sleep(0.1)
             for task in tasks:
@@ -142,7 +152,7 @@ class _Strangers(LoadThread):
         pass
 
     async def _send_half_a_hello(self, reader, writer) -> None:
-        writer.write(self._hello[:len(self._hello) // 2])
+        writer.write(self._hello[: len(self._hello) // 2])
 
     async def _shake_hands(self, reader, writer) -> None:
         tls = Tls.client(self._endpoint.credentials)

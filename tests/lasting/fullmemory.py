@@ -26,13 +26,13 @@ from tools.processes import LocalCluster, NodeProcess, check_digests, wait_until
 ULIMIT_BYTES = 300 * MIB
 # Short logs: a node that was down needs a snapshot.
 ARGUMENTS = ["--snapshot-after", "16M", "--keep-log", "1M"]
-SIZES = (10, 1_000, 30_000, 1_000_000)      # of messages
+SIZES = (10, 1_000, 30_000, 1_000_000)  # of messages
 _PAGED_BYTES_MIN = PagingConfig().body_bytes_min
-_PLAIN_BYTES = 4 * MIB                      # come first, so that a peek has a reply of full size
+_PLAIN_BYTES = 4 * MIB  # come first, so that a peek has a reply of full size
 _PREFIX = "large/"
-_TOGETHER_BYTES = 500_000                   # sent at once, where they are small
-_PEAK_MAX = 1.1                             # of a start, in parts of what running took
-_TAKEN = 1_000                              # messages at a time
+_TOGETHER_BYTES = 500_000  # sent at once, where they are small
+_PEAK_MAX = 1.1  # of a start, in parts of what running took
+_TAKEN = 1_000  # messages at a time
 _LIMIT_S = 60.0
 
 
@@ -53,20 +53,22 @@ class FullMemoryRun:
     """`stalled_count`: how many clients take nothing meanwhile, see stalled.py. Raises
     FullMemoryFailure, RaftnetError."""
 
-    def __init__(self, seed: int, say: Callable[[str], None] = lambda text: None,
-                 stalled_count: int = 0):
+    def __init__(
+        self, seed: int, say: Callable[[str], None] = lambda text: None, stalled_count: int = 0
+    ):
         self._chance = random.Random(seed)
         self._say = say
         self._stalled_count = stalled_count
         # Of messages that must find room at any rate.
         self._some_bytes = ULIMIT_BYTES // (10 if stalled_count else 6)
-        self._sent: dict[int | str, int] = {}   # id or key -> checksum of what was acknowledged
+        self._sent: dict[int | str, int] = {}  # id or key -> checksum of what was acknowledged
 
     def run(self) -> None:
         """Everything."""
         with LocalCluster(3, arguments=ARGUMENTS) as cluster:
-            cluster.nodes = [Limited(node.address, node.arguments, node.log_path)
-                             for node in cluster.nodes]
+            cluster.nodes = [
+                Limited(node.address, node.arguments, node.log_path) for node in cluster.nodes
+            ]
             cluster.start()
             try:
                 if self._stalled_count:
@@ -80,8 +82,10 @@ class FullMemoryRun:
     def _run_beside(self, cluster: LocalCluster) -> None:
         with Beside(stalled, cluster.addresses, str(self._stalled_count)) as clients:
             self._run(cluster)
-            self._say(f"beside {self._stalled_count} clients that stood still; nodes ended their "
-                      f"connections {int(clients.end())} times")
+            self._say(
+                f"beside {self._stalled_count} clients that stood still; nodes ended their "
+                f"connections {int(clients.end())} times"
+            )
 
     def _run(self, cluster: LocalCluster) -> None:
         leader = cluster.leader()
@@ -89,7 +93,7 @@ class FullMemoryRun:
         self._fill(cluster, self._some_bytes)
         away.kill()
         self._fill(cluster)
-        _make_snapshots(cluster)        # and cut the logs
+        _make_snapshots(cluster)  # and cut the logs
         away.start()
         peaks = self._settle(cluster, "full")
         if "installed the leader's snapshot" not in away.log_text():
@@ -116,12 +120,17 @@ class FullMemoryRun:
         with Client(cluster.addresses, _LIMIT_S) as client:
             while not most_bytes or sent_bytes < most_bytes:
                 size = self._chance.choice(SIZES)
-                messages = [self._chance.randbytes(size)
-                            for _ in range(min(_TAKEN, max(1, _TOGETHER_BYTES // size)))]
+                messages = [
+                    self._chance.randbytes(size)
+                    for _ in range(min(_TAKEN, max(1, _TOGETHER_BYTES // size)))
+                ]
                 is_plain = size < _PAGED_BYTES_MIN or sent_bytes < _PLAIN_BYTES
                 try:
-                    ids = (client.queue().enqueue_batch(messages) if is_plain
-                           else _put(client, len(self._sent), messages))
+                    ids = (
+                        client.queue().enqueue_batch(messages)
+                        if is_plain
+                        else _put(client, len(self._sent), messages)
+                    )
                 except RefusedError as error:
                     if error.code != ErrorCode.FULL or most_bytes:
                         raise
@@ -131,23 +140,27 @@ class FullMemoryRun:
                 sent_bytes += sum(map(len, messages))
                 if sent_bytes > ULIMIT_BYTES:
                     raise FullMemoryFailure(f"{sent_bytes} bytes did not fill the memory")
-        self._say(f"{sent_bytes / MIB:.0f} MiB more in {time.monotonic() - began_s:.1f} s, "
-                  f"{len(self._sent)} messages in all")
+        self._say(
+            f"{sent_bytes / MIB:.0f} MiB more in {time.monotonic() - began_s:.1f} s, "
+            f"{len(self._sent)} messages in all"
+        )
 
     def _settle(self, cluster: LocalCluster, when: str) -> dict[str, int]:
         """The highest memory of each node since its start, once all hold the same."""
         check_digests(cluster.wait_settled(_LIMIT_S).values())
         peaks = {node.address: peak_bytes(node.pid) for node in cluster.nodes}
-        self._say(f"{when}: at most {', '.join(f'{p / MIB:.0f}' for p in peaks.values())} MiB of "
-                  "memory")
+        self._say(
+            f"{when}: at most {', '.join(f'{p / MIB:.0f}' for p in peaks.values())} MiB of memory"
+        )
         return peaks
 
     def _compare(self, running: dict[str, int], started: dict[str, int]) -> None:
-        most = min(running.values())    # one has installed a snapshot beside its old state
+        most = min(running.values())  # one has installed a snapshot beside its old state
         for address, peak in started.items():
             if peak > _PEAK_MAX * most:
-                raise FullMemoryFailure(f"{address} needed {peak} bytes to start, and {most} were "
-                                        "enough before")
+                raise FullMemoryFailure(
+                    f"{address} needed {peak} bytes to start, and {most} were enough before"
+                )
 
     def _drain(self, cluster: LocalCluster) -> None:
         """Take all: each message once, as it was sent."""
@@ -161,8 +174,9 @@ class FullMemoryRun:
             while messages := queue.dequeue_many(_TAKEN):
                 for message in messages:
                     if self._sent.pop(message.id, None) != crc32(message.data):
-                        raise FullMemoryFailure(f"message {message.id} is not what was sent, or "
-                                                "came twice")
+                        raise FullMemoryFailure(
+                            f"message {message.id} is not what was sent, or came twice"
+                        )
             if self._sent:
                 raise FullMemoryFailure(f"{len(self._sent)} messages are lost: {cluster.directory}")
             wait_until(lambda: _accepts(client), _LIMIT_S, "messages are welcome again")
@@ -187,7 +201,7 @@ def _make_snapshots(cluster: LocalCluster) -> None:
 
 def _accepts(client: Client) -> bool:
     try:
-        client.queue().enqueue(bytes(2_000))        # too large for the reserve
+        client.queue().enqueue(bytes(2_000))  # too large for the reserve
     except RaftnetError:
         return False
     return True

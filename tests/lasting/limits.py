@@ -20,17 +20,19 @@ from tools.processes import LocalCluster, wait_until
 
 CLIENTS = 100_000
 WORKERS = 100
-_AT_ONCE = 10_000           # short clients under way
-_LEASED = 3                 # messages of each worker
+_AT_ONCE = 10_000  # short clients under way
+_LEASED = 3  # messages of each worker
 _MESSAGE_BYTES = 1_000_000
 _HOUR_MS = 3_600_000
-_LIMIT_S = 120.0            # of any wait
-_LOCKED_OUT_S = 30.0        # for a new client; shorter than the timeouts that would free a place
+_LIMIT_S = 120.0  # of any wait
+_LOCKED_OUT_S = 30.0  # for a new client; shorter than the timeouts that would free a place
 # Follows from a refusal before it or from an election, and says nothing of a limit.
 _FOLLOWS = (ErrorCode.OUT_OF_ORDER, ErrorCode.SESSION_EXPIRED, ErrorCode.NOT_LEADER)
-_TELLS = {"which limit it is": r"_max\b|the most allowed|the limit of \d+|--memory",
-          "how long it lasts": r"\b(until|after|once|while|later|wait|s)\b",
-          "what to do": r"\b(try|retry|send|close|consume|delete|acknowledge|reconnect|restart)\b"}
+_TELLS = {
+    "which limit it is": r"_max\b|the most allowed|the limit of \d+|--memory",
+    "how long it lasts": r"\b(until|after|once|while|later|wait|s)\b",
+    "what to do": r"\b(try|retry|send|close|consume|delete|acknowledge|reconnect|restart)\b",
+}
 
 
 class LimitsFailure(Exception):
@@ -45,8 +47,8 @@ class LimitsRun:
         self._say = say
         self._only = only
         self._failures: list[str] = []
-        self._seen: set[str] = set()        # refusals
-        self._held: list[Talk] = []         # connections that stay until the new client was served
+        self._seen: set[str] = set()  # refusals
+        self._held: list[Talk] = []  # connections that stay until the new client was served
 
     def run(self) -> None:
         """Everything."""
@@ -54,7 +56,8 @@ class LimitsRun:
             (f"{CLIENTS} short clients", 1, self._short_clients),
             (f"{WORKERS} workers die with much under lease", 1, self._dead_workers),
             ("idle clients in all places", 3, self._idle_connections),
-            ("as many waits as there may be", 1, self._waits)]
+            ("as many waits as there may be", 1, self._waits),
+        ]
         for name, count, part in parts:
             if self._only not in name:
                 continue
@@ -69,8 +72,10 @@ class LimitsRun:
                     self._held.pop().close()
             found = self._failures[before:]
             self._failures[before:] = [f"{name}: {each}" for each in found]
-            self._say(f"{name}: {time.monotonic() - began_s:.1f} s: "
-                      f"{'; '.join(found) or 'a new client is served'}")
+            self._say(
+                f"{name}: {time.monotonic() - began_s:.1f} s: "
+                f"{'; '.join(found) or 'a new client is served'}"
+            )
         if self._failures:
             raise LimitsFailure("; ".join(self._failures))
 
@@ -109,12 +114,19 @@ class LimitsRun:
         enqueue, close = commands.encode_enqueue(b"q", [b"hello"]), commands.encode_close()
         for start in range(1, CLIENTS + 1, _AT_ONCE):
             sessions = [b"%016d" % number for number in range(start, start + _AT_ONCE)]
-            refused = self._heed(talk.ask(
-                [request(enqueue, session=each) + request(close, session=each, first=2)
-                 for each in sessions], 2 * _AT_ONCE))
+            refused = self._heed(
+                talk.ask(
+                    [
+                        request(enqueue, session=each) + request(close, session=each, first=2)
+                        for each in sessions
+                    ],
+                    2 * _AT_ONCE,
+                )
+            )
             if refused:
-                raise RaftnetError(f"of the clients {start} to {start + _AT_ONCE - 1}, {refused} "
-                                   "were refused")
+                raise RaftnetError(
+                    f"of the clients {start} to {start + _AT_ONCE - 1}, {refused} were refused"
+                )
         talk.close()
 
     def _dead_workers(self, cluster: LocalCluster) -> None:
@@ -132,10 +144,13 @@ class LimitsRun:
             answers = worker.ask([request(lease, session=b"%016d" % number)])
             worker.close()
             if self._heed(answers):
-                raise RaftnetError(f"worker {number} was refused, while {number - 1} hold "
-                                   f"{_LEASED} MB each: {next(refusals(answers))[1]}")
-            given.append([row[:2] for _, payload in results(answers)
-                          for row in decode_lease_result(payload)])
+                raise RaftnetError(
+                    f"worker {number} was refused, while {number - 1} hold "
+                    f"{_LEASED} MB each: {next(refusals(answers))[1]}"
+                )
+            given.append(
+                [row[:2] for _, payload in results(answers) for row in decode_lease_result(payload)]
+            )
         assert len({tuple(row) for rows in given for row in rows}) == WORKERS * _LEASED, "not all"
         again = Talk(address)
         ((_, payload),) = results(again.ask([request(lease, session=b"%016d" % 1)]))
@@ -149,13 +164,15 @@ class LimitsRun:
         leader = cluster.leader()
         back, lost = (node for node in cluster.nodes if node is not leader)
         back.interrupt()
-        places = ConnectionLimit(NetConfig())        # as a node counts them, with the same limits
+        places = ConnectionLimit(NetConfig())  # as a node counts them, with the same limits
         self._held.append(Talk(leader.address, places.clients_max))
         late = Talk(leader.address)
         refused = self._heed(late.ask([request(commands.encode_enqueue(b"q", [b"hello"]))]))
         late.close()
-        self._say(f"{places.clients_max} idle clients are connected; one more is "
-                  f"{'refused' if refused else 'served'}")
+        self._say(
+            f"{places.clients_max} idle clients are connected; one more is "
+            f"{'refused' if refused else 'served'}"
+        )
         lost.kill()
         back.start().wait_ready()
         if leader.status(_LOCKED_OUT_S) is None:
@@ -168,8 +185,11 @@ class LimitsRun:
         self._held.append(talk)
         refused = self._heed(talk.ask(waits(b"w", count), 0))
         with Client(cluster.addresses, _LIMIT_S) as client:
-            wait_until(lambda: client.queue("w").describe().waiting >= count - refused, _LIMIT_S,
-                       f"{count} wait")
+            wait_until(
+                lambda: client.queue("w").describe().waiting >= count - refused,
+                _LIMIT_S,
+                f"{count} wait",
+            )
         one_more = queuecommands.encode_lease(b"w", _HOUR_MS, 1, 1_000)
         late = Talk(leader.address)
         if not self._heed(late.ask([request(one_more, session=b"%016d" % (count + 1))])):

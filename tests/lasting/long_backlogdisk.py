@@ -25,8 +25,8 @@ from tools.processes import HOST, LocalCluster, NodeProcess, free_ports, wait_un
 
 _LIMIT_S = 300.0
 _BATCH = 250
-_DISK_BYTES = 128 * MIB     # for each node on the small disk
-_DRAINED_BYTES_MAX = 200 * MIB      # of memory, and of files, after a million messages
+_DISK_BYTES = 128 * MIB  # for each node on the small disk
+_DRAINED_BYTES_MAX = 200 * MIB  # of memory, and of files, after a million messages
 
 
 def _body(number: int) -> bytes:
@@ -56,14 +56,17 @@ def _files(node: NodeProcess) -> int:
 @contextlib.contextmanager
 def _three_nodes(small_count: int) -> Iterator[LocalCluster]:
     """Start three nodes, of which the last `small_count` share a small disk."""
-    with (smalldisk.SmallDisk(small_count * _DISK_BYTES) as disk,
-          LocalCluster(founders=False) as cluster):
+    with (
+        smalldisk.SmallDisk(small_count * _DISK_BYTES) as disk,
+        LocalCluster(founders=False) as cluster,
+    ):
         addresses = [f"{HOST}:{port}" for port in free_ports(3)]
         for address in addresses:
             cluster.add(address, [address, "--cluster", ",".join(addresses)])
         for number, node in enumerate(cluster.nodes[-small_count:]):
             node.arguments[node.arguments.index("--data") + 1] = os.path.join(
-                disk.directory, str(number))
+                disk.directory, str(number)
+            )
         try:
             yield cluster.start()
         except BaseException:
@@ -79,7 +82,7 @@ def _fill_until_full(client: Client, cluster: LocalCluster) -> tuple[int, str]:
         except RefusedError as error:
             assert error.code == ErrorCode.FULL, error
             return count, str(error)
-        cluster.wait_settled(_LIMIT_S)      # a tmpfs fills far faster than a real disk
+        cluster.wait_settled(_LIMIT_S)  # a tmpfs fills far faster than a real disk
     raise AssertionError("the producer was never refused")
 
 
@@ -94,8 +97,10 @@ def _accepts(client: Client, first: int) -> bool:
 
 def nearly_full(small_count: int) -> None:
     """Fill the small disk until FULL, then drain it."""
-    with (_three_nodes(small_count) as cluster,
-          Client([node.address for node in cluster.nodes], _LIMIT_S) as client):
+    with (
+        _three_nodes(small_count) as cluster,
+        Client([node.address for node in cluster.nodes], _LIMIT_S) as client,
+    ):
         first, small = cluster.nodes[0], cluster.nodes[-small_count:]
         client.transfer(first.address)
         count, text = _fill_until_full(client, cluster)
@@ -131,16 +136,22 @@ def drained(count: int, **options) -> None:
 
         def has_shrunk() -> bool:
             status = node.wait_ready()
-            return (status.snapshot_index >= status.applied_index - 20 and not status.note
-                    and _files(node) < min(_DRAINED_BYTES_MAX, full[1] // 3)
-                    and rss_bytes(node.pid) < min(_DRAINED_BYTES_MAX, full[0]))
+            return (
+                status.snapshot_index >= status.applied_index - 20
+                and not status.note
+                and _files(node) < min(_DRAINED_BYTES_MAX, full[1] // 3)
+                and rss_bytes(node.pid) < min(_DRAINED_BYTES_MAX, full[0])
+            )
+
         try:
             wait_until(has_shrunk, _LIMIT_S, "smaller files and less memory")
         finally:
             shrunk_s = time.monotonic() - began
-            print(f"  {name}: memory {full[0] // MIB} -> {rss_bytes(node.pid) // MIB} MiB, files "
-                  f"{full[1] // MIB} -> {_files(node) // MIB} MiB after {shrunk_s:.0f} s; "
-                  f"{node.log_text().count('finished the snapshot')} snapshots")
+            print(
+                f"  {name}: memory {full[0] // MIB} -> {rss_bytes(node.pid) // MIB} MiB, files "
+                f"{full[1] // MIB} -> {_files(node) // MIB} MiB after {shrunk_s:.0f} s; "
+                f"{node.log_text().count('finished the snapshot')} snapshots"
+            )
         node.kill()
         began = time.monotonic()
         node.start().wait_ready()
@@ -151,11 +162,16 @@ def drained(count: int, **options) -> None:
 
 def main() -> None:
     """Run the parts; a failure raises an exception."""
-    parser = argparse.ArgumentParser(description=__doc__,
-                                     formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("parts", nargs="+", choices=("follower", "shared", "drained"))
-    parser.add_argument("--messages", type=int, default=1_000_000,
-                        help="of drained, at least 100,000 (default: %(default)s)")
+    parser.add_argument(
+        "--messages",
+        type=int,
+        default=1_000_000,
+        help="of drained, at least 100,000 (default: %(default)s)",
+    )
     arguments = parser.parse_args()
     for part in arguments.parts:
         print(f"backlog and disk space: {part}", flush=True)

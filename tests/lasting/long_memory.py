@@ -43,11 +43,11 @@ from tools.processes import LocalCluster, wait_until
 
 LIMIT = 128 << 20
 PEAK_MAX = 1.25
-TOGETHER_MAX = 2.25         # of a node and its snapshot process
+TOGETHER_MAX = 2.25  # of a node and its snapshot process
 _SAMPLE_S = 0.05
-_FULL_PERCENT = 85          # a load that fills the memory reaches at least this
-_WAIT_S = 300.0             # only a guard against hanging
-_NOTHING_FOUND = 3          # an exit status
+_FULL_PERCENT = 85  # a load that fills the memory reaches at least this
+_WAIT_S = 300.0  # only a guard against hanging
+_NOTHING_FOUND = 3  # an exit status
 _ENDS = (ErrorCode.FULL, ErrorCode.TOO_LARGE, ErrorCode.SESSION_LIMIT)
 
 
@@ -58,7 +58,7 @@ class Run:
         self.other_shards = other_shards
         self.node, self._stack = cluster.leader(_WAIT_S), stack
         self.client = stack.enter_context(Client(cluster.endpoint, _WAIT_S))
-        self.client.queue().size()      # waits until the cluster has formed; raw requests do not
+        self.client.queue().size()  # waits until the cluster has formed; raw requests do not
         self._talk = self._waiting = None
         self._session, self._next = os.urandom(16), 1
 
@@ -104,7 +104,7 @@ class Run:
         else:
             with contextlib.closing(Talk(self.node.address, min(len(frames), 50))) as talk:
                 answers = []
-                with contextlib.suppress(RaftnetError, ConnectionError):    # buffer_bytes_max
+                with contextlib.suppress(RaftnetError, ConnectionError):  # buffer_bytes_max
                     answers = talk.ask(frames)
         for answer in answers:
             _results(answer)
@@ -127,7 +127,7 @@ def _results(answer, may_stop=False):
 def start(cluster, has_ulimit):
     before = resource.getrlimit(resource.RLIMIT_AS)
     if has_ulimit:
-        resource.setrlimit(resource.RLIMIT_AS, (2 * LIMIT, before[1]))      # the nodes inherit it
+        resource.setrlimit(resource.RLIMIT_AS, (2 * LIMIT, before[1]))  # the nodes inherit it
     try:
         for node in cluster.nodes:
             node.start()
@@ -138,8 +138,9 @@ def start(cluster, has_ulimit):
 
 def new_cluster(stack, has_ulimit, nodes=1):
     arguments = [*STEADY_LEADER, *([] if has_ulimit else ["--memory", str(LIMIT)])]
-    return start(stack.enter_context(LocalCluster(nodes, arguments=arguments, status_s=_WAIT_S)),
-                 has_ulimit)
+    return start(
+        stack.enter_context(LocalCluster(nodes, arguments=arguments, status_s=_WAIT_S)), has_ulimit
+    )
 
 
 def repeat(run, steps, fills, level_s):
@@ -164,33 +165,50 @@ def repeat(run, steps, fills, level_s):
 def empty(run):
     """Remove everything, as an operator would."""
     client = run.client
-    removals = [topics.encode_subscribe(queue.encode(), topic.encode(), False)
-                for topic, queue in client.subscriptions()]
-    removals += [schedules.encode_schedule(schedules.Schedule(one.queue.encode(),
-                                                              one.name.encode()))
-                 for one in client.schedules()]
+    removals = [
+        topics.encode_subscribe(queue.encode(), topic.encode(), False)
+        for topic, queue in client.subscriptions()
+    ]
+    removals += [
+        schedules.encode_schedule(schedules.Schedule(one.queue.encode(), one.name.encode()))
+        for one in client.schedules()
+    ]
     for at in range(0, len(removals), 1_000):
-        run.do(*removals[at:at + 1_000])
+        run.do(*removals[at : at + 1_000])
     while names := [name for name, _ in client.queues_page()[0]]:
         for at in range(0, len(names), 100):
-            run.do(*[command for name in names[at:at + 100] for command in (
-                queuecommands.encode_purge_with(name, 10_000, True),
-                queuecommands.encode_delete_queue(name))], may_stop=True)
+            run.do(
+                *[
+                    command
+                    for name in names[at : at + 100]
+                    for command in (
+                        queuecommands.encode_purge_with(name, 10_000, True),
+                        queuecommands.encode_delete_queue(name),
+                    )
+                ],
+                may_stop=True,
+            )
     while keys := client.kv_page(limit=10_000)[1]:
         run.do(*[kvcommands.encode_kv_delete(key) for key, _, _ in keys])
     for token in client.tokens():
         run.do(tokens.encode_token_delete(token.name))
     assert (client.queues(), client.schedules(), client.tokens()) == ([], [], [])
     sessions = next(each.used for each in client.statistics().limits if each.name == "sessions_max")
-    if sessions < 1_000:        # a crowd of them stays for ten minutes
+    if sessions < 1_000:  # a crowd of them stays for ten minutes
         wait_until(lambda: run.percent() < 80, _WAIT_S, "memory is no longer full")
 
 
 def operate(cluster):
     """Use the commands that must work in any overload, each as a new client."""
-    for words in (["cancel", "-q", "none", "1"], ["purge", "-q", "none"], ["delete", "-q", "none"],
-                  ["unsubscribe", "-q", "none", "none/t"], ["unschedule", "-q", "none", "s"],
-                  ["why"], ["backup", os.path.join(cluster.directory, "backup")]):
+    for words in (
+        ["cancel", "-q", "none", "1"],
+        ["purge", "-q", "none"],
+        ["delete", "-q", "none"],
+        ["unsubscribe", "-q", "none", "none/t"],
+        ["unschedule", "-q", "none", "s"],
+        ["why"],
+        ["backup", os.path.join(cluster.directory, "backup")],
+    ):
         done = launch.mqclient(cluster.addresses, "--timeout", f"{_WAIT_S}", *words)
         has_answered = done.returncode == 1 and done.stdout and words[0] in ("cancel", "why")
         assert done.returncode in (0, _NOTHING_FOUND) or has_answered, (words, done.stderr)
@@ -255,7 +273,7 @@ def outage(stack, has_ulimit, level_s):
     assert dead.redrive() == letters
     succeed()
     assert done == expected, f"{len(expected - done)} jobs were not completed"
-    cluster.wait_settled(_WAIT_S)       # which compares the digests
+    cluster.wait_settled(_WAIT_S)  # which compares the digests
     return f"{letters:,} dead letters, {held_back:,} held back, all completed", peak_of(cluster)
 
 
@@ -266,8 +284,11 @@ def sampling():
 
     def sample():
         while not ended.wait(_SAMPLE_S):
-            samples.extend((memory_bytes(pid) + child) / LIMIT for pid in descendants(os.getpid())
-                           if (child := child_peak_bytes(pid)))
+            samples.extend(
+                (memory_bytes(pid) + child) / LIMIT
+                for pid in descendants(os.getpid())
+                if (child := child_peak_bytes(pid))
+            )
 
     thread = threading.Thread(target=sample)
     thread.start()
@@ -281,8 +302,13 @@ def sampling():
 def main():
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--no-ulimit", action="store_true", help="use --memory instead")
-    parser.add_argument("--level", type=float, default=15, metavar="SECONDS",
-                        help="a load has levelled off after so long without growing by 1 %%")
+    parser.add_argument(
+        "--level",
+        type=float,
+        default=15,
+        metavar="SECONDS",
+        help="a load has levelled off after so long without growing by 1 %%",
+    )
     parser.add_argument("loads", nargs="*", metavar="LOAD", help="default: all")
     arguments = parser.parse_args()
     failures = 0
@@ -290,11 +316,17 @@ def main():
         began_s, has_ulimit = time.monotonic(), not arguments.no_ulimit
         try:
             with sampling() as samples, contextlib.ExitStack() as stack:
-                ending, peak = (outage(stack, has_ulimit, arguments.level) if name == "outage"
-                                else run_load(stack, name, has_ulimit, arguments.level))
+                ending, peak = (
+                    outage(stack, has_ulimit, arguments.level)
+                    if name == "outage"
+                    else run_load(stack, name, has_ulimit, arguments.level)
+                )
             together = max([peak, *samples])
-            print(f"{name}: {ending}; peak {peak:.2f} of the limit, {together:.2f} with a child; "
-                  f"{time.monotonic() - began_s:.0f} s", flush=True)
+            print(
+                f"{name}: {ending}; peak {peak:.2f} of the limit, {together:.2f} with a child; "
+                f"{time.monotonic() - began_s:.0f} s",
+                flush=True,
+            )
             assert peak <= PEAK_MAX, f"the peak is above {PEAK_MAX}"
             assert together <= TOGETHER_MAX, f"the peak with a child is above {TOGETHER_MAX}"
         except (AssertionError, RaftnetError, OSError):

@@ -62,7 +62,7 @@ class OverMemoryRun:
         self.wait_for_copies(0)
 
     def kill(self, node: NodeProcess) -> NodeProcess:
-        self.peaks.sample()     # a process's peak ends with it
+        self.peaks.sample()  # a process's peak ends with it
         node.kill()
         return node
 
@@ -79,31 +79,46 @@ class OverMemoryRun:
 
 def run(memory: int, bodies: Bodies) -> None:
     """Perform all steps on a new cluster, and print the time and peak memory after each."""
-    with (LocalCluster(3, arguments=["--memory", str(memory), *STEADY_LEADER]) as cluster,
-          Client(cluster.start(WAIT_S).endpoint, WAIT_S) as client):
+    with (
+        LocalCluster(3, arguments=["--memory", str(memory), *STEADY_LEADER]) as cluster,
+        Client(cluster.start(WAIT_S).endpoint, WAIT_S) as client,
+    ):
         steps = OverMemoryRun(cluster, client, bodies)
         for step in (steps.fill, steps.wipe, steps.drain):
             began = time.monotonic()
             step()
-            print(f"{step.__name__}: {bodies.count:,} messages, {time.monotonic() - began:.1f} s; "
-                  f"peak memory of a node so far: {steps.peaks.memory // MIB} MiB", flush=True)
+            print(
+                f"{step.__name__}: {bodies.count:,} messages, {time.monotonic() - began:.1f} s; "
+                f"peak memory of a node so far: {steps.peaks.memory // MIB} MiB",
+                flush=True,
+            )
             if steps.peaks.memory > memory:
                 raise RaftnetError(f"a node exceeded its memory limit of {memory // MIB} MiB")
 
 
 def main() -> int:
     """Return the exit status: 0 if every message came back, otherwise 1."""
-    parser = argparse.ArgumentParser(description=__doc__,
-                                     formatter_class=argparse.RawDescriptionHelpFormatter)
-    for option, default, text in (("--memory", "512M", "memory limit of each node"),
-                                  ("--total", "2G", "size of all messages together"),
-                                  ("--size", "1K", "size of each message")):
-        parser.add_argument(option, type=kinds.size, default=default, metavar="SIZE",
-                            help=f"{text} (default: %(default)s)")
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    for option, default, text in (
+        ("--memory", "512M", "memory limit of each node"),
+        ("--total", "2G", "size of all messages together"),
+        ("--size", "1K", "size of each message"),
+    ):
+        parser.add_argument(
+            option,
+            type=kinds.size,
+            default=default,
+            metavar="SIZE",
+            help=f"{text} (default: %(default)s)",
+        )
     arguments = parser.parse_args()
     if not NUMBER_BYTES <= arguments.size <= arguments.total // MESSAGES_MIN:
-        parser.error(f"--size must be at least {NUMBER_BYTES} bytes, and --total must hold at "
-                     f"least {MESSAGES_MIN} messages")
+        parser.error(
+            f"--size must be at least {NUMBER_BYTES} bytes, and --total must hold at "
+            f"least {MESSAGES_MIN} messages"
+        )
     try:
         run(arguments.memory, Bodies(arguments.total // arguments.size, arguments.size))
     except RaftnetError as error:

@@ -1,6 +1,6 @@
 """Real nodes with a secret, whose snapshots refer to page files that are damaged or missing.
 
-    python3 -m unittest tests.lasting.long_pagedamage
+python3 -m unittest tests.lasting.long_pagedamage
 """
 
 import contextlib
@@ -73,12 +73,14 @@ class DamageCase(PagedCase):
     @contextlib.contextmanager
     def supervised(self):
         """Restart nodes that exit, and measure the block."""
+
         def restart():
             while not stop.wait(0.1):
                 for node in self.nodes:
                     if not node.running:
                         self.assertNotIn("Traceback", node.log_text())
                         node.start()
+
         stop, began = threading.Event(), time.monotonic()
         with ThreadPoolExecutor(1) as pool:
             restarting = pool.submit(restart)
@@ -88,12 +90,15 @@ class DamageCase(PagedCase):
                 stop.set()
                 restarting.result()
             at_most(f"recovery in {self._testMethodName}", time.monotonic() - began, 30, "s")
-            self.cluster.kill()     # before the thread that started them ends
+            self.cluster.kill()  # before the thread that started them ends
 
     def assert_recovers(self):
         """Consume in small steps, so that the nodes meet their damage at different entries."""
-        taken = [message for _ in range(COUNT // 500)
-                 for message in self.client.queue("jobs").dequeue_many(500)]
+        taken = [
+            message
+            for _ in range(COUNT // 500)
+            for message in self.client.queue("jobs").dequeue_many(500)
+        ]
         self.assert_bodies(data_of(taken), "jobs", 0, COUNT)
         self.assert_drains("ballast", 0, COUNT)
         wait_until(self.is_repaired, LIMIT_S, "all nodes are repaired")
@@ -104,7 +109,8 @@ class DamageCase(PagedCase):
         with contextlib.suppress(RaftnetError):
             statuses = [self.client.status(node.address) for node in self.nodes]
             return len({status.applied_index for status in statuses}) == 1 and not any(
-                Path(directory_of(node), "pages-suspect").exists() for node in self.nodes)
+                Path(directory_of(node), "pages-suspect").exists() for node in self.nodes
+            )
 
 
 class TestCluster(DamageCase):
@@ -198,8 +204,9 @@ class TestUpgrade(DamageCase):
 class TestSingleNode(DamageCase):
     def accept_loss(self, node):
         """Follow the node's advice, and return the lost messages."""
-        self.assertIn(f"--restore {directory_of(node)} --accept-loss",
-                      self.last_words(node.start()))
+        self.assertIn(
+            f"--restore {directory_of(node)} --accept-loss", self.last_words(node.start())
+        )
         restored = self.secured(1, "--restore", directory_of(node), "--accept-loss").start(LIMIT_S)
         self.client = self.enterContext(Client(restored.endpoint, LIMIT_S))
         lines = Path(directory_of(restored.nodes[0]), "lost-messages.jsonl").read_text()
@@ -211,39 +218,44 @@ class TestSingleNode(DamageCase):
         Path(directory_of(node), "pages-suspect").touch()
 
     def test_it_runs_again_with_a_good_copy_of_the_file(self):
-        node, = self.begin(1)
+        (node,) = self.begin(1)
         node.kill()
         whole = (path := Path(directory_of(node), "pages-1")).read_bytes()
         self.damage(node, 0)
         self.assertIn("check the disk, then restart the node", self.last_words(node.start()))
         names = sorted(os.listdir(directory_of(node)))
-        self.assertRegex(self.last_words(node.start()),
-                         rf"{path}: damaged at byte \d+: .*; no other node has this data")
+        self.assertRegex(
+            self.last_words(node.start()),
+            rf"{path}: damaged at byte \d+: .*; no other node has this data",
+        )
         self.assertEqual(sorted(os.listdir(directory_of(node))), names)
         path.write_bytes(whole)
         node.start()
         self.assert_drains("jobs", 0, COUNT)
 
     def test_lost_jobs_fail_in_every_state_and_their_group_continues(self):
-        node, = self.begin(1)
+        (node,) = self.begin(1)
         queue = self.client.queue("work")
-        ids = [queue.submit(body, group=f"g{min(number, 3)}", delay_s=3600 * (number == 2)).id
-               for number, body in enumerate(bodies("work", 0, 70))]
+        ids = [
+            queue.submit(body, group=f"g{min(number, 3)}", delay_s=3600 * (number == 2)).id
+            for number, body in enumerate(bodies("work", 0, 70))
+        ]
         wait_saved(self.client, node, "work", 40)
         queue.lease("1h", 2)[0].reject("bad")
         self.stop_damaged(node, 1, "work")
         lost = self.accept_loss(node)
-        self.assertEqual(lost, [*[("work", each) for each in ids[1:len(lost)]],
-                                ("work.dead", ids[0])])
+        self.assertEqual(
+            lost, [*[("work", each) for each in ids[1 : len(lost)]], ("work.dead", ids[0])]
+        )
         queue = self.client.queue("work")
         for _, each in lost[:-1]:
             self.assertRaisesRegex(JobError, "lost to disk damage", queue.job(each).result, 1)
-        self.assert_bodies([queue.dequeue().data for _ in ids[len(lost):]], "work", len(lost), 70)
+        self.assert_bodies([queue.dequeue().data for _ in ids[len(lost) :]], "work", len(lost), 70)
         self.assert_drains("jobs", 0, COUNT)
 
     def test_messages_that_moved_to_another_shard_are_no_loss(self):
         target = self.secured(1).start(LIMIT_S)
-        node, = self.begin(1)
+        (node,) = self.begin(1)
         shards.add(self.client, target.addresses)
         for name in (b"jobs", b"other"):
             self.assertEqual(shards.move(self.client, [name], 2), [])
@@ -254,7 +266,7 @@ class TestSingleNode(DamageCase):
 
     def test_a_move_that_meets_the_damage_delivers_the_rest(self):
         target = self.secured(1).start(LIMIT_S)
-        node, = self.begin(1)
+        (node,) = self.begin(1)
         shards.add(self.client, target.addresses)
         self.damage(node, 5_500, flip)
         with Client(self.cluster.endpoint, 2) as hasty:
@@ -263,8 +275,10 @@ class TestSingleNode(DamageCase):
         lost = {number - COUNT - 1 for _, number in self.accept_loss(node)}
         self.assertIn(5_500, lost)
         shards.sync(self.client, [], False)
-        self.assertEqual(data_of(self.client.queue("jobs").dequeue_many(COUNT)),
-                         [body for n, body in enumerate(bodies("jobs", 0, COUNT)) if n not in lost])
+        self.assertEqual(
+            data_of(self.client.queue("jobs").dequeue_many(COUNT)),
+            [body for n, body in enumerate(bodies("jobs", 0, COUNT)) if n not in lost],
+        )
 
 
 if __name__ == "__main__":

@@ -35,7 +35,7 @@ from tests.lasting.pagednodes import (
 from tests.support.steadyleader import STEADY_LEADER
 from tools.processes import HOST, free_ports, port_is_taken, wait_until
 
-PAGED_BYTES = 2 * BATCH * BODY_BYTES    # of the queue "jobs"
+PAGED_BYTES = 2 * BATCH * BODY_BYTES  # of the queue "jobs"
 
 
 def referred_bytes(node):
@@ -57,8 +57,9 @@ class TestBackups(PagedCase):
         self.assertEqual(self.client.backup(self.path + "2"), held)
         self.assertEqual(Path(self.path).read_bytes(), Path(self.path + "2").read_bytes())
         self.assertEqual(os.path.getsize(self.path), held.size)
-        self.assertLess(os.path.getsize(Path(directory_of(self.node), "snapshot")),
-                        held.size - PAGED_BYTES // 2)
+        self.assertLess(
+            os.path.getsize(Path(directory_of(self.node), "snapshot")), held.size - PAGED_BYTES // 2
+        )
         self.client.queue("jobs").dequeue_many(10)
         self.client.close()
         self.cluster.stop(LIMIT_S)
@@ -75,9 +76,11 @@ class TestBackups(PagedCase):
                 changes.pop()()
             write(file, data)
 
-        with (Client(self.cluster.addresses, LIMIT_S) as client,
-              mock.patch.object(backup, "PARTS_IN_FLIGHT", 1),
-              mock.patch.object(PartialFile, "write", change_and_write)):
+        with (
+            Client(self.cluster.addresses, LIMIT_S) as client,
+            mock.patch.object(backup, "PARTS_IN_FLIGHT", 1),
+            mock.patch.object(PartialFile, "write", change_and_write),
+        ):
             client.backup(self.path, progress=said.append)
         return "\n".join(said)
 
@@ -85,10 +88,13 @@ class TestBackups(PagedCase):
         def drain():
             self.assert_drains("jobs", 0, 2 * BATCH)
             self.client.snapshot()
-            self.page("later", self.node)       # once these are freed, so would the others be
+            self.page("later", self.node)  # once these are freed, so would the others be
             self.client.queue("later").purge()
-            wait_until(lambda: not find_paged(self.node, *bodies("later", BATCH, BATCH + 1)),
-                       LIMIT_S, "dead pages are freed")
+            wait_until(
+                lambda: not find_paged(self.node, *bodies("later", BATCH, BATCH + 1)),
+                LIMIT_S,
+                "dead pages are freed",
+            )
 
         self.assertNotIn("restarting", self.back_up_during(drain))
         self.restore(self.path)
@@ -110,8 +116,11 @@ class TestInstalls(PagedCase):
 
     def assert_restarts_without_writing(self, node):
         self.assertIn("installed the leader's snapshot", node.log_text())
-        wait_until(lambda: referred_bytes(node) > PAGED_BYTES * 1.5, LIMIT_S,
-                   "its snapshot refers to the pages")
+        wait_until(
+            lambda: referred_bytes(node) > PAGED_BYTES * 1.5,
+            LIMIT_S,
+            "its snapshot refers to the pages",
+        )
         node.kill()
         node.start().wait_ready(LIMIT_S)
         self.cluster.wait_settled(LIMIT_S)
@@ -121,7 +130,7 @@ class TestInstalls(PagedCase):
     def test_a_node_joins(self):
         first = self.start(self.new_cluster(1, *self.OPTIONS))
         self.save("jobs", first)
-        self.save("more", first)        # the pages must be most of the state
+        self.save("more", first)  # the pages must be most of the state
         address = f"{HOST}:{free_ports(1)[0]}"
         node = self.cluster.add(address, [address, "--join", first.address]).start()
         self.wait_voter(node)
@@ -132,7 +141,7 @@ class TestInstalls(PagedCase):
         leader = self.cluster.leader(LIMIT_S)
         node = next(each for each in self.cluster.nodes if each is not leader)
         node.kill()
-        self.enqueue("other", 0, 4 * BATCH)     # the log outgrows the backlog, so it is compacted
+        self.enqueue("other", 0, 4 * BATCH)  # the log outgrows the backlog, so it is compacted
         self.client.queue("other").purge()
         self.save("jobs", leader)
         self.save("more", leader)
@@ -162,13 +171,19 @@ class TestForks(PagedCase):
         path = Path(directory_of(self.node), f"{MADE_PREFIX}1-1")
         path.touch()
         with ThreadPoolExecutor(1) as pool, path.open("rb") as file:
-            fcntl.fcntl(file, fcntl.F_SETSIG, signal.SIGURG)        # which is ignored
+            fcntl.fcntl(file, fcntl.F_SETSIG, signal.SIGURG)  # which is ignored
             fcntl.fcntl(file, fcntl.F_SETLEASE, fcntl.F_RDLCK)
             taken = pool.submit(self.client.snapshot)
-            wait_until(lambda: fcntl.fcntl(file, fcntl.F_GETLEASE) == fcntl.F_UNLCK, LIMIT_S,
-                       "the fork opens its file")
-            fork, = (int(name) for name in os.listdir("/proc")
-                     if name.isdecimal() and state_of(name)[1] == self.node.pid)
+            wait_until(
+                lambda: fcntl.fcntl(file, fcntl.F_GETLEASE) == fcntl.F_UNLCK,
+                LIMIT_S,
+                "the fork opens its file",
+            )
+            (fork,) = (
+                int(name)
+                for name in os.listdir("/proc")
+                if name.isdecimal() and state_of(name)[1] == self.node.pid
+            )
             yield fork
         taken.result()
 
@@ -183,7 +198,7 @@ class TestForks(PagedCase):
 
     def test_it_ends_with_its_node_and_holds_neither_lock_nor_port(self):
         with self.held_fork() as fork:
-            os.kill(fork, signal.SIGSTOP)       # so that it outlives the node for a while
+            os.kill(fork, signal.SIGSTOP)  # so that it outlives the node for a while
             try:
                 wait_until(lambda: state_of(fork)[0] == "T", LIMIT_S, "the fork is suspended")
                 self.node.kill()
@@ -197,7 +212,7 @@ class TestForks(PagedCase):
     def test_a_blocked_fork_ends_with_its_node(self):
         with self.held_fork() as fork:
             self.node.kill()
-            wait_until(lambda: state_of(fork)[0] == "Z", 30, "the fork ends")   # a lease lasts 45 s
+            wait_until(lambda: state_of(fork)[0] == "Z", 30, "the fork ends")  # a lease lasts 45 s
             self.node.start()
 
 
@@ -214,15 +229,26 @@ class TestFullDisk(PagedCase):
         count = 12 * BATCH
         self.enqueue("jobs", 0, count)
         # Not `snapshot`: a node keeps a snapshot that a client asked for, in case it is a backup.
-        wait_until(lambda: referred_bytes(node) > 12 * MIB and sorted(os.listdir(data)) == [
-            "identity", "lock", "log", "meta", "pages-1", "snapshot"], LIMIT_S, "a snapshot")
-        disk.fill(leave=MIB)        # for the log: a dequeue is an entry too
+        wait_until(
+            lambda: (
+                referred_bytes(node) > 12 * MIB
+                and sorted(os.listdir(data))
+                == ["identity", "lock", "log", "meta", "pages-1", "snapshot"]
+            ),
+            LIMIT_S,
+            "a snapshot",
+        )
+        disk.fill(leave=MIB)  # for the log: a dequeue is an entry too
         self.client.queue("ballast").purge()
-        for first in range(0, count, 250):      # the snapshot has to store the last reply
-            self.assert_bodies(data_of(self.client.queue("jobs").dequeue_many(250)), "jobs", first,
-                               first + 250)
-        wait_until(lambda: shutil.disk_usage(data).free > 16 * MIB and paged_bytes(data) < 2 * MIB,
-                   LIMIT_S, "the pages are freed")
+        for first in range(0, count, 250):  # the snapshot has to store the last reply
+            self.assert_bodies(
+                data_of(self.client.queue("jobs").dequeue_many(250)), "jobs", first, first + 250
+            )
+        wait_until(
+            lambda: shutil.disk_usage(data).free > 16 * MIB and paged_bytes(data) < 2 * MIB,
+            LIMIT_S,
+            "the pages are freed",
+        )
         self.enqueue("jobs", 0, 10)
         self.assert_drains("jobs", 0, 10)
 

@@ -33,9 +33,9 @@ from tests.lasting.pagednodes import (
 from tests.support import timelimits
 from tools.processes import ROOT, NodeProcess, wait_until
 
-LARGE_COUNT, LARGE_BYTES = 1_000, 100_000       # more than a node's memory
+LARGE_COUNT, LARGE_BYTES = 1_000, 100_000  # more than a node's memory
 DESCRIPTORS = 100
-IN_BACKGROUND = 2_500       # a lease of so many messages is too much work for the event loop
+IN_BACKGROUND = 2_500  # a lease of so many messages is too much work for the event loop
 
 
 def large(number):
@@ -55,12 +55,16 @@ class TestDamagedPages(PagedCase):
         node = next(each for each in self.cluster.nodes if (each is leader) == is_leader)
         damage(*self.page(name, node))
         queue = self.client.queue(name)
-        taken = (read(queue, node) if read == self.peek_locally
-                 else self.stopped_by(node, lambda: read(queue, node)))
+        taken = (
+            read(queue, node)
+            if read == self.peek_locally
+            else self.stopped_by(node, lambda: read(queue, node))
+        )
         self.assert_bodies(data_of(taken), name, 0, len(taken))
         self.cluster.wait_settled(LIMIT_S)
-        self.assert_bodies(data_of(queue.peek(2 * BATCH, local=node.address)), name, len(taken),
-                           2 * BATCH)
+        self.assert_bodies(
+            data_of(queue.peek(2 * BATCH, local=node.address)), name, len(taken), 2 * BATCH
+        )
         queue.purge(leased=True)
         self.assertEqual(len(self.cluster.wait_settled(LIMIT_S)), 3)
 
@@ -77,10 +81,11 @@ class TestDamagedPages(PagedCase):
 
     def peek_locally(self, queue, node):
         """A read changes nothing, so the node repairs the page without a restart."""
-        earlier = len(node.log_text())      # the node may have had a repair before, as the leader
+        earlier = len(node.log_text())  # the node may have had a repair before, as the leader
         self.assertRaisesRegex(RefusedError, "is repairing", queue.peek, 10, local=node.address)
-        wait_until(lambda: "nothing was lost" in node.log_text()[earlier:], LIMIT_S,
-                   "it is repaired")
+        wait_until(
+            lambda: "nothing was lost" in node.log_text()[earlier:], LIMIT_S, "it is repaired"
+        )
         return []
 
 
@@ -109,8 +114,11 @@ class TestFullDisk(PagedCase):
         with open(os.path.join(disk.directory, "other"), "wb") as other:
             other.write(bytes(shutil.disk_usage(data).free - MIB))
         cluster.start(LIMIT_S)
-        wait_until(lambda: "free up disk space; new message bodies stay in memory"
-                   in node.log_text(), LIMIT_S, "the node warns")
+        wait_until(
+            lambda: "free up disk space; new message bodies stay in memory" in node.log_text(),
+            LIMIT_S,
+            "the node warns",
+        )
         self.assert_bodies(data_of(self.client.queue("jobs").peek(BATCH)), "jobs", 0, BATCH)
 
         disk.free()
@@ -126,7 +134,7 @@ class TestSignals(PagedCase):
         statuses = {signal.SIGTERM: 0, signal.SIGINT: 0, signal.SIGKILL: -signal.SIGKILL}
         for number, status in statuses.items():
             self.page(number.name, node)
-            self.enqueue(number.name, 2 * BATCH, 3 * BATCH)     # its pages are being written
+            self.enqueue(number.name, 2 * BATCH, 3 * BATCH)  # its pages are being written
             began = time.monotonic()
             node.signal(number)
             self.assertEqual(node.wait(LIMIT_S), status, node.last_line())
@@ -146,12 +154,13 @@ class FewDescriptors(NodeProcess):
 class TestDescriptors(PagedCase):
     def test_connections_leave_a_descriptor_for_page_files(self):
         cluster = self.new_cluster(1)
-        cluster.nodes = [FewDescriptors(each.address, each.arguments, each.log_path)
-                         for each in cluster.nodes]
+        cluster.nodes = [
+            FewDescriptors(each.address, each.arguments, each.log_path) for each in cluster.nodes
+        ]
         node = self.start(cluster, ballast=1)
         for _ in range(2 * DESCRIPTORS):
             self.enterContext(socket.create_connection(parse_address(node.address), LIMIT_S))
-        node.wait_ready(LIMIT_S)        # so it has accepted all earlier connections
+        node.wait_ready(LIMIT_S)  # so it has accepted all earlier connections
         self.enqueue("ballast", 1, 2 * BATCH)
         self.page("jobs", node)
         self.assertNotIn("cannot write", node.log_text())
@@ -174,8 +183,9 @@ class TestLargerThanMemory(PagedCase):
 
     def test_backup_restore_and_decode_under_ulimit(self):
         cluster = self.new_cluster(1)
-        cluster.nodes = [Limited(each.address, each.arguments, each.log_path)
-                         for each in cluster.nodes]
+        cluster.nodes = [
+            Limited(each.address, each.arguments, each.log_path) for each in cluster.nodes
+        ]
         node = self.start(cluster, ballast=1)
         self.fill()
         data, backup = cluster.data_of(node.address), os.path.join(cluster.directory, "backup")
@@ -183,14 +193,24 @@ class TestLargerThanMemory(PagedCase):
         self.client.close()
         status = node.wait_ready(LIMIT_S)
         decoded = subprocess.run(
-            [sys.executable, os.path.join(ROOT, "tools", "decode.py"), "log", data, "--at",
-             str(status.applied_index)], capture_output=True, text=True, check=True).stdout
+            [
+                sys.executable,
+                os.path.join(ROOT, "tools", "decode.py"),
+                "log",
+                data,
+                "--at",
+                str(status.applied_index),
+            ],
+            capture_output=True,
+            text=True,
+            check=True,
+        ).stdout
         self.assertIn(f"{status.digest:08x}", decoded)
         self.assertIn(str(LARGE_COUNT * LARGE_BYTES), decoded)
         cluster.stop(LIMIT_S)
         for source in (backup, data):
             with self.subTest(source):
-                restored, = self.new_cluster(1, "--restore", source).start(LIMIT_S).nodes
+                (restored,) = self.new_cluster(1, "--restore", source).start(LIMIT_S).nodes
                 self.assert_holds_all(restored)
 
     def test_a_wiped_follower_installs_a_paged_snapshot(self):

@@ -21,7 +21,7 @@ from tools.processes import ROOT
 RELEASE = next(each for each in programs.RELEASES if each.commit.startswith("9d3394c"))
 KEYS, BATCH, ROUNDS = 500_000, 500, 9
 VALUE = "v" * 100
-WAIT_S = 120.0          # only a guard against hanging
+WAIT_S = 120.0  # only a guard against hanging
 
 
 class Cost(NamedTuple):
@@ -36,8 +36,9 @@ RATIOS_MAX = Cost(0.8, 1.0, 1.0)
 def fill(cluster):
     with Client(cluster.addresses, WAIT_S) as client:
         for first in range(0, KEYS, BATCH):
-            client.execute([{"put": f"key/{number}", "value": VALUE}
-                            for number in range(first, first + BATCH)])
+            client.execute(
+                [{"put": f"key/{number}", "value": VALUE} for number in range(first, first + BATCH)]
+            )
         client.snapshot()
 
 
@@ -46,8 +47,9 @@ def restart(cluster):
     (node,) = cluster.start(WAIT_S).nodes
     with Client(cluster.addresses, WAIT_S) as client:
         assert client.kv[f"key/{KEYS - 1}"] == VALUE
-    return Cost(cpu_s(node.pid), memory_bytes(node.pid) / MIB,
-                memory_bytes(node.pid, peak=True) / MIB)
+    return Cost(
+        cpu_s(node.pid), memory_bytes(node.pid) / MIB, memory_bytes(node.pid, peak=True) / MIB
+    )
 
 
 @timelimits.only_measured
@@ -59,7 +61,7 @@ class RestartTest(unittest.TestCase):
         for cluster in costs:
             fill(cluster.start(WAIT_S))
         for number in range(ROUNDS):
-            for cluster in list(costs)[::1 if number % 2 else -1]:
+            for cluster in list(costs)[:: 1 if number % 2 else -1]:
                 costs[cluster].append(restart(cluster))
         for name, limit in RATIOS_MAX._asdict().items():
             ours, theirs = ([getattr(cost, name) for cost in each] for each in costs.values())

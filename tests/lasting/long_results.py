@@ -16,7 +16,7 @@ from tools.measure.benchusage import descendants, memory_bytes
 from tools.processes import ROOT, LocalCluster, wait_until
 
 LIMIT_S = 600
-RESULT = "0123456789abcd"       # 16 bytes as JSON
+RESULT = "0123456789abcd"  # 16 bytes as JSON
 app = App("shop")
 
 
@@ -33,8 +33,13 @@ def finish_jobs(client, count, queues=1, keep=lambda: 86_400):
     """Store results without a pool, which is faster. The queues take turns with the ids."""
     names = [f"shop-{number}" for number in range(queues)]
     for _ in range(count // 1000):
-        client.execute([{"enqueue": name, "messages": [""] * (1 if queues > 1 else 1000),
-                         "keep": keep()} for name in names] * (1000 // queues if queues > 1 else 1))
+        client.execute(
+            [
+                {"enqueue": name, "messages": [""] * (1 if queues > 1 else 1000), "keep": keep()}
+                for name in names
+            ]
+            * (1000 // queues if queues > 1 else 1)
+        )
         leased = client.execute([{"lease": name, "seconds": 60, "count": 1000} for name in names])
         client.execute([{"ack": each, "result": RESULT} for some in leased for each in some])
 
@@ -42,7 +47,7 @@ def finish_jobs(client, count, queues=1, keep=lambda: 86_400):
 class Stored(unittest.TestCase):
     def setUp(self):
         cluster = self.enterContext(LocalCluster(1, arguments=["--memory", "512M"])).start()
-        self.node, = cluster.nodes
+        (self.node,) = cluster.nodes
         self.client = self.enterContext(Client(cluster.addresses, LIMIT_S))
 
     def restart(self):
@@ -53,9 +58,10 @@ class Stored(unittest.TestCase):
     @contextlib.contextmanager
     def pauses(self, name):
         """Report the longest time for which the node answers no read."""
+
         def ask():
             with Client(self.node.address, LIMIT_S) as client:
-                client.kv_get("ready")      # connects
+                client.kv_get("ready")  # connects
                 while not ended.wait(0.002):
                     began = time.monotonic()
                     client.kv_get("ready")
@@ -103,10 +109,23 @@ class Steady(unittest.TestCase):
         """An enqueue that gets FULL raises an error, and a result that gets FULL is logged."""
         cluster = self.enterContext(LocalCluster(3, arguments=["--memory", "128M"])).start()
         app.attach(client := self.enterContext(Client(cluster.addresses, LIMIT_S)))
-        pool = self.enterContext(subprocess.Popen(
-            [sys.executable, "mqclient.py", "work", f"{__name__}:app", "--prefetch", "auto",
-             "--quiet"], cwd=ROOT, stderr=subprocess.PIPE, text=True,
-            env=os.environ | {"RAFTNET_SERVERS": ",".join(cluster.addresses)}))
+        pool = self.enterContext(
+            subprocess.Popen(
+                [
+                    sys.executable,
+                    "mqclient.py",
+                    "work",
+                    f"{__name__}:app",
+                    "--prefetch",
+                    "auto",
+                    "--quiet",
+                ],
+                cwd=ROOT,
+                stderr=subprocess.PIPE,
+                text=True,
+                env=os.environ | {"RAFTNET_SERVERS": ",".join(cluster.addresses)},
+            )
+        )
         self.addCleanup(pool.terminate)
         empty.enqueue().result(LIMIT_S)
         samples, began = {"nodes": [], "pool": [], "workers": []}, time.monotonic()
@@ -114,15 +133,21 @@ class Steady(unittest.TestCase):
             time.sleep(max(0, began + tick / 10 - time.monotonic()))
             jobs = app.enqueue([empty.bind()] * 100)
             if tick >= 6_000 and not tick % 50:
-                for found, pids in zip(samples.values(), (
-                        [node.pid for node in cluster.nodes], [pool.pid], descendants(pool.pid))):
+                for found, pids in zip(
+                    samples.values(),
+                    ([node.pid for node in cluster.nodes], [pool.pid], descendants(pool.pid)),
+                ):
                     found.append(max(map(memory_bytes, pids)) / 2**20)
         self.assertEqual({job.result(LIMIT_S) for job in jobs}, {RESULT})
         at_least("tasks per second", 1_200_000 / (time.monotonic() - began), 990)
         at_most("stored results", keys_of(client), 310_000)
         for name, found in samples.items():
             first, last = statistics.median(found[:24]), statistics.median(found[-24:])
-            at_most(f"memory of the {name} in minutes 18 to 20 ({first:.1f} MiB in 10 to 12)", last,
-                    1.03 * first, "MiB")
+            at_most(
+                f"memory of the {name} in minutes 18 to 20 ({first:.1f} MiB in 10 to 12)",
+                last,
+                1.03 * first,
+                "MiB",
+            )
         pool.terminate()
         self.assertEqual([line for line in pool.stderr if "backlog" not in line], [])

@@ -41,10 +41,10 @@ from tools.processes import LocalCluster
 
 MESSAGES = 1_000_000 if timelimits.VARIABLE in os.environ else 20_000
 LIMIT_MS = 20
-BULK_LIMIT_MS = 50          # for the most ids that a command may have
+BULK_LIMIT_MS = 50  # for the most ids that a command may have
 BATCH = 1_000
 SAMPLES = 5
-CALLS = 100                 # of each kind at a real node
+CALLS = 100  # of each kind at a real node
 BODY = b'{"user": 4711, "template": "welcome"}'.ljust(100)
 HOUR_MS = 3_600_000
 WAIT_S = 240
@@ -52,7 +52,7 @@ WAIT_S = 240
 
 class StateMachineTest(unittest.TestCase):
     def setUp(self):
-        gc.disable()        # as in a node
+        gc.disable()  # as in a node
         self.addCleanup(gc.enable)
         self.machine = Machine(MachineConfig(), WireConfig())
         self.machine.state_version = STATE_VERSION
@@ -64,8 +64,12 @@ class StateMachineTest(unittest.TestCase):
         """Apply a request, note its CPU time, and return the reply."""
         machine = self.machine
         body = requests.encode_request(requests.NO_SESSION, 1, 0, list(pieces))
-        entry = encode_entry(machine.applied_index + 1, 1, EntryKind.BATCH,
-                             commands.encode_batch(machine.time_ms + 1, [body]))
+        entry = encode_entry(
+            machine.applied_index + 1,
+            1,
+            EntryKind.BATCH,
+            commands.encode_batch(machine.time_ms + 1, [body]),
+        )
         return requests.decode_reply(self.timed(machine.apply, entry).replies[0])
 
     def timed(self, function, argument):
@@ -80,8 +84,9 @@ class StateMachineTest(unittest.TestCase):
         return payload
 
     def page(self, **query):
-        status, payload = self.timed(self.machine.read,
-                                     listings.encode_list_messages(Query(b"q", **query)))
+        status, payload = self.timed(
+            self.machine.read, listings.encode_list_messages(Query(b"q", **query))
+        )
         self.assertEqual(status, Status.OK)
         return listings.decode_page(payload)
 
@@ -104,7 +109,7 @@ class StateMachineTest(unittest.TestCase):
         self.kind = f"{MESSAGES:,} {kind}"
         # Each cancel has its own ids: `spread` uses only the offsets 0 to 4 in each twenty.
         starts = (20, len(ids) // 40 * 20, len(ids) - 2 * BATCH)
-        places = [ids[start + 10:start + 10 + SAMPLES] for start in starts]
+        places = [ids[start + 10 : start + 10 + SAMPLES] for start in starts]
         positions = [[self.page(id=each).messages[0].position for each in some] for some in places]
 
         def find(message_id):
@@ -114,12 +119,17 @@ class StateMachineTest(unittest.TestCase):
             self.assertEqual(self.page(find=b"KeyError", after=after).messages, [])
 
         def cancel(some):
-            self.assertEqual(decode_id_outcomes(self.change(encode_cancel_messages(b"q", some))),
-                             [cancelled] * len(some))
+            self.assertEqual(
+                decode_id_outcomes(self.change(encode_cancel_messages(b"q", some))),
+                [cancelled] * len(some),
+            )
 
         self.report("inspect --id", find, places)
-        self.report("a page of up to 1,000", lambda after: self.assertTrue(
-            self.page(after=after, limit=1_000).messages), positions)
+        self.report(
+            "a page of up to 1,000",
+            lambda after: self.assertTrue(self.page(after=after, limit=1_000).messages),
+            positions,
+        )
         self.report("a page of a search that finds nothing", search, positions)
         self.report("cancel 1 id", lambda each: cancel([each]), places)
         self.report("cancel 100 scattered ids", cancel, [spread(ids, 100, 5)])
@@ -129,8 +139,12 @@ class StateMachineTest(unittest.TestCase):
         self.fill(commands.encode_enqueue(b"q", [BODY] * BATCH))
         ids = range(1, MESSAGES + 1)
         self.measure("plain", ids)
-        self.report("promote 1,000 scattered ids that are ready", lambda some: self.change(
-            encode_promote(b"q", some)), [spread(ids, 1_000, 15)], BULK_LIMIT_MS)
+        self.report(
+            "promote 1,000 scattered ids that are ready",
+            lambda some: self.change(encode_promote(b"q", some)),
+            [spread(ids, 1_000, 15)],
+            BULK_LIMIT_MS,
+        )
 
     def test_plain_with_ids_that_alternate_with_another_queue(self):
         pair = [commands.encode_enqueue(name, [BODY] * 10) for name in (b"q", b"other")]
@@ -161,8 +175,9 @@ class StateMachineTest(unittest.TestCase):
         self.measure("paged", range(1, MESSAGES + 1))
 
     def test_paged_with_a_time_to_live(self):
-        self.fill_paged(queuecommands.encode_enqueue_with(b"q", [BODY.ljust(1_024)] * BATCH,
-                                                          ttl_ms=HOUR_MS))
+        self.fill_paged(
+            queuecommands.encode_enqueue_with(b"q", [BODY.ljust(1_024)] * BATCH, ttl_ms=HOUR_MS)
+        )
         self.measure("paged, with a time to live", range(1, MESSAGES + 1))
 
     def test_delayed(self):
@@ -171,42 +186,67 @@ class StateMachineTest(unittest.TestCase):
         self.measure("delayed", ids)
 
         def promote(some):
-            self.assertEqual(decode_id_outcomes(self.change(encode_promote(b"q", some))),
-                             [IdOutcome.DONE] * len(some))
+            self.assertEqual(
+                decode_id_outcomes(self.change(encode_promote(b"q", some))),
+                [IdOutcome.DONE] * len(some),
+            )
 
-        self.report("a page of the retries, of which there are none", lambda _: self.assertEqual(
-            self.page(states=listings.State.RETRYING).messages, []), [range(SAMPLES)])
+        self.report(
+            "a page of the retries, of which there are none",
+            lambda _: self.assertEqual(self.page(states=listings.State.RETRYING).messages, []),
+            [range(SAMPLES)],
+        )
         self.report("promote 1 id", promote, [[[ids[at * 20 + 5]] for at in range(1, 6)]])
         self.report("promote 1,000 scattered ids", promote, [spread(ids, 1_000, 15)], BULK_LIMIT_MS)
 
     def test_leased(self):
-        self.fill(commands.encode_enqueue(b"q", [BODY] * BATCH),
-                  queuecommands.encode_lease(b"q", HOUR_MS, BATCH, 0, b"host:1234"))
+        self.fill(
+            commands.encode_enqueue(b"q", [BODY] * BATCH),
+            queuecommands.encode_lease(b"q", HOUR_MS, BATCH, 0, b"host:1234"),
+        )
         self.measure("leased", range(1, MESSAGES + 1), IdOutcome.LEASED)
 
     def test_jobs_behind_in_their_groups(self):
         for number in range(MESSAGES // BATCH):
-            self.change(jobs.encode_send(jobs.Send(b"q", [BODY] * BATCH, group=b"%06d" % number,
-                                                   keep_ms=HOUR_MS)))
+            self.change(
+                jobs.encode_send(
+                    jobs.Send(b"q", [BODY] * BATCH, group=b"%06d" % number, keep_ms=HOUR_MS)
+                )
+            )
         self.measure("jobs in groups", range(1, MESSAGES + 1))
 
     def test_dead_letters_with_long_histories(self):
         """They are put there directly, because sixteen deliveries of each would take minutes."""
         executor = self.machine.executor
         for first in range(1, MESSAGES, BATCH):
-            history = pack(Event(0, 0, 1, number, Reason.NACKED, b"host:1234",
-                                 b"TimeoutError: no reply from mail%d.example.org" % first)
-                           for number in range(1, executor.config.history_max + 1))
-            executor.queues.make(b"q").put_all([
-                Message(MESSAGES + each, each, bytes(bytearray(BODY)), 0, 0, 0, b"mail", history)
-                for each in range(first, first + BATCH)])
+            history = pack(
+                Event(
+                    0,
+                    0,
+                    1,
+                    number,
+                    Reason.NACKED,
+                    b"host:1234",
+                    b"TimeoutError: no reply from mail%d.example.org" % first,
+                )
+                for number in range(1, executor.config.history_max + 1)
+            )
+            executor.queues.make(b"q").put_all(
+                [
+                    Message(
+                        MESSAGES + each, each, bytes(bytearray(BODY)), 0, 0, 0, b"mail", history
+                    )
+                    for each in range(first, first + BATCH)
+                ]
+            )
         executor.next_message_id = 2 * MESSAGES + 1
         ids = range(1, MESSAGES + 1)
         self.measure("dead letters", ids)
 
         def redrive(some):
-            moved, _, after = queueresults.decode_redrive_with_result(self.change(
-                queuecommands.encode_redrive_with(b"q", b"", len(some), b"", some)))
+            moved, _, after = queueresults.decode_redrive_with_result(
+                self.change(queuecommands.encode_redrive_with(b"q", b"", len(some), b"", some))
+            )
             self.assertEqual((moved, after), (len(some), b""))
 
         self.report("redrive 10 scattered ids", redrive, [spread(ids, 10, 15)])
@@ -216,7 +256,7 @@ def spread(ids, count, offset):
     """Return SAMPLES lists of ids from all over the queue. Offsets below 20 that differ by at least
     SAMPLES return different ids."""
     step = len(ids) // count
-    return [ids[step - 20 + offset + sample::step] for sample in range(SAMPLES)]
+    return [ids[step - 20 + offset + sample :: step] for sample in range(SAMPLES)]
 
 
 class NodeTest(unittest.TestCase):
@@ -227,21 +267,23 @@ class NodeTest(unittest.TestCase):
         for _ in range(MESSAGES // BATCH):
             ids += queue.enqueue_batch([BODY] * BATCH)
             client.queue("other").enqueue(BODY)
-        client.snapshot()       # so that none is taken during the measurement
+        client.snapshot()  # so that none is taken during the measurement
         for what, call, count in (
-                ("inspect --id", lambda each: queue.inspect(id=each)[1], 1),
-                ("a page of 100", lambda each: queue.inspect(100, after=f"ready.0.{each}")[1], 100),
-                ("cancel 1 id", lambda each: queue.cancel([each]), 1)):
+            ("inspect --id", lambda each: queue.inspect(id=each)[1], 1),
+            ("a page of 100", lambda each: queue.inspect(100, after=f"ready.0.{each}")[1], 100),
+            ("cancel 1 id", lambda each: queue.cancel([each]), 1),
+        ):
             times_ms, before_s = [], cpu_seconds(pid)
-            for each in ids[MESSAGES // 2:MESSAGES // 2 + CALLS]:
+            for each in ids[MESSAGES // 2 : MESSAGES // 2 + CALLS]:
                 began = time.perf_counter()
                 found = call(each)
                 times_ms.append(1000 * (time.perf_counter() - began))
                 self.assertEqual(len(found), count)
             cpu_ms = 1000 * (cpu_seconds(pid) - before_s) / CALLS
             for name, figure in (("CPU", cpu_ms), ("round trip", statistics.median(times_ms))):
-                timelimits.at_most(f"{MESSAGES:,} plain at a node, {what}: {name}", figure,
-                                   LIMIT_MS, "ms")
+                timelimits.at_most(
+                    f"{MESSAGES:,} plain at a node, {what}: {name}", figure, LIMIT_MS, "ms"
+                )
         self.assertEqual(queue.describe().ready, MESSAGES - CALLS)
 
 

@@ -38,13 +38,13 @@ HOUR_MS = 3_600_000
 JOBS = b"jobs"
 _BATCH = 10_000
 _ABSENT = kvcommands.Condition(kvcommands.ConditionKind.ABSENT)
-_IDLE_S = 0.05      # between requests that find nothing to do
+_IDLE_S = 0.05  # between requests that find nothing to do
 
 
 class Load(NamedTuple):
     steps: Callable
     operations: tuple[Op, ...]
-    fills: bool         # it must reach the memory limit, or it has tested nothing
+    fills: bool  # it must reach the memory limit, or it has tested nothing
     shards: int
 
 
@@ -55,6 +55,7 @@ def load(*operations, fills=True, shards=1):
     def register(steps):
         LOADS[steps.__name__] = Load(steps, operations, fills, shards)
         return steps
+
     return register
 
 
@@ -124,61 +125,113 @@ def topic_of_small_bodies(run):
 
 @load(Op.ENQUEUE)
 def new_queues(run):
-    yield from repeat(run, lambda number: [commands.encode_enqueue(long_name(each), [b"x"])
-                                           for each in each_of(number, 2_000)])
+    yield from repeat(
+        run,
+        lambda number: [
+            commands.encode_enqueue(long_name(each), [b"x"]) for each in each_of(number, 2_000)
+        ],
+    )
 
 
 @load(Op.ENQUEUE)
 def overflow(run):
-    run.do(queuecommands.encode_configure(
-        JOBS, {Setting.MESSAGES_MAX: 2 * _BATCH, Setting.OVERFLOW: Overflow.DEAD_LETTER}))
+    run.do(
+        queuecommands.encode_configure(
+            JOBS, {Setting.MESSAGES_MAX: 2 * _BATCH, Setting.OVERFLOW: Overflow.DEAD_LETTER}
+        )
+    )
     yield from repeat(run, lambda _: [commands.encode_enqueue(JOBS, small())])
 
 
 @load(Op.ENQUEUE_WITH)
 def delays_and_ids(run):
-    yield from repeat(run, lambda number: [queuecommands.encode_enqueue_with(
-        JOBS, small(20_000), 1, HOUR_MS, HOUR_MS, list(map(long_name, each_of(number, 20_000))))])
+    yield from repeat(
+        run,
+        lambda number: [
+            queuecommands.encode_enqueue_with(
+                JOBS,
+                small(20_000),
+                1,
+                HOUR_MS,
+                HOUR_MS,
+                list(map(long_name, each_of(number, 20_000))),
+            )
+        ],
+    )
 
 
 @load(Op.SEND)
 def jobs_in_groups(run):
-    yield from repeat(run, lambda number: [jobs.encode_send(jobs.Send(
-        JOBS, small(20_000), ttl_ms=HOUR_MS, group=long_name(number), keep_ms=HOUR_MS))])
+    yield from repeat(
+        run,
+        lambda number: [
+            jobs.encode_send(
+                jobs.Send(
+                    JOBS, small(20_000), ttl_ms=HOUR_MS, group=long_name(number), keep_ms=HOUR_MS
+                )
+            )
+        ],
+    )
 
 
 @load(Op.KV_PUT, Op.KV_DELETE)
 def keys(run):
-    yield from repeat(run, lambda number: [
-        *[kvcommands.encode_kv_put(long_name(each), b"v", HOUR_MS)
-          for each in each_of(number, 5_000)], kvcommands.encode_kv_delete(long_name(number))])
+    yield from repeat(
+        run,
+        lambda number: [
+            *[
+                kvcommands.encode_kv_put(long_name(each), b"v", HOUR_MS)
+                for each in each_of(number, 5_000)
+            ],
+            kvcommands.encode_kv_delete(long_name(number)),
+        ],
+    )
 
 
 @load(Op.KV_PUT)
 def large_values(run):
-    yield from repeat(run, lambda number: [kvcommands.encode_kv_put(long_name(number),
-                                                                    bytes(1 << 20))])
+    yield from repeat(
+        run, lambda number: [kvcommands.encode_kv_put(long_name(number), bytes(1 << 20))]
+    )
 
 
 @load(Op.CONFIGURE, Op.DELETE_QUEUE)
 def configured_queues(run):
-    yield from repeat(run, lambda number: [
-        *[queuecommands.encode_configure(long_name(each), {Setting.DELIVERY_LIMIT: 5})
-          for each in each_of(number, 1_000)],
-        queuecommands.encode_delete_queue(long_name(number))])
+    yield from repeat(
+        run,
+        lambda number: [
+            *[
+                queuecommands.encode_configure(long_name(each), {Setting.DELIVERY_LIMIT: 5})
+                for each in each_of(number, 1_000)
+            ],
+            queuecommands.encode_delete_queue(long_name(number)),
+        ],
+    )
 
 
 @load(Op.SUBSCRIBE)
 def subscriptions(run):
-    yield from repeat(run, lambda number: [topics.encode_subscribe(JOBS, long_name(each))
-                                           for each in each_of(number, 1_000)])
+    yield from repeat(
+        run,
+        lambda number: [
+            topics.encode_subscribe(JOBS, long_name(each)) for each in each_of(number, 1_000)
+        ],
+    )
 
 
 @load(Op.SCHEDULE)
 def large_schedules(run):
-    yield from repeat(run, lambda number: [schedules.encode_schedule(schedules.Schedule(
-        JOBS, long_name(each), b"0 0 1 1 *", b"UTC", message=bytes(1 << 16)))
-        for each in each_of(number, 20)])
+    yield from repeat(
+        run,
+        lambda number: [
+            schedules.encode_schedule(
+                schedules.Schedule(
+                    JOBS, long_name(each), b"0 0 1 1 *", b"UTC", message=bytes(1 << 16)
+                )
+            )
+            for each in each_of(number, 20)
+        ],
+    )
 
 
 @load(Op.TOKEN_PUT, Op.TOKEN_DELETE, fills=False)
@@ -199,9 +252,16 @@ def pipeline_into_delays(run):
     backlog(run)
     while True:
         if receipts := lease(run, most=1_000):
-            run.do(commands.encode_execute([
-                queuecommands.encode_ack(receipts),
-                queuecommands.encode_enqueue_with(b"later", small(len(receipts)), 0, HOUR_MS)]))
+            run.do(
+                commands.encode_execute(
+                    [
+                        queuecommands.encode_ack(receipts),
+                        queuecommands.encode_enqueue_with(
+                            b"later", small(len(receipts)), 0, HOUR_MS
+                        ),
+                    ]
+                )
+            )
         yield
 
 
@@ -210,9 +270,18 @@ def pipeline_into_new_queues(run):
     backlog(run)
     for number in count():
         if receipts := lease(run, most=900):
-            run.do(transactions.encode_transact([], [queuecommands.encode_ack(receipts), *[
-                commands.encode_enqueue(b"%d" % each, [b""])
-                for each in each_of(number, 900)[:len(receipts)]]]))
+            run.do(
+                transactions.encode_transact(
+                    [],
+                    [
+                        queuecommands.encode_ack(receipts),
+                        *[
+                            commands.encode_enqueue(b"%d" % each, [b""])
+                            for each in each_of(number, 900)[: len(receipts)]
+                        ],
+                    ],
+                )
+            )
         yield
 
 
@@ -282,8 +351,9 @@ def leases_that_expire(run):
 
 @load(Op.NACK)
 def retries(run):
-    yield from fail_all(run, lambda receipts, reason: queuecommands.encode_nack(receipts, HOUR_MS,
-                                                                                reason))
+    yield from fail_all(
+        run, lambda receipts, reason: queuecommands.encode_nack(receipts, HOUR_MS, reason)
+    )
 
 
 @load(Op.RECEIVE, Op.SETTLE)
@@ -295,8 +365,12 @@ def leases_that_resume(run):
         status, payload = run.do(command)[0]
         if status == Status.OK:
             receipts = [each[:2] for each in queueresults.decode_lease_with_result(payload)[1]]
-            run.do(*[receives.encode_settle(receives.Settle(JOBS, receipts, lease_ms, bytes(250)))
-                     for lease_ms in (0, HOUR_MS)])
+            run.do(
+                *[
+                    receives.encode_settle(receives.Settle(JOBS, receipts, lease_ms, bytes(250)))
+                    for lease_ms in (0, HOUR_MS)
+                ]
+            )
         else:
             time.sleep(_IDLE_S)
         yield
@@ -308,12 +382,18 @@ def histories(run):
     backlog(run, 80, queuecommands.encode_enqueue_with(JOBS, small(), 0, 0, HOUR_MS))
     for number in count():
         if receipts := lease(run, most=1_000):
-            run.do(*[queuecommands.encode_nack([receipt], HOUR_MS, b"%0250d" % receipt[1])
-                     for receipt in receipts])
+            run.do(
+                *[
+                    queuecommands.encode_nack([receipt], HOUR_MS, b"%0250d" % receipt[1])
+                    for receipt in receipts
+                ]
+            )
             if number % 2:
                 ids = [each for each, _ in receipts]
-                run.do(messagecommands.encode_promote(JOBS, ids, messagecommands.NewDelay(HOUR_MS)),
-                       messagecommands.encode_promote(JOBS, ids))
+                run.do(
+                    messagecommands.encode_promote(JOBS, ids, messagecommands.NewDelay(HOUR_MS)),
+                    messagecommands.encode_promote(JOBS, ids),
+                )
         yield
 
 
@@ -324,10 +404,18 @@ def retries_in_many_queues(run):
         run.do(*[commands.encode_enqueue(b"%d" % each, [b"x"]) for each in each_of(queues, 1_000)])
         queues += 1
     for number in count():
-        found = run.do(*[queuecommands.encode_lease(b"%d" % each, HOUR_MS)
-                         for each in each_of(number % queues, 1_000)])
-        if receipts := [(one.id, one.delivery) for status, payload in found if status == Status.OK
-                        for one in queueresults.decode_lease_result(payload)]:
+        found = run.do(
+            *[
+                queuecommands.encode_lease(b"%d" % each, HOUR_MS)
+                for each in each_of(number % queues, 1_000)
+            ]
+        )
+        if receipts := [
+            (one.id, one.delivery)
+            for status, payload in found
+            if status == Status.OK
+            for one in queueresults.decode_lease_result(payload)
+        ]:
             run.do(queuecommands.encode_nack(receipts, HOUR_MS, b"OSError"))
         yield
 
@@ -358,9 +446,16 @@ def expiry_into_dead_letters(run):
 @load(Op.TICK)
 def ticks(run):
     subscribe_all(run, {Setting.TTL_MS: HOUR_MS})
-    run.do(*[schedules.encode_schedule(schedules.Schedule(
-        JOBS, long_name(each), b"every 1s", b"UTC", group=b"g", message=bytes(200)))
-        for each in range(2_000)])
+    run.do(
+        *[
+            schedules.encode_schedule(
+                schedules.Schedule(
+                    JOBS, long_name(each), b"every 1s", b"UTC", group=b"g", message=bytes(200)
+                )
+            )
+            for each in range(2_000)
+        ]
+    )
     while True:
         time.sleep(_IDLE_S)
         yield
@@ -413,8 +508,13 @@ def waits_at_new_queues(run):
     """The leader cancels the waits when their connection closes."""
     backlog(run)
     for number in count():
-        run.crowd([queuecommands.encode_lease(long_name(each), HOUR_MS, 1, HOUR_MS)
-                   for each in each_of(number, 2_000)], waits=True)
+        run.crowd(
+            [
+                queuecommands.encode_lease(long_name(each), HOUR_MS, 1, HOUR_MS)
+                for each in each_of(number, 2_000)
+            ],
+            waits=True,
+        )
         yield
 
 
@@ -433,10 +533,14 @@ def closed_sessions(run):
 def removals_of_jobs(run):
     """Each job's key gets its reason and an expiry."""
     backlog(run, 85, jobs.encode_send(jobs.Send(JOBS, small(), keep_ms=HOUR_MS)))
-    yield from repeat(run, lambda number: [
-        messagecommands.encode_cancel_messages(JOBS, list(each_of(3 * number + 2, 1_000))),
-        queuecommands.encode_purge(JOBS, 1_000),
-        queuecommands.encode_purge_with(JOBS, 1_000, True)])
+    yield from repeat(
+        run,
+        lambda number: [
+            messagecommands.encode_cancel_messages(JOBS, list(each_of(3 * number + 2, 1_000))),
+            queuecommands.encode_purge(JOBS, 1_000),
+            queuecommands.encode_purge_with(JOBS, 1_000, True),
+        ],
+    )
 
 
 # --- shards
@@ -464,8 +568,12 @@ def taken_back_parcel(run):
     """The largest parcel of small keys returns to its source, which has filled up meanwhile."""
     shards.move(run.client, [b"k", JOBS], 1)
     for first in range(0, MAX_SIZE // 105, 1_000):
-        run.do(*[kvcommands.encode_kv_put(b"k/%d" % number, b"v")
-                 for number in range(first, first + 1_000)])
+        run.do(
+            *[
+                kvcommands.encode_kv_put(b"k/%d" % number, b"v")
+                for number in range(first, first + 1_000)
+            ]
+        )
     run.other_shards[0].kill()
     ((_, payload),) = run.do(encode_pack(1 << slot_of(b"k"), 2, 0, MAX_SIZE))
     assert decode_packed(payload).slots, decode_packed(payload)

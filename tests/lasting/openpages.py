@@ -13,7 +13,7 @@ from tests.web.page.whole import Whole
 PAGES = 20
 CORE_PERCENT_MAX = 2.0
 _SETTLE_S = 3.0
-_MOMENTS_MIN = 0.5              # that each page gets in a second
+_MOMENTS_MIN = 0.5  # that each page gets in a second
 
 
 class OpenPagesFailure(Exception):
@@ -64,12 +64,20 @@ class OpenPagesRun:
         moments = self._read(pages, self._seconds if pages else self._seconds / 2)
         took = time.monotonic() - began
         if pages:
-            timelimits.at_least("pages: updates of each page", moments / len(pages) / self._seconds,
-                                _MOMENTS_MIN, "per s")
-        parts = {name: 100 * (sum(map(cpu_seconds, some)) - before[name]) / took
-                 for name, some in pids.items()}
-        self._say(f"{len(pages)} pages: "
-                  + ", ".join(f"{name} {percent:.2f} %" for name, percent in parts.items()))
+            timelimits.at_least(
+                "pages: updates of each page",
+                moments / len(pages) / self._seconds,
+                _MOMENTS_MIN,
+                "per s",
+            )
+        parts = {
+            name: 100 * (sum(map(cpu_seconds, some)) - before[name]) / took
+            for name, some in pids.items()
+        }
+        self._say(
+            f"{len(pages)} pages: "
+            + ", ".join(f"{name} {percent:.2f} %" for name, percent in parts.items())
+        )
         return sum(parts.values())
 
     @staticmethod

@@ -16,8 +16,8 @@ from tools.processes import LocalCluster, check_digests, wait_until
 
 LIMIT_S = 120.0
 BODY_BYTES, PAGE_BODIES = 512, 256
-BATCH = 3_000       # 1.5 MiB, so a node checks its budget and starts a write after each batch
-LAST_PAGED = 2 * BATCH - PAGE_BODIES - 1        # a body in the last full page of two batches
+BATCH = 3_000  # 1.5 MiB, so a node checks its budget and starts a write after each batch
+LAST_PAGED = 2 * BATCH - PAGE_BODIES - 1  # a body in the last full page of two batches
 
 
 def bodies(name, start, stop):
@@ -36,7 +36,7 @@ def directory_of(node):
 def find_paged(node, body):
     """Return the path of the page file that holds this body, and its offset; or None."""
     for path in glob.glob(os.path.join(directory_of(node), "pages-*")):
-        with contextlib.suppress(FileNotFoundError):        # removed meanwhile
+        with contextlib.suppress(FileNotFoundError):  # removed meanwhile
             if (offset := Path(path).read_bytes().find(body)) >= 0:
                 return path, offset
     return None
@@ -55,8 +55,10 @@ def page_table(node):
 
 
 def refers_to(node, path, offset):
-    return any(path.endswith(file_name(place.file)) and 0 <= offset - place.offset < place.size
-               for place in page_table(node))
+    return any(
+        path.endswith(file_name(place.file)) and 0 <= offset - place.offset < place.size
+        for place in page_table(node)
+    )
 
 
 def wait_saved(client, node, name, number):
@@ -68,7 +70,7 @@ def wait_saved(client, node, name, number):
         client.snapshot(node.address)
         if refers_to(node, *place):
             return True
-        client.execute([{"delete": name}])      # the next snapshot needs a new entry in this shard
+        client.execute([{"delete": name}])  # the next snapshot needs a new entry in this shard
         return False
 
     wait_until(is_saved, LIMIT_S, f"the snapshot of {node.address} refers to the page")
@@ -77,7 +79,7 @@ def wait_saved(client, node, name, number):
 def flip(path, offset):
     with open(path, "r+b") as file:
         file.seek(offset + BODY_BYTES // 2)
-        file.write(b"/")        # differs from "." in one bit
+        file.write(b"/")  # differs from "." in one bit
 
 
 def truncate(path, offset):
@@ -90,8 +92,9 @@ class PagedCase(unittest.TestCase):
 
     def new_cluster(self, count, *arguments, memory="80M", **options):
         """Return a cluster that pages above 1/32 of `memory`."""
-        return self.enterContext(LocalCluster(count, arguments=["--memory", memory, *arguments],
-                                              **options))
+        return self.enterContext(
+            LocalCluster(count, arguments=["--memory", memory, *arguments], **options)
+        )
 
     def start(self, cluster, ballast=2 * BATCH):
         self.cluster = cluster.start(LIMIT_S)
@@ -108,7 +111,7 @@ class PagedCase(unittest.TestCase):
         self.enqueue(name, 0, BATCH)
         place = wait_paged(node, *bodies(name, 0, 1))
         self.enqueue(name, BATCH, 2 * BATCH)
-        wait_paged(node, *bodies(name, LAST_PAGED, LAST_PAGED + 1))     # so no write follows
+        wait_paged(node, *bodies(name, LAST_PAGED, LAST_PAGED + 1))  # so no write follows
         return place
 
     def save(self, name, node):
@@ -121,8 +124,18 @@ class PagedCase(unittest.TestCase):
     def wait_voter(self, node):
         """Wait until this new node is a voter, and has the same state as the others."""
         node_id = node.wait_ready(LIMIT_S).node_id
-        wait_until(lambda: {member.address: member.node_id for member in self.client.members()
-                            if member.voter}.get(node.address) == node_id, LIMIT_S, "it is a voter")
+        wait_until(
+            lambda: (
+                {
+                    member.address: member.node_id
+                    for member in self.client.members()
+                    if member.voter
+                }.get(node.address)
+                == node_id
+            ),
+            LIMIT_S,
+            "it is a voter",
+        )
         check_digests(self.cluster.wait_settled(LIMIT_S).values())
 
     def last_words(self, node):
@@ -139,8 +152,11 @@ class PagedCase(unittest.TestCase):
             result = pool.submit(call)
             said = self.last_words(node)
             node.start()
-        self.assertRegex(said, rf"{directory_of(node)}/pages-\d+: damaged at byte \d+: the page's "
-                               "checksum does not match; check the disk, then restart the node")
+        self.assertRegex(
+            said,
+            rf"{directory_of(node)}/pages-\d+: damaged at byte \d+: the page's "
+            "checksum does not match; check the disk, then restart the node",
+        )
         return result.result()
 
     def assert_bodies(self, found, name, start, stop):
@@ -150,10 +166,12 @@ class PagedCase(unittest.TestCase):
 
     def assert_holds(self, node, name, start, stop):
         """Check this node's own copy of a queue."""
-        self.assert_bodies(data_of(self.client.queue(name).peek(stop, local=node.address)), name,
-                           start, stop)
+        self.assert_bodies(
+            data_of(self.client.queue(name).peek(stop, local=node.address)), name, start, stop
+        )
 
     def assert_drains(self, name, start, stop):
         pieces = self.client.queue(name).dequeue_pieces()
-        self.assert_bodies([message.data for piece in pieces for message in piece], name, start,
-                           stop)
+        self.assert_bodies(
+            [message.data for piece in pieces for message in piece], name, start, stop
+        )

@@ -19,9 +19,9 @@ from tests.lasting.fullmemory import FullMemoryFailure
 from tests.lasting.measures import MIB
 from tools.processes import LocalCluster
 
-_MEMORY_BYTES = 64 * MIB        # of the small follower
-_JOB = bytes(PagingConfig().body_bytes_min - 1)     # too small to be paged
-_JOBS = 1_000                   # under each leader
+_MEMORY_BYTES = 64 * MIB  # of the small follower
+_JOB = bytes(PagingConfig().body_bytes_min - 1)  # too small to be paged
+_JOBS = 1_000  # under each leader
 _LIMIT_S = 60.0
 
 
@@ -41,7 +41,7 @@ class ReserveRun:
                 self._fill(client)
                 self._work(client)
                 client.transfer(second)
-                self._fill(client)      # until the new leader has heard from the follower
+                self._fill(client)  # until the new leader has heard from the follower
                 self._work(client)
                 self._flood(client, small)
 
@@ -58,8 +58,8 @@ class ReserveRun:
                 jobs.enqueue(_JOB)
                 if _memory(client, client.leader_status().address).full:
                     raise FullMemoryFailure("the backlog's producer has used the reserve")
-                self._fill(client)      # smaller caches have made room
-            message, = jobs.lease(_LIMIT_S)
+                self._fill(client)  # smaller caches have made room
+            (message,) = jobs.lease(_LIMIT_S)
             with message, client.lock(f"customer {number}"):
                 if number % 2:
                     client.queue("results").enqueue("ok")
@@ -72,8 +72,9 @@ class ReserveRun:
         names, accepted_at = itertools.count(), clock()
         while clock() < accepted_at + 2:
             with _until_full():
-                client.execute([{"put": f"flood {next(names)}", "value": "x" * 500}
-                                for _ in range(20)])
+                client.execute(
+                    [{"put": f"flood {next(names)}", "value": "x" * 500} for _ in range(20)]
+                )
                 accepted_at = clock()
             used = _memory(client, small).used
             if used > _MEMORY_BYTES:
@@ -91,5 +92,8 @@ def _until_full() -> Iterator[None]:
 
 
 def _memory(client: Client, address: str) -> MemoryUse:
-    return decode_memory_reply(ask_node(client.endpoint.only(address), Kind.MEMORY, b"",
-                                        Kind.MEMORY_REPLY, clock() + _LIMIT_S))
+    return decode_memory_reply(
+        ask_node(
+            client.endpoint.only(address), Kind.MEMORY, b"", Kind.MEMORY_REPLY, clock() + _LIMIT_S
+        )
+    )

@@ -11,7 +11,7 @@ from tools.processes import LocalCluster, check_digests
 MESSAGES, MESSAGE_BYTES, SUBSCRIBERS = 1_000, 100 * 1024, 20
 MB = 10**6
 GROWTH_MAX, SNAPSHOT_MAX = 400 * MB, 120 * MB
-_LIMIT_S = 120.0            # of any wait
+_LIMIT_S = 120.0  # of any wait
 
 
 def check_shared_bodies(say: Callable[[str], None]) -> None:
@@ -27,9 +27,14 @@ def check_shared_bodies(say: Callable[[str], None]) -> None:
 
         def check_growth(when: str) -> None:
             check_digests(cluster.wait_settled(_LIMIT_S).values())
-            check(f"growth {when}", [
-                rss_bytes(node.pid) + paged_bytes(cluster.data_of(node.address)) - before
-                for node, before in zip(cluster.nodes, empty, strict=True)], GROWTH_MAX)
+            check(
+                f"growth {when}",
+                [
+                    rss_bytes(node.pid) + paged_bytes(cluster.data_of(node.address)) - before
+                    for node, before in zip(cluster.nodes, empty, strict=True)
+                ],
+                GROWTH_MAX,
+            )
 
         with Client(cluster.addresses, _LIMIT_S) as client:
             for name in names:
@@ -37,8 +42,11 @@ def check_shared_bodies(say: Callable[[str], None]) -> None:
             for number in range(MESSAGES):
                 client.queue("topic").enqueue(_body(number))
             check_growth("after publishing")
-            check("snapshots with their pages",
-                  [client.snapshot(address).size for address in cluster.addresses], SNAPSHOT_MAX)
+            check(
+                "snapshots with their pages",
+                [client.snapshot(address).size for address in cluster.addresses],
+                SNAPSHOT_MAX,
+            )
         cluster.stop()
         cluster.start(_LIMIT_S)
         check_growth("after a restart")

@@ -25,7 +25,7 @@ _AGAIN_S = 1.0
 _BACK_S = 5.0
 _REST_S = 0.05
 _CONNECT_S = 5.0
-_ESTABLISHED = 1            # the first byte of TCP_INFO
+_ESTABLISHED = 1  # the first byte of TCP_INFO
 
 
 class Stalled:
@@ -35,9 +35,9 @@ class Stalled:
         self._address = address
         self._first = first
         self._sock: socket.socket | None = None
-        self._left = memoryview(b"")        # to be sent
-        self._next_s = 0.0                  # when it asks, or comes back
-        self.ended = 0                      # how often the node has ended its connection
+        self._left = memoryview(b"")  # to be sent
+        self._next_s = 0.0  # when it asks, or comes back
+        self.ended = 0  # how often the node has ended its connection
 
     def go_on(self, now_s: float) -> None:
         """Send as much as the node takes."""
@@ -52,10 +52,10 @@ class Stalled:
                 self._next_s = now_s + _AGAIN_S
                 self._left = memoryview(_ASK)
             while self._left:
-                self._left = self._left[self._sock.send(self._left):]
+                self._left = self._left[self._sock.send(self._left) :]
         except BlockingIOError:
             pass
-        except OSError:                     # a node that is down has not ended it
+        except OSError:  # a node that is down has not ended it
             self.ended += self._sock is not None
             self.close()
             self._next_s = now_s + _BACK_S

@@ -47,8 +47,9 @@ class Talk:
         count = 0
         for count, frame in enumerate(frames, 1):
             pieces[count % len(sockets)].append(frame)
-        self._left = {sock: memoryview(b"".join(piece))
-                      for sock, piece in zip(sockets, pieces) if piece}
+        self._left = {
+            sock: memoryview(b"".join(piece)) for sock, piece in zip(sockets, pieces) if piece
+        }
         for sock in self._left:
             self._selector.modify(sock, selectors.EVENT_READ | selectors.EVENT_WRITE)
         found: list[tuple] = []
@@ -57,13 +58,13 @@ class Talk:
             if time.monotonic() > until:
                 raise RaftnetError(f"{len(found)} answers of {answers or count} in {_LIMIT_S} s")
             for key, events in self._selector.select(1.0):
-                self._serve(key.fileobj, events, found)     # type: ignore[arg-type]
+                self._serve(key.fileobj, events, found)  # type: ignore[arg-type]
         return found
 
     def _serve(self, sock: socket.socket, events: int, found: list[tuple]) -> None:
         if events & selectors.EVENT_WRITE:
             left = self._left[sock]
-            left = left[sock.send(left[:_RECEIVE_BYTES]):]
+            left = left[sock.send(left[:_RECEIVE_BYTES]) :]
             if left:
                 self._left[sock] = left
             else:
@@ -78,8 +79,9 @@ class Talk:
 
 def request(*pieces: bytes, session: bytes = requests.NO_SESSION, first: int = 1) -> bytes:
     """A frame with these commands, which get the sequences from `first` on."""
-    return encode_frame(Kind.REQUEST, 1, requests.encode_request(session, first, first - 1,
-                                                                 list(pieces)))
+    return encode_frame(
+        Kind.REQUEST, 1, requests.encode_request(session, first, first - 1, list(pieces))
+    )
 
 
 def read(command: bytes) -> bytes:

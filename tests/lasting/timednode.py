@@ -22,7 +22,7 @@ def watch(path: str) -> None:
     """From now on the loop's long turns are noted there."""
     selector = selectors.DefaultSelector
     select = selector.select
-    turn = threading.local()        # the loop may go on in another thread
+    turn = threading.local()  # the loop may go on in another thread
 
     def timed(self: selectors.BaseSelector, timeout: float | None = None) -> Any:
         took_s = time.thread_time() - getattr(turn, "began_s", time.thread_time())
@@ -33,7 +33,8 @@ def watch(path: str) -> None:
             return select(self, timeout)
         finally:
             turn.began_s = time.thread_time()
-    selector.select = timed     # type: ignore[method-assign]
+
+    selector.select = timed  # type: ignore[method-assign]
 
 
 if __name__ == "__main__":

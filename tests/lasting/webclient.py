@@ -11,11 +11,11 @@ from typing import NamedTuple
 from raftnet.wire.address import parse_address
 from tests.support.load import LoadThread
 
-_ANSWER_S = 15.0            # for one answer: an election passes in that time
-_GIVE_UP_S = 60.0           # for all repetitions of a request
+_ANSWER_S = 15.0  # for one answer: an election passes in that time
+_GIVE_UP_S = 60.0  # for all repetitions of a request
 _PAUSE_S = 0.05
-_HANG_UPS = 0.04            # of requests with a key: the client closes before the answer
-_AGAIN = 0.1                # ... and so many are repeated though they were answered
+_HANG_UPS = 0.04  # of requests with a key: the client closes before the answer
+_AGAIN = 0.1  # ... and so many are repeated though they were answered
 _REPEATED = (503, 504)
 
 
@@ -32,7 +32,7 @@ class Answer(NamedTuple):
     message_id: int = 0
 
 
-LOST = Answer(0)            # nobody knows what became of a request without a key
+LOST = Answer(0)  # nobody knows what became of a request without a key
 
 
 class WebClient:
@@ -46,8 +46,14 @@ class WebClient:
         self._connections: dict[str, http.client.HTTPConnection] = {}
         self._numbers = iter(range(1 << 62))
 
-    def ask(self, method: str, path: str, body: bytes | None = None, has_key: bool = True,
-            condition: dict[str, str] | None = None) -> Answer:
+    def ask(
+        self,
+        method: str,
+        path: str,
+        body: bytes | None = None,
+        has_key: bool = True,
+        condition: dict[str, str] | None = None,
+    ) -> Answer:
         """The answer to a request that nobody made before. With a key it is repeated, with the same
         one and through any web process, until it has one. Without: LOST after a fault."""
         key = f"{self._seed}-{next(self._numbers)}" if has_key else ""
@@ -57,12 +63,21 @@ class WebClient:
             # A lease may have ended meanwhile: then it has no message any more.
             has_ended = answer.receipt and again.status == http.HTTPStatus.NO_CONTENT
             if again != answer and not has_ended:
-                raise WebFailure(f"{method} {path} with the key {key} was answered by {answer}, "
-                                 f"and then by {again}")
+                raise WebFailure(
+                    f"{method} {path} with the key {key} was answered by {answer}, "
+                    f"and then by {again}"
+                )
         return answer
 
-    def ask_as(self, key: str, method: str, path: str, body: bytes | None = None,
-               condition: dict[str, str] | None = None, first: str = "") -> Answer:
+    def ask_as(
+        self,
+        key: str,
+        method: str,
+        path: str,
+        body: bytes | None = None,
+        condition: dict[str, str] | None = None,
+        first: str = "",
+    ) -> Answer:
         """The same with that key, or none (""), at `first` through the web process there."""
         headers = (condition or {}) | ({"Idempotency-Key": f'"{key}"'} if key else {})
         end = time.monotonic() + _GIVE_UP_S
@@ -87,22 +102,35 @@ class WebClient:
             self._counts["repeated"] += 1
             address = self.chance.choice(self._addresses)
             time.sleep(_PAUSE_S)
-        raise WebFailure(f"{method} {path} with the key {key!r} had no answer in {_GIVE_UP_S:g} s; "
-                         f"last: {last}")
+        raise WebFailure(
+            f"{method} {path} with the key {key!r} had no answer in {_GIVE_UP_S:g} s; last: {last}"
+        )
 
-    def _once(self, address: str, method: str, path: str, body: bytes | None,
-              headers: dict[str, str], may_hang_up: bool) -> Answer:
+    def _once(
+        self,
+        address: str,
+        method: str,
+        path: str,
+        body: bytes | None,
+        headers: dict[str, str],
+        may_hang_up: bool,
+    ) -> Answer:
         connection = self._connections.get(address)
         if connection is None:
             connection = self._connections[address] = http.client.HTTPConnection(
-                *parse_address(address), timeout=_ANSWER_S)
+                *parse_address(address), timeout=_ANSWER_S
+            )
         connection.request(method, path, body, headers)
         if may_hang_up and self.chance.random() < _HANG_UPS:
             self._counts["hung up"] += 1
             raise ConnectionAbortedError("this client hung up")
         response = connection.getresponse()
-        return Answer(response.status, response.read(), response.getheader("Receipt", ""),
-                      int(response.getheader("Message-Id", "0")))
+        return Answer(
+            response.status,
+            response.read(),
+            response.getheader("Receipt", ""),
+            int(response.getheader("Message-Id", "0")),
+        )
 
     def close(self) -> None:
         """End its connections."""

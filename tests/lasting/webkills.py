@@ -25,11 +25,11 @@ from tools.processes import LocalCluster, NodeProcess
 _CREATED, _OK, _NOTHING, _STALE = 201, 200, 204, 410
 _QUEUE, _PAIRS = "jobs", "pairs"
 _LEASE_S = 3
-_HANDING_S = 30.0           # of the web process, for a `take` without a key (web/api/delivery.py)
-_DRAIN_S = 60.0             # for emptying the queue, after the last lease has ended
-_BETWEEN_S = 1.0            # a killed process stays away so long, and then all run so long
-_WITHOUT_KEY = 0.25         # of all requests
-_DIES = 0.1                 # of consumers that have leased something
+_HANDING_S = 30.0  # of the web process, for a `take` without a key (web/api/delivery.py)
+_DRAIN_S = 60.0  # for emptying the queue, after the last lease has ended
+_BETWEEN_S = 1.0  # a killed process stays away so long, and then all run so long
+_WITHOUT_KEY = 0.25  # of all requests
+_DIES = 0.1  # of consumers that have leased something
 
 
 class _Ledger:
@@ -37,11 +37,11 @@ class _Ledger:
 
     def __init__(self) -> None:
         self.lock = threading.Lock()
-        self.had_key: dict[str, bool] = {}                  # by text
-        self.ids: dict[str, set[int]] = defaultdict(set)    # by text: all that were ever seen
-        self.acknowledged: dict[int, str] = {}              # by id: its enqueue was answered
-        self.done: Counter[int] = Counter()                 # taken, or its lease acknowledged
-        self.perhaps_done: set[int] = set()                 # nobody knows
+        self.had_key: dict[str, bool] = {}  # by text
+        self.ids: dict[str, set[int]] = defaultdict(set)  # by text: all that were ever seen
+        self.acknowledged: dict[int, str] = {}  # by id: its enqueue was answered
+        self.done: Counter[int] = Counter()  # taken, or its lease acknowledged
+        self.perhaps_done: set[int] = set()  # nobody knows
 
     def seen(self, text: str, message_id: int) -> None:
         """Somebody got it."""
@@ -61,18 +61,20 @@ class _Ledger:
             if len(ids) > 1 and self.had_key[text]:
                 raise WebFailure(f"{text} was enqueued with a key, and is there as {sorted(ids)}")
         for message_id, text in self.acknowledged.items():
-            if not (message_id in left or self.done[message_id]
-                    or message_id in self.perhaps_done):
+            if not (message_id in left or self.done[message_id] or message_id in self.perhaps_done):
                 raise WebFailure(f"{text}, message {message_id}, was acknowledged, and is lost")
         for message_id, times in self.done.items():
             if times + (message_id in left) > 1:
-                raise WebFailure(f"message {message_id} was done with {times} times, and is "
-                                 f"{'still' if message_id in left else 'not'} there")
+                raise WebFailure(
+                    f"message {message_id} was done with {times} times, and is "
+                    f"{'still' if message_id in left else 'not'} there"
+                )
 
 
 class _Producer(Worker):
-    def __init__(self, name: str, client: WebClient, stop: threading.Event,
-                 ledger: _Ledger) -> None:
+    def __init__(
+        self, name: str, client: WebClient, stop: threading.Event, ledger: _Ledger
+    ) -> None:
         super().__init__(name, client, stop)
         self._ledger = ledger
         self._number = 0
@@ -95,8 +97,14 @@ class _Consumer(Worker):
     """Once it is `late`, it takes nothing without a key: what a web process has in hand when it
     dies comes back only after _HANDING_S."""
 
-    def __init__(self, name: str, client: WebClient, stop: threading.Event, ledger: _Ledger,
-                 late: threading.Event) -> None:
+    def __init__(
+        self,
+        name: str,
+        client: WebClient,
+        stop: threading.Event,
+        ledger: _Ledger,
+        late: threading.Event,
+    ) -> None:
         super().__init__(name, client, stop)
         self._ledger = ledger
         self._late = late
@@ -117,7 +125,7 @@ class _Consumer(Worker):
                 self._end(answer)
         elif has_key:
             ledger.end(answer.message_id)
-        else:                   # it comes again where the web process died before it said so
+        else:  # it comes again where the web process died before it said so
             ledger.perhaps_done.add(answer.message_id)
 
     def _end(self, leased: Answer) -> None:
@@ -127,7 +135,7 @@ class _Consumer(Worker):
             self._ledger.end(leased.message_id)
         elif answer is LOST:
             self._ledger.perhaps_done.add(leased.message_id)
-        else:                   # too late: others have it
+        else:  # too late: others have it
             _expect(answer, _STALE, leased.receipt)
 
 
@@ -136,7 +144,7 @@ class _Writer(Worker):
 
     def __init__(self, name: str, client: WebClient, stop: threading.Event) -> None:
         super().__init__(name, client, stop)
-        self._tag = ""                  # of the value; "": it is absent
+        self._tag = ""  # of the value; "": it is absent
         self._number = 0
 
     def step(self) -> None:
@@ -159,8 +167,13 @@ class _Writer(Worker):
 class _Pair(Worker):
     """Makes each request twice at the same moment, through two web processes."""
 
-    def __init__(self, name: str, clients: Sequence[WebClient], addresses: Sequence[str],
-                 stop: threading.Event) -> None:
+    def __init__(
+        self,
+        name: str,
+        clients: Sequence[WebClient],
+        addresses: Sequence[str],
+        stop: threading.Event,
+    ) -> None:
         super().__init__(name, clients[0], stop)
         self._clients = clients
         self._addresses = addresses
@@ -173,8 +186,9 @@ class _Pair(Worker):
         _expect(self._both("in", f"/queues/{_PAIRS}", text), _CREATED, text)
         taken = self._both("out", f"/queues/{_PAIRS}/take", None)
         if taken.body != text:
-            raise WebFailure(f"{text!r} was put in twice at once with one key, and then came "
-                             f"{taken}")
+            raise WebFailure(
+                f"{text!r} was put in twice at once with one key, and then came {taken}"
+            )
 
     def _both(self, which: str, path: str, body: bytes | None) -> Answer:
         key, together = f"{self.name}-{which}-{self._number}", threading.Barrier(2)
@@ -182,11 +196,14 @@ class _Pair(Worker):
         def ask(client: WebClient, address: str) -> Answer:
             together.wait()
             return client.ask_as(key, "POST", path, body, first=address)
+
         with ThreadPoolExecutor(2) as threads:
             first, second = threads.map(ask, self._clients, self._addresses)
         if first != second:
-            raise WebFailure(f"POST {path} with the key {key}, twice at once, was answered by "
-                             f"{first} and {second}")
+            raise WebFailure(
+                f"POST {path} with the key {key}, twice at once, was answered by "
+                f"{first} and {second}"
+            )
         return first
 
 
@@ -225,12 +242,16 @@ class WebKillsRun:
 
         def client(name: str) -> WebClient:
             return WebClient(addresses, f"{self._seed}-{name}", self._counts)
+
         workers = [
             *[_Producer(name, client(name), stop, ledger) for name in ("in1", "in2")],
-            *[_Consumer(name, client(name), stop, ledger, late)
-              for name in ("out1", "out2", "out3")],
+            *[
+                _Consumer(name, client(name), stop, ledger, late)
+                for name in ("out1", "out2", "out3")
+            ],
             *[_Writer(name, client(name), stop) for name in ("key1", "key2")],
-            _Pair("pair", [client("pair1"), client("pair2")], addresses, stop)]
+            _Pair("pair", [client("pair1"), client("pair2")], addresses, stop),
+        ]
         for worker in workers:
             worker.start()
         try:
@@ -245,11 +266,14 @@ class WebKillsRun:
             if worker.error is not None:
                 raise worker.error
         ledger.judge(self._drain(cluster))
-        self._say(f"{dict(self._counts)}; {len(ledger.acknowledged)} messages acknowledged, none "
-                  "lost; nothing with a key happened twice")
+        self._say(
+            f"{dict(self._counts)}; {len(ledger.acknowledged)} messages acknowledged, none "
+            "lost; nothing with a key happened twice"
+        )
 
-    def _kill(self, count: int, cluster: LocalCluster, webs: list[launch.Web],
-              stop: threading.Event) -> None:
+    def _kill(
+        self, count: int, cluster: LocalCluster, webs: list[launch.Web], stop: threading.Event
+    ) -> None:
         """One of each kind, then again in another order."""
         kinds: list[str] = []
         for _ in range(count):
@@ -261,8 +285,11 @@ class WebKillsRun:
                 victim = webs[int(kind[-1]) - 1]
             else:
                 leader = cluster.leader()
-                victim = leader if kind == "leader" else self._chance.choice(
-                    [node for node in cluster.nodes if node is not leader])
+                victim = (
+                    leader
+                    if kind == "leader"
+                    else self._chance.choice([node for node in cluster.nodes if node is not leader])
+                )
             victim.kill()
             stop.wait(_BETWEEN_S)
             victim.start()
@@ -280,7 +307,7 @@ class WebKillsRun:
             while time.monotonic() < end:
                 messages = queue.dequeue_many(10_000, wait_s=0.5)
                 left |= {message.id: message.text for message in messages}
-                found = queue.describe()    # a lease may have expired since the dequeue
+                found = queue.describe()  # a lease may have expired since the dequeue
                 if not (found.ready or found.delayed or found.leased):
                     return left
             raise WebFailure(f"some neither come back nor are done: {queue.leases()}")

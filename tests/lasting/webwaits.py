@@ -16,11 +16,13 @@ from tools.processes import LocalCluster, wait_until
 
 CLIENTS = 1_000
 _MEMORY_BYTES_MAX = 100 << 20
-_CORE_SHARE_MAX = 0.05              # the web process and all nodes together
+_CORE_SHARE_MAX = 0.05  # the web process and all nodes together
 _LIMIT_S = 60.0
 _QUEUE = "waited-for"
-_REQUEST = (f"POST /queues/{_QUEUE}/take?wait=3600 HTTP/1.1\r\nHost: localhost\r\n"
-            "User-Agent: curl/7.88.1\r\nAccept: */*\r\n\r\n").encode()
+_REQUEST = (
+    f"POST /queues/{_QUEUE}/take?wait=3600 HTTP/1.1\r\nHost: localhost\r\n"
+    "User-Agent: curl/7.88.1\r\nAccept: */*\r\n\r\n"
+).encode()
 
 
 class WebWaitsRun:
@@ -42,13 +44,19 @@ class WebWaitsRun:
                     sockets.append(socket.create_connection(parse_address(web.address), _LIMIT_S))
                     sockets[-1].sendall(_REQUEST)
                 with Client(cluster.addresses, _LIMIT_S) as client:
-                    wait_until(lambda: client.queue(_QUEUE).describe().waiting == CLIENTS, _LIMIT_S,
-                               f"{CLIENTS} wait")
+                    wait_until(
+                        lambda: client.queue(_QUEUE).describe().waiting == CLIENTS,
+                        _LIMIT_S,
+                        f"{CLIENTS} wait",
+                    )
                     self._measure(web, [node.pid or 0 for node in cluster.nodes])
                     client.queue(_QUEUE).enqueue_batch([b"%04d" % each for each in range(CLIENTS)])
                     self._receive(sockets)
-                    wait_until(lambda: not client.queue(_QUEUE).describe().leased, _LIMIT_S,
-                               "all are acknowledged")
+                    wait_until(
+                        lambda: not client.queue(_QUEUE).describe().leased,
+                        _LIMIT_S,
+                        "all are acknowledged",
+                    )
             finally:
                 for sock in sockets:
                     sock.close()
@@ -58,13 +66,21 @@ class WebWaitsRun:
         pids = [web.pid, *nodes]
         before = [measures.cpu_seconds(pid) for pid in pids]
         time.sleep(self._seconds)
-        shares = [(measures.cpu_seconds(pid) - used) / self._seconds
-                  for pid, used in zip(pids, before, strict=True)]
+        shares = [
+            (measures.cpu_seconds(pid) - used) / self._seconds
+            for pid, used in zip(pids, before, strict=True)
+        ]
         memory = measures.peak_bytes(web.pid)
-        self._say(f"{CLIENTS} clients wait: {memory >> 20} MiB, {100 * shares[0]:.1f} % of a core; "
-                  f"with the nodes {100 * sum(shares):.1f} %")
-        timelimits.at_most(f"webwaits: CPU for {CLIENTS} waiting clients", 100 * sum(shares),
-                           100 * _CORE_SHARE_MAX, "%")
+        self._say(
+            f"{CLIENTS} clients wait: {memory >> 20} MiB, {100 * shares[0]:.1f} % of a core; "
+            f"with the nodes {100 * sum(shares):.1f} %"
+        )
+        timelimits.at_most(
+            f"webwaits: CPU for {CLIENTS} waiting clients",
+            100 * sum(shares),
+            100 * _CORE_SHARE_MAX,
+            "%",
+        )
         if memory > _MEMORY_BYTES_MAX:
             raise WebFailure(f"{CLIENTS} waiting clients cost {memory >> 20} MiB")
 

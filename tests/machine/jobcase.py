@@ -14,7 +14,6 @@ def send_command(*messages, queue=b"q", **options):
 
 
 class JobCase(QueueCase):
-
     def send(self, *messages, **options):
         """Return the ids of the messages."""
         payload = self.fine(send_command(*messages, **options))
@@ -42,8 +41,9 @@ class JobCase(QueueCase):
 
     def wait(self, number, command=None):
         """Let a new session wait, by default for one message of the queue q."""
-        self.assertIsNone(self.ask(b"%016d" % number, 1,
-                                   command or commands.encode_dequeue(b"q", 1, 3_600_000)))
+        self.assertIsNone(
+            self.ask(b"%016d" % number, 1, command or commands.encode_dequeue(b"q", 1, 3_600_000))
+        )
 
     def served(self, *pieces, at=None):
         """Apply an entry, and return the numbers of the sessions whose waits it ended."""

@@ -23,9 +23,15 @@ from tests.machine.test_machine import apply
 from tests.thorough import runs
 
 QUEUES = (b"a", b"b", b"a.dead")
-SETTINGS = ({Setting.TTL_MS: 70}, {Setting.TTL_MS: 0}, {Setting.MESSAGES_MAX: 9},
-            {Setting.BYTES_MAX: 60}, {Setting.MESSAGES_MAX: 0, Setting.BYTES_MAX: 0},
-            {Setting.OVERFLOW: Overflow.DEAD_LETTER}, {Setting.OVERFLOW: Overflow.REFUSE})
+SETTINGS = (
+    {Setting.TTL_MS: 70},
+    {Setting.TTL_MS: 0},
+    {Setting.MESSAGES_MAX: 9},
+    {Setting.BYTES_MAX: 60},
+    {Setting.MESSAGES_MAX: 0, Setting.BYTES_MAX: 0},
+    {Setting.OVERFLOW: Overflow.DEAD_LETTER},
+    {Setting.OVERFLOW: Overflow.REFUSE},
+)
 
 
 class Streams:
@@ -37,40 +43,60 @@ class Streams:
 
     def stream(self, queue):
         choose = self.random.choice
-        messages = [b"m" * choose((0, 1, 1, 2, 5, 10) * 5 + (11,))
-                    for _ in range(choose((2, 3, 5, 7, 8)))]
+        messages = [
+            b"m" * choose((0, 1, 1, 2, 5, 10) * 5 + (11,)) for _ in range(choose((2, 3, 5, 7, 8)))
+        ]
         if self.random.random() < 0.3:
-            return [commands.encode_enqueue(choose((queue,) * 15 + QUEUES),
-                                            [message] * choose((1, 1, 2))) for message in messages]
+            return [
+                commands.encode_enqueue(
+                    choose((queue,) * 15 + QUEUES), [message] * choose((1, 1, 2))
+                )
+                for message in messages
+            ]
         options = choose((0, 0, 3, 3, 200)), choose((0, 0, 30)), choose((0, 50))
         pieces = [encode_enqueue_with(queue, [message], *options) for message in messages]
         if self.random.random() < 0.2:
-            pieces[self.random.randrange(len(pieces))] = choose((
-                encode_enqueue_with(queue, [b"m"], *options, [b"id"]),
-                encode_enqueue_with(queue, [b"m", b"n"], *options),
-                encode_enqueue_with(choose(QUEUES), [b"m"], *options),
-                encode_enqueue_with(queue, [b"m"], 1), commands.encode_dequeue(queue)))
+            pieces[self.random.randrange(len(pieces))] = choose(
+                (
+                    encode_enqueue_with(queue, [b"m"], *options, [b"id"]),
+                    encode_enqueue_with(queue, [b"m", b"n"], *options),
+                    encode_enqueue_with(choose(QUEUES), [b"m"], *options),
+                    encode_enqueue_with(queue, [b"m"], 1),
+                    commands.encode_dequeue(queue),
+                )
+            )
         return pieces
 
     def other(self, queue):
         choose = self.random.choice
-        return [choose((
-            commands.encode_dequeue(queue, 6), commands.encode_dequeue(queue, 3, 200),
-            queuecommands.encode_lease(queue, 40, 2, 200), queuecommands.encode_purge(queue, 100),
-            queuecommands.encode_delete_queue(queue), encode_configure(queue, choose(SETTINGS)),
-            encode_configure(queue, choose(SETTINGS))))]
+        return [
+            choose(
+                (
+                    commands.encode_dequeue(queue, 6),
+                    commands.encode_dequeue(queue, 3, 200),
+                    queuecommands.encode_lease(queue, 40, 2, 200),
+                    queuecommands.encode_purge(queue, 100),
+                    queuecommands.encode_delete_queue(queue),
+                    encode_configure(queue, choose(SETTINGS)),
+                    encode_configure(queue, choose(SETTINGS)),
+                )
+            )
+        ]
 
     def payload(self, machine):
         choose = self.random.choice
         self.now_ms += choose((0, 1, 5, 20))
         session = choose((A, B, C, requests.NO_SESSION))
         first = (machine.last_sequence(session) or 0) + 1
-        body = bytearray(requests.encode_request(
-            session, first, first - 1, choose((self.stream, self.other))(choose(QUEUES))))
+        body = bytearray(
+            requests.encode_request(
+                session, first, first - 1, choose((self.stream, self.other))(choose(QUEUES))
+            )
+        )
         if self.random.random() < 0.1:
             body[self.random.randrange(32, len(body))] = choose((0, 1, 2, 255))
         if self.random.random() < 0.03:
-            body = body[:self.random.randrange(len(body))] + bytes(choose((0, 3)))
+            body = body[: self.random.randrange(len(body))] + bytes(choose((0, 3)))
         return commands.encode_batch(self.now_ms, [bytes(body)])
 
 
@@ -83,9 +109,8 @@ def twins(state_version):
 
 
 class SameTest(unittest.TestCase):
-
     def setUp(self):
-        self.tries = []         # to join commands: the first id, or None
+        self.tries = []  # to join commands: the first id, or None
 
     def tell(self, one, two, payload):
         """The second machine performs one command after the other."""
@@ -94,6 +119,7 @@ class SameTest(unittest.TestCase):
         def noted(*arguments):
             self.tries.append(perform(*arguments))
             return self.tries[-1]
+
         with mock.patch.object(bulkenqueue, "_perform", noted):
             applied = apply(one, payload)
         with mock.patch.object(bulkenqueue, "_perform", lambda *arguments: None):
@@ -112,18 +138,24 @@ class SameTest(unittest.TestCase):
         self.assertGreater(self.tries.count(None), 15 * seeds)
 
     def test_every_cut_and_every_byte_of_a_request(self):
-        body = requests.encode_request(requests.NO_SESSION, 1, 0, [
-            encode_enqueue_with(b"q", [message], 1) for message in (b"ab", b"", b"c")])
+        body = requests.encode_request(
+            requests.NO_SESSION,
+            1,
+            0,
+            [encode_enqueue_with(b"q", [message], 1) for message in (b"ab", b"", b"c")],
+        )
         bodies = [(body + bytes(50))[:size] for size in range(len(body) + 50)]
-        bodies += [body[:at] + bytes(((body[at] + step) % 256,)) + body[at + 1:]
-                   for at in range(len(body)) for step in (-1, 1)]
+        bodies += [
+            body[:at] + bytes(((body[at] + step) % 256,)) + body[at + 1 :]
+            for at in range(len(body))
+            for step in (-1, 1)
+        ]
         for each in bodies:
             self.tell(*twins(STATE_VERSION), commands.encode_batch(1, [each]))
         self.assertIn(1, self.tries)
 
 
 class JoinedTest(MachineCase):
-
     def performed(self, pieces):
         """(the reply, how many commands were performed for it)."""
         executor = self.machine.executor
@@ -132,11 +164,14 @@ class JoinedTest(MachineCase):
 
     def test_lines_with_options_are_one_command(self):
         encode = queuecommands.alike_encoder(
-            queuecommands.encode_enqueue_with(b"q", [b""], 2, 0, 1_000))
+            queuecommands.encode_enqueue_with(b"q", [b""], 2, 0, 1_000)
+        )
         reply, count = self.performed([encode(b"x" * size) for size in range(100)])
         self.assertEqual(count, 1)
-        self.assertEqual([decode_enqueue_with_result(payload) for _, payload in reply.results],
-                         [[(number, False)] for number in range(1, 101)])
+        self.assertEqual(
+            [decode_enqueue_with_result(payload) for _, payload in reply.results],
+            [[(number, False)] for number in range(1, 101)],
+        )
 
     def test_lines_into_a_queue_with_settings_are_one_command(self):
         self.do(encode_configure(b"q", {Setting.TTL_MS: 1_000, Setting.MESSAGES_MAX: 100}))
@@ -145,8 +180,11 @@ class JoinedTest(MachineCase):
 
     def test_who_waits_is_served_after_the_first_line(self):
         self.assertIsNone(self.ask(A, 1, commands.encode_dequeue(b"q", 5, 1_000)))
-        applied = self.apply(requests.encode_request(B, 1, 0, [
-            encode_enqueue_with(b"q", [message], 1) for message in (b"1", b"2", b"3")]))
+        applied = self.apply(
+            requests.encode_request(
+                B, 1, 0, [encode_enqueue_with(b"q", [message], 1) for message in (b"1", b"2", b"3")]
+            )
+        )
         self.assertEqual(self.completed(applied), [(A, 1, Status.OK, [b"1"])])
 
     def test_a_queue_takes_those_that_fit(self):
@@ -156,11 +194,12 @@ class JoinedTest(MachineCase):
 
 
 class EncoderTest(unittest.TestCase):
-
     def test_the_same_bytes(self):
         for queue in (b"q", b"n" * 255):
             encode = queuecommands.alike_encoder(
-                queuecommands.encode_enqueue_with(queue, [b""], 9, 2**40, 7))
+                queuecommands.encode_enqueue_with(queue, [b""], 9, 2**40, 7)
+            )
             for message in (b"", b"\0", bytes(70_000)):
-                self.assertEqual(encode(message),
-                                 encode_enqueue_with(queue, [message], 9, 2**40, 7))
+                self.assertEqual(
+                    encode(message), encode_enqueue_with(queue, [message], 9, 2**40, 7)
+                )

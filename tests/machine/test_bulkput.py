@@ -39,13 +39,19 @@ class History:
 
     def command(self):
         choose = self.random.choice
-        key = choose(KEYS[:choose((3, 20, None))])
+        key = choose(KEYS[: choose((3, 20, None))])
         if self.random.random() < 0.95:
             return encode_kv_put(key, b"v" * choose((0, 1, 5, 10)), choose((0, 0, 1, 30, 1_000)))
-        return choose((
-            encode_kv_put(key, b"v" * 11), encode_kv_put(key, b"v", 1_001), encode_kv_delete(key),
-            encode_kv_put(key, b"v", 0, Condition(ConditionKind.ABSENT)), encode_kv_list(),
-            commands.encode_close()))
+        return choose(
+            (
+                encode_kv_put(key, b"v" * 11),
+                encode_kv_put(key, b"v", 1_001),
+                encode_kv_delete(key),
+                encode_kv_put(key, b"v", 0, Condition(ConditionKind.ABSENT)),
+                encode_kv_list(),
+                commands.encode_close(),
+            )
+        )
 
     def payload(self, machine):
         choose = self.random.choice
@@ -53,8 +59,11 @@ class History:
         bodies = []
         for session in self.random.sample((A, B, requests.NO_SESSION), choose((1, 2))):
             first = (machine.last_sequence(session) or 0) + 1
-            body = bytearray(requests.encode_request(
-                session, first, first - 1, [self.command() for _ in range(choose((2, 3, 9)))]))
+            body = bytearray(
+                requests.encode_request(
+                    session, first, first - 1, [self.command() for _ in range(choose((2, 3, 9)))]
+                )
+            )
             if self.random.random() < 0.1:
                 body[self.random.randrange(32, len(body))] = choose((0, 1, 2, 255))
             bodies.append(bytes(body))
@@ -81,9 +90,8 @@ def reloaded(machine, config=CONFIG):
 
 
 class SameTest(unittest.TestCase):
-
     def setUp(self):
-        self.tries = []         # for each request of puts: whether it was executed in one loop
+        self.tries = []  # for each request of puts: whether it was executed in one loop
 
     def tell(self, one, two, payload):
         """The second machine executes one command after the other."""
@@ -93,10 +101,11 @@ class SameTest(unittest.TestCase):
             versions = put_all(*arguments)
             self.tries.append(versions is not None)
             return versions
+
         with mock.patch.object(kvoperations, "put_all", noted):
             applied = apply(one, payload)
         with mock.patch.object(kvoperations, "put_all", lambda *arguments: None):
-            self.assertEqual(applied, apply(two, payload), payload)     # with the changes
+            self.assertEqual(applied, apply(two, payload), payload)  # with the changes
         self.assertEqual((state_of(one), keys_of(one)), (state_of(two), keys_of(two)), payload)
 
     def test_random_histories_in_every_state_version(self):
@@ -112,40 +121,67 @@ class SameTest(unittest.TestCase):
         self.assertGreater(min(map(self.tries.count, (True, False))), 25 * seeds)
 
     def test_every_cut_and_every_byte_of_a_request(self):
-        body = requests.encode_request(requests.NO_SESSION, 1, 0, [
-            encode_kv_put(b"a", b"12"), encode_kv_put(b"b", b"", 5), encode_kv_put(b"a", b"3")])
+        body = requests.encode_request(
+            requests.NO_SESSION,
+            1,
+            0,
+            [encode_kv_put(b"a", b"12"), encode_kv_put(b"b", b"", 5), encode_kv_put(b"a", b"3")],
+        )
         bodies = [(body + bytes(25))[:size] for size in range(len(body) + 25)]
-        bodies += [body[:at] + bytes(((body[at] + step) % 256,)) + body[at + 1:]
-                   for at in range(len(body)) for step in (-1, 1)]
-        bodies.append(requests.encode_request(requests.NO_SESSION, 1, 0, [
-            encode_kv_put(b"a", b""), struct.pack(">IBB13x", 15, body[40], 0)]))     # no key
+        bodies += [
+            body[:at] + bytes(((body[at] + step) % 256,)) + body[at + 1 :]
+            for at in range(len(body))
+            for step in (-1, 1)
+        ]
+        bodies.append(
+            requests.encode_request(
+                requests.NO_SESSION,
+                1,
+                0,
+                [encode_kv_put(b"a", b""), struct.pack(">IBB13x", 15, body[40], 0)],
+            )
+        )  # no key
         for each in bodies:
             self.tell(*twins(), commands.encode_batch(1, [each]))
         self.assertIn(True, self.tries)
 
     def test_at_the_end_of_time_a_key_expires_at_once(self):
-        self.tell(*twins(), commands.encode_batch(U64_MAX, [requests.encode_request(
-            requests.NO_SESSION, 1, 0, [encode_kv_put(b"a", b"", 1)] * 2)]))
+        self.tell(
+            *twins(),
+            commands.encode_batch(
+                U64_MAX,
+                [
+                    requests.encode_request(
+                        requests.NO_SESSION, 1, 0, [encode_kv_put(b"a", b"", 1)] * 2
+                    )
+                ],
+            ),
+        )
 
 
 class OneLoopTest(MachineCase):
-
     def test_keys_with_a_time_to_live_do_not_prevent_it(self):
         self.do(encode_kv_put(b"lock", b"", 1_000))
         with mock.patch.object(self.machine.executor, "perform") as perform:
-            self.do(encode_kv_put(b"a", b""), encode_kv_put(b"lock", b""),
-                    encode_kv_put(b"b", b"", 70))
+            self.do(
+                encode_kv_put(b"a", b""), encode_kv_put(b"lock", b""), encode_kv_put(b"b", b"", 70)
+            )
         self.assertEqual((perform.call_count, self.machine.executor.kv.earliest_ms()), (0, 70))
 
     def test_many_keys_keep_their_layout_in_a_snapshot_and_are_loaded(self):
         puts = [(b"k%04d" % number, bytes(number % 9), number % 3 * 50) for number in range(700)]
         self.do(*[encode_kv_put(*put) for put in puts])
-        self.assertEqual(list(keysections.key_items(self.machine)), [
-            b"\5" + key + struct.pack(">QQI", version, ttl_ms, len(value)) + value
-            for version, (key, value, ttl_ms) in enumerate(puts, 1)])
+        self.assertEqual(
+            list(keysections.key_items(self.machine)),
+            [
+                b"\5" + key + struct.pack(">QQI", version, ttl_ms, len(value)) + value
+                for version, (key, value, ttl_ms) in enumerate(puts, 1)
+            ],
+        )
         loaded = reloaded(self.machine, MachineConfig())
-        self.assertEqual((state_of(loaded), keys_of(loaded)),
-                         (state_of(self.machine), keys_of(self.machine)))
+        self.assertEqual(
+            (state_of(loaded), keys_of(loaded)), (state_of(self.machine), keys_of(self.machine))
+        )
 
 
 if __name__ == "__main__":

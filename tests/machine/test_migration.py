@@ -21,12 +21,11 @@ LARGE = b"x" * 300_000
 
 
 class MigrationTest(MachineCase):
-
     def setUp(self):
         """As full as it may be, out of a snapshot of version 2."""
         self.start(**LIMITS)
         self.machine.state_version = 2
-        self.sent: dict[bytes, bytes] = {}          # request -> its reply
+        self.sent: dict[bytes, bytes] = {}  # request -> its reply
         self.enqueue(b"large", *[LARGE] * 4)
         self.send(A, 1, encode_lease(b"large", 50_000, 2), at=1_000)
         self.send(B, 1, encode_lease(b"large", 90_000))
@@ -60,15 +59,22 @@ class MigrationTest(MachineCase):
 
     def begin_version_3(self) -> None:
         membership = Membership(b"c" * 16, (Member(1, "a:1", True),)).with_state_version(3)
-        self.machine.apply(encode_entry(self.machine.applied_index + 1, 1, EntryKind.MEMBERSHIP,
-                                        encode_membership(membership)))
+        self.machine.apply(
+            encode_entry(
+                self.machine.applied_index + 1,
+                1,
+                EntryKind.MEMBERSHIP,
+                encode_membership(membership),
+            )
+        )
 
     def test_it_goes_on(self):
         new = requests.encode_request(b"new client ....!", 1, 0, [PUT])
         self.check_retries()
         (reply,) = self.apply(new).replies
-        self.assertEqual(requests.decode_reply(reply).refusal,
-                         (ErrorCode.SESSION_LIMIT, "no room for a session"))
+        self.assertEqual(
+            requests.decode_reply(reply).refusal, (ErrorCode.SESSION_LIMIT, "no room for a session")
+        )
         self.begin_version_3()
         self.check_retries()
         (reply,) = self.apply(new).replies
@@ -100,8 +106,9 @@ class MigrationTest(MachineCase):
         self.apply(at=601_000)
         while self.machine.sessions.by_id:
             self.apply(at=self.machine.time_ms + 200_000)
-        self.assertEqual((self.machine.sessions.kept_bytes, len(self.machine.sessions.closed)),
-                         (0, 0))
+        self.assertEqual(
+            (self.machine.sessions.kept_bytes, len(self.machine.sessions.closed)), (0, 0)
+        )
 
 
 if __name__ == "__main__":

@@ -22,10 +22,15 @@ class TestParts(MachineCase):
 
     def test_quick_requests_are_applied_and_the_rest_is_left(self) -> None:
         self.start()
-        plain = requests.encode_request(requests.NO_SESSION, 1, 0,
-                                        [commands.encode_enqueue(b"q", [b"m"])])
-        much = requests.encode_request(requests.NO_SESSION, 1, 0, [commands.encode_execute(
-            [commands.encode_enqueue(b"q", [b"m"])] * 1_000)])
+        plain = requests.encode_request(
+            requests.NO_SESSION, 1, 0, [commands.encode_enqueue(b"q", [b"m"])]
+        )
+        much = requests.encode_request(
+            requests.NO_SESSION,
+            1,
+            0,
+            [commands.encode_execute([commands.encode_enqueue(b"q", [b"m"])] * 1_000)],
+        )
         machine, entry = self.machine, entry_of(self.machine, [plain, much, plain])
         before = machine.applied_index, machine.digest
         self.assertIsNone(machine.apply(entry, 10_000))

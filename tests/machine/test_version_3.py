@@ -20,12 +20,14 @@ EVERYTHING = [b"q", b"q.dead", b"high", b"late"]
 
 def begin_version(machine: Machine, version: int) -> None:
     membership = Membership(b"c" * 16, (), state_version=version)
-    machine.apply(encode_entry(machine.applied_index + 1, 1, EntryKind.MEMBERSHIP,
-                               encode_membership(membership)))
+    machine.apply(
+        encode_entry(
+            machine.applied_index + 1, 1, EntryKind.MEMBERSHIP, encode_membership(membership)
+        )
+    )
 
 
 class MigrationTest(QueueCase):
-
     def setUp(self) -> None:
         """Plain, delayed, leased and dead messages, and requests that wait."""
         super().setUp()
@@ -35,7 +37,7 @@ class MigrationTest(QueueCase):
         self.enqueue(b"q", *[b"%d" % number for number in range(9)])
         self.put(b"high", b"high", queue=b"high", priority=5)
         self.put(b"late", queue=b"late", delay_ms=500, ttl_ms=10_000)
-        for _ in range(2):                                      # the second time it is dead
+        for _ in range(2):  # the second time it is dead
             self.nack(self.lease()[0], reason=b"r" * 255)
         self.nack(self.lease()[0], 700)
         self.out = self.lease(2, lease_ms=5_000)
@@ -46,11 +48,14 @@ class MigrationTest(QueueCase):
         """When, by id, of all that is ready."""
         found = {}
         for name in EVERYTHING:
-            status, payload = self.one(queuecommands.newest_form(
-                queuecommands.encode_inspect(name, 100)))
+            status, payload = self.one(
+                queuecommands.newest_form(queuecommands.encode_inspect(name, 100))
+            )
             if status == Status.OK:
-                found |= {message.id: message.sent_ms for message
-                          in queueresults.decode_inspect_with_result(payload)[1]}
+                found |= {
+                    message.id: message.sent_ms
+                    for message in queueresults.decode_inspect_with_result(payload)[1]
+                }
         return found
 
     def test_old_messages_have_no_time_and_new_ones_have(self) -> None:
@@ -64,7 +69,7 @@ class MigrationTest(QueueCase):
             self.clock(1_200)
             self.enqueue(b"q", b"new", b"new")
             self.put(b"new", queue=b"high", priority=5)
-            self.clock(2_000)                       # the delays are over
+            self.clock(2_000)  # the delays are over
             self.assertEqual(sorted(self.sent().values())[-4:], [0, 1_200, 1_200, 1_200])
             self.assertEqual([self.nack(leased) for leased in self.out], [0, 0])
             self.assertEqual({self.sent()[leased.id] for leased in self.out}, {0})
@@ -84,24 +89,38 @@ class MigrationTest(QueueCase):
             commands.encode_enqueue(b"w", [b"1", b"2"]),
             queuecommands.encode_enqueue_with(b"high", [b"z"], 5),
             queuecommands.encode_nack(receipts),
-            queuecommands.encode_lease(b"q", 100, 4), queuecommands.encode_lease(b"high", 100, 9),
-            *[encode(name, 100) for name in EVERYTHING for encode in (
-                queuecommands.encode_inspect, queuecommands.encode_leases, commands.encode_peek)],
+            queuecommands.encode_lease(b"q", 100, 4),
+            queuecommands.encode_lease(b"high", 100, 9),
+            *[
+                encode(name, 100)
+                for name in EVERYTHING
+                for encode in (
+                    queuecommands.encode_inspect,
+                    queuecommands.encode_leases,
+                    commands.encode_peek,
+                )
+            ],
             *[queuecommands.encode_describe(name) for name in EVERYTHING],
-            queuecommands.encode_redrive(b"q.dead"), queuecommands.encode_purge(b"q", 100),
-            commands.encode_dequeue(b"q", 100)]
+            queuecommands.encode_redrive(b"q.dead"),
+            queuecommands.encode_purge(b"q", 100),
+            commands.encode_dequeue(b"q", 100),
+        ]
         for at, piece in enumerate(pieces, 1):
             body = requests.encode_request(requests.NO_SESSION, 1, 0, [piece])
-            entry = encode_entry(stays.applied_index + 1, 1, EntryKind.BATCH,
-                                 commands.encode_batch(1_000 + 200 * at, [body]))
+            entry = encode_entry(
+                stays.applied_index + 1,
+                1,
+                EntryKind.BATCH,
+                commands.encode_batch(1_000 + 200 * at, [body]),
+            )
             told, other = stays.apply(entry), goes.apply(entry)
             with self.subTest(Operation(piece[4])):
-                self.assertEqual((told.replies, told.completions),
-                                 (other.replies, other.completions))
+                self.assertEqual(
+                    (told.replies, told.completions), (other.replies, other.completions)
+                )
 
 
 class SettingTest(QueueCase):
-
     def test_what_expires_is_dropped_where_that_was_said(self) -> None:
         self.configure(ttl_ms=10, dead_letter=b"late")
         for expired, ids in ((Expired.DEAD_LETTER, [1]), (Expired.DROP, [1])):
@@ -120,7 +139,6 @@ class SettingTest(QueueCase):
 
 
 class HistoryTest(QueueCase):
-
     def give_up(self, count: int) -> list[queueresults.Event]:
         """So many deliveries end with a long reason; the history."""
         self.configure(delivery_limit=0)
@@ -140,8 +158,10 @@ class HistoryTest(QueueCase):
         self.enqueue(b"q", b"m")
         for number in range(40):
             self.nack(self.lease()[0], reason=b"%d" % number)
-        self.assertEqual([event.text for event in self.inspected()[0].history],
-                         [b"0", *[b"%d" % number for number in range(25, 40)]])
+        self.assertEqual(
+            [event.text for event in self.inspected()[0].history],
+            [b"0", *[b"%d" % number for number in range(25, 40)]],
+        )
 
     def test_a_longer_one_of_version_2_opens_whole(self) -> None:
         self.machine.state_version = 2
@@ -150,8 +170,9 @@ class HistoryTest(QueueCase):
         self.machine = copy_of(self.machine)
         self.assertEqual(len(self.inspected()[0].history), 16)
         self.nack(self.lease()[0], reason=b"short")
-        self.assertEqual([event.text[:3] for event in self.inspected()[0].history],
-                         [b"024", b"sho"])
+        self.assertEqual(
+            [event.text[:3] for event in self.inspected()[0].history], [b"024", b"sho"]
+        )
 
 
 if __name__ == "__main__":

@@ -14,6 +14,8 @@ if __name__ == "__main__":
     root = next(folder for folder in Path(__file__).parents if (folder / "node.py").exists())
     sys.path[0] = str(root)
     from raftnet.config import RaftConfig
+
     RaftConfig.__init__ = functools.partialmethod(
-        RaftConfig.__init__, election_timeout_ms=5_000, heartbeat_ms_max=100)
+        RaftConfig.__init__, election_timeout_ms=5_000, heartbeat_ms_max=100
+    )
     runpy.run_path(str(root / "node.py"), run_name="__main__")

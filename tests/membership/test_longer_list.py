@@ -18,8 +18,18 @@ class LongerList(unittest.TestCase):
         cluster = self.enterContext(LocalCluster(2, arguments=STEADY_LEADER)).start()
         addresses = [*cluster.addresses, f"{HOST}:{free_ports(1)[0]}"]
         new = cluster.add(addresses[2], [addresses[2], "--cluster", ",".join(addresses)]).start()
-        line = wait_until(lambda: next((line for line in Path(new.log_path).read_text().splitlines()
-                                        if "NOT_A_MEMBER" in line), None), WAIT_S, "the refusal")
+        line = wait_until(
+            lambda: next(
+                (
+                    line
+                    for line in Path(new.log_path).read_text().splitlines()
+                    if "NOT_A_MEMBER" in line
+                ),
+                None,
+            ),
+            WAIT_S,
+            "the refusal",
+        )
         self.assertIn("start it with --join, or run `members --set` with all addresses", line)
         with Client(cluster.endpoint, WAIT_S) as client:
             client.set_members(addresses)

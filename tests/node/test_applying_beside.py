@@ -58,29 +58,40 @@ class TestBeside(ReplicaCase):
         self.ask(node, commands.encode_execute([commands.encode_enqueue(b"q", [b"m"])] * 100))
         self.nodes.run_until(lambda: node.state.machine.is_lent)
 
-    def ask(self, node: Node, command: bytes, client: str = "client", first: int = 1,
-            session: bytes = requests.NO_SESSION) -> None:
-        self.nodes.ask(node, Kind.REQUEST, requests.encode_request(session, first, 0, [command]),
-                       client)
+    def ask(
+        self,
+        node: Node,
+        command: bytes,
+        client: str = "client",
+        first: int = 1,
+        session: bytes = requests.NO_SESSION,
+    ) -> None:
+        self.nodes.ask(
+            node, Kind.REQUEST, requests.encode_request(session, first, 0, [command]), client
+        )
 
     def do(self, node: Node) -> None:
         """What the node's background was given."""
-        node.state.background.do()      # type: ignore[attr-defined]
+        node.state.background.do()  # type: ignore[attr-defined]
 
     def test_what_clients_ask_waits_and_keeps_its_order(self) -> None:
         node = self.begin("a:1")
         self.much(node)
         for first in range(1, 4):
             self.ask(node, commands.encode_enqueue(b"q", [b"m"]), "other", first, SESSION)
-        self.nodes.ask(node, Kind.READ, requests.encode_read(False, commands.encode_size(b"q")),
-                       "reader")
-        self.nodes.ask(node, Kind.READ, requests.encode_read(True, commands.encode_size(b"q")),
-                       "local")
+        self.nodes.ask(
+            node, Kind.READ, requests.encode_read(False, commands.encode_size(b"q")), "reader"
+        )
+        self.nodes.ask(
+            node, Kind.READ, requests.encode_read(True, commands.encode_size(b"q")), "local"
+        )
         self.nodes.ask(node, Kind.WATCH, encode_watch(False, WatchWhat.QUEUE, 0, b"q"), "watcher")
         self.nodes.ask(node, Kind.STATUS, b"", "status")
         index = node.state.machine.applied_index
-        with mock.patch.object(Machine, "read", side_effect=AssertionError), (
-                mock.patch.object(Machine, "last_sequence", side_effect=AssertionError)):
+        with (
+            mock.patch.object(Machine, "read", side_effect=AssertionError),
+            mock.patch.object(Machine, "last_sequence", side_effect=AssertionError),
+        ):
             for _ in range(100):
                 self.nodes.step()
                 self.assertGreater(node.replica.next_deadline_ms(), node.state.now_ms, "no hurry")
@@ -88,11 +99,17 @@ class TestBeside(ReplicaCase):
         self.assertEqual([answer[0] for answer in self.nodes.answers], ["status"])
         self.do(node)
         self.nodes.run_until(lambda: len(self.nodes.answers) >= 8)
-        replies = [requests.decode_reply(body) for client, _, kind, body in self.nodes.answers
-                   if client == "other"]
+        replies = [
+            requests.decode_reply(body)
+            for client, _, kind, body in self.nodes.answers
+            if client == "other"
+        ]
         self.assertEqual([reply.first_message_id for reply in replies], [101, 102, 103])
-        sizes = [commands.decode_size_result(requests.decode_read_reply(body)[2])[0]
-                 for _, _, kind, body in self.nodes.answers if kind == Kind.READ_REPLY]
+        sizes = [
+            commands.decode_size_result(requests.decode_read_reply(body)[2])[0]
+            for _, _, kind, body in self.nodes.answers
+            if kind == Kind.READ_REPLY
+        ]
         self.assertTrue(all(size >= 100 for size in sizes), sizes)
 
     def test_a_snapshot_is_taken_between_two_such_entries(self) -> None:
@@ -114,7 +131,7 @@ class TestBeside(ReplicaCase):
         leader = self.begin("a:1", "b:1", "c:1")
         term = leader.state.raft.current_term
         self.much(leader)
-        for _ in range(200):        # ten election timeouts
+        for _ in range(200):  # ten election timeouts
             self.nodes.step()
         for node in self.nodes.alive():
             self.assertTrue(node.state.machine.is_lent)
@@ -141,9 +158,11 @@ class TestBeside(ReplicaCase):
         for number in range(200):
             self.ask(node, enqueue, "flood", session=b"%016d" % number)
         self.ask(node, enqueue, "modest", session=SESSION)
+
         def all_are_answered() -> bool:
             self.do(node)
             return len(self.nodes.answers) >= 202
+
         self.nodes.run_until(all_are_answered)
         ids: dict[object, list[int]] = {"flood": [], "modest": []}
         for client, _, _, body in self.nodes.answers:
@@ -173,8 +192,12 @@ class TestBeside(ReplicaCase):
         self.do(node)
         self.ask(node, kvcommands.encode_kv_put(b"last", b"v"))
         self.nodes.run_until(lambda: len(self.nodes.answers) >= 4)
-        told = [change.name for client, _, kind, body in self.nodes.answers if client == "w"
-                for change in decode_watch_event(body)[1] or ()]
+        told = [
+            change.name
+            for client, _, kind, body in self.nodes.answers
+            if client == "w"
+            for change in decode_watch_event(body)[1] or ()
+        ]
         self.assertEqual(told, [*(b"%d" % number for number in range(100)), b"last"])
 
     def test_a_watch_that_ends_meanwhile(self) -> None:
@@ -189,7 +212,7 @@ class TestBeside(ReplicaCase):
     def test_what_ends_the_work_ends_the_node(self) -> None:
         node = self.begin("a:1")
         self.much(node)
-        _, task = node.state.background.given[0]    # type: ignore[attr-defined]
+        _, task = node.state.background.given[0]  # type: ignore[attr-defined]
         task.error, task.done = AssertionError("a bug"), True
         with self.assertRaisesRegex(AssertionError, "a bug"):
             self.nodes.step()
@@ -204,7 +227,7 @@ class TestBeside(ReplicaCase):
         node.replica.gateway.close("")
         node.replica.applier.reset(snapshots.installed(meta))
         self.assertFalse(snapshots.is_busy)
-        self.assertEqual(len(node.state.background.given), 2)   # type: ignore[attr-defined]
+        self.assertEqual(len(node.state.background.given), 2)  # type: ignore[attr-defined]
         self.do(node)
         self.assertFalse(machine.executor.queues.by_name)
         self.assertFalse(node.state.machine.is_lent)

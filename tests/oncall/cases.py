@@ -22,9 +22,14 @@ class ShopCase(unittest.TestCase):
         shop.app.attach(self.client)
 
     def pool(self, *options, target="tests.oncall.shop:app", root=ROOT):
-        process = self.enterContext(subprocess.Popen(
-            launch.command(self.servers, "work", target, "--processes", 1, *options, root=root),
-            cwd=root, stdin=subprocess.DEVNULL, stderr=subprocess.DEVNULL))
+        process = self.enterContext(
+            subprocess.Popen(
+                launch.command(self.servers, "work", target, "--processes", 1, *options, root=root),
+                cwd=root,
+                stdin=subprocess.DEVNULL,
+                stderr=subprocess.DEVNULL,
+            )
+        )
         self.addCleanup(process.kill)
         return process
 
@@ -45,10 +50,14 @@ class ShopCase(unittest.TestCase):
 
     def wait_for(self, **outcomes):
         """Wait until the pools have published at least these totals."""
+
         def has_all():
             tasks = self.figures().tasks().values()
-            return all(sum(each.outcomes[name] for each in tasks) >= count
-                       for name, count in outcomes.items())
+            return all(
+                sum(each.outcomes[name] for each in tasks) >= count
+                for name, count in outcomes.items()
+            )
+
         self.until(has_all)
 
     def stage(self):
@@ -57,8 +66,10 @@ class ShopCase(unittest.TestCase):
         self.dead = shop.hostile.enqueue(f"ada {shop.HOSTILE}")
         self.sleeping, self.receiving = shop.remind.enqueue("ada"), shop.approve.enqueue()
         self.stuck = shop.fulfil.enqueue(["cat", "owl", "dog"])
-        shop.app.enqueue([shop.invoice.bind(order) for order in range(8)]
-                         + [shop.poll.bind(count > 5) for count in range(10)])
+        shop.app.enqueue(
+            [shop.invoice.bind(order) for order in range(8)]
+            + [shop.poll.bind(count > 5) for count in range(10)]
+        )
         self.queue.enqueue_many(json=[{"task": "gone"}, {"task": "renamed"}])
         self.export = shop.export.enqueue(shop.HOSTILE)
         self.flooded = self.client.queue("shop/mail")
@@ -66,8 +77,12 @@ class ShopCase(unittest.TestCase):
         self.flooded.enqueue_many(["letter"] * 2, group="bob")
         self.process = self.pool("--processes", 2)
         self.wait_for(done=3, failed=12, retry=10, waiting=3)
-        self.until(lambda: self.export.progress().value and [
-            job.task for pool in shop.app.workers() for job in pool.running] == ["export"])
+        self.until(
+            lambda: (
+                self.export.progress().value
+                and [job.task for pool in shop.app.workers() for job in pool.running] == ["export"]
+            )
+        )
 
 
 class BrowserShopCase(ShopCase):

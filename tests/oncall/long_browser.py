@@ -25,8 +25,17 @@ class IncidentsTest(BrowserShopCase):
         page.sees("All is well.")
         self.until(lambda: 0 in self.whole.ask("page/plot")[1]["failed"])
         self.stage()
-        for check in (self.wrong, self.slow, self.workflow, self.sleep, self.search, self.flood,
-                      self.task, self.event, self.running):
+        for check in (
+            self.wrong,
+            self.slow,
+            self.workflow,
+            self.sleep,
+            self.search,
+            self.flood,
+            self.task,
+            self.event,
+            self.running,
+        ):
             page.click("text=Overview")
             check(page)
         self.assertEqual(page.errors, [])
@@ -50,7 +59,7 @@ class IncidentsTest(BrowserShopCase):
         page.type("#search", "OSError")
         page.click(".matches a")
         self.shows("body", f"raftnet shard 2[^]*Job {job.id}[^]*OSError: rare")
-        page.go(f"http://{web.address}/#/queues/shop/jobs/{receiving.id}")      # from shard 1
+        page.go(f"http://{web.address}/#/queues/shop/jobs/{receiving.id}")  # from shard 1
         page.click("text=Send event")
         self.shows(".job", "This job is done")
 
@@ -67,13 +76,16 @@ class IncidentsTest(BrowserShopCase):
         self.shows(".tasks", "take[^]*TimeoutError")
         page.click("text=95th percentile")
         self.shows(".tasks [aria-sort=descending]", "95th")
-        cells = page.run("[...document.querySelectorAll('.tasks td:last-child')]"
-                         ".map(each => each.innerText.split(' '))")
+        cells = page.run(
+            "[...document.querySelectorAll('.tasks td:last-child')]"
+            ".map(each => each.innerText.split(' '))"
+        )
         times = [float(each[0]) * {"ms": 1, "s": 1000}[each[1]] for each in cells if each[1:]]
         self.assertEqual((len(times), times), (9, sorted(times, reverse=True)))
         page.click("text=Failed")
-        self.shows(".tasks tbody",
-                   r"^invoice failing\s+KeyError.*\s+shop(\s+\d+){3}\s+8\s.*\s+.unkn")
+        self.shows(
+            ".tasks tbody", r"^invoice failing\s+KeyError.*\s+shop(\s+\d+){3}\s+8\s.*\s+.unkn"
+        )
         page.sees(IMAGE)
         self.shows(".tasks td .error", "^8$")
         self.check_layout("tasks")
@@ -145,7 +157,7 @@ class IncidentsTest(BrowserShopCase):
         self.assertNotIn("invoice_all", page.text)
         page.click("text=Tasks")
         page.wait("document.querySelector('.tasks a[href*=img]')")
-        page.run("document.querySelector('.tasks a[href*=img]').click()")       # it has two lines
+        page.run("document.querySelector('.tasks a[href*=img]').click()")  # it has two lines
         self.shows(".group-failed", "<img.* dead in shop")
         self.check_layout("task-hostile")
 

@@ -42,19 +42,27 @@ class PoolsTest(ShopCase):
         self.until(lambda: len(shop.app.workers()) == 3)
         shop.app.enqueue(calls)
         self.wait_for(done=600, failed=20)
-        self.assertEqual([(row["done"], row["failed"]) for row in self.json("tasks")],
-                         [(0, 20), (600, 0)])
-        self.assertEqual(sorted(row["state"] for row in self.json("tasks", "--pools")),
-                         ["exited", "running", "running", "running"])
+        self.assertEqual(
+            [(row["done"], row["failed"]) for row in self.json("tasks")], [(0, 20), (600, 0)]
+        )
+        self.assertEqual(
+            sorted(row["state"] for row in self.json("tasks", "--pools")),
+            ["exited", "running", "running", "running"],
+        )
         parse = importlib.import_module("prometheus_client.parser").text_string_to_metric_families
 
         def total(name, **labels):
-            return sum(each.value for family in parse(self.ask("metrics")[1])
-                       for each in family.samples if each.name == f"raftnet_task_{name}"
-                       and labels.items() <= each.labels.items())
+            return sum(
+                each.value
+                for family in parse(self.ask("metrics")[1])
+                for each in family.samples
+                if each.name == f"raftnet_task_{name}" and labels.items() <= each.labels.items()
+            )
+
         self.until(lambda: total("attempts_total") == 620)
-        self.assertEqual(total("attempts_total", task=ascii(shop.HOSTILE)[1:-1], outcome="failed"),
-                         20)
+        self.assertEqual(
+            total("attempts_total", task=ascii(shop.HOSTILE)[1:-1], outcome="failed"), 20
+        )
         self.assertEqual(total("duration_seconds_bucket", task="resize", le="1000"), 600)
 
     def test_full_memory(self):
@@ -81,8 +89,12 @@ class PoolsTest(ShopCase):
         shards.move(self.client, [b"other"], 2)
         self.pool("-q", "shop", "-q", "other")
         job = shop.resize.enqueue(0)
-        self.until(lambda: [(row["queue"]["shard"], row["done"])
-                            for row in self.ask("page/tasks")[1]["tasks"]] == [(2, 1)])
+        self.until(
+            lambda: (
+                [(row["queue"]["shard"], row["done"]) for row in self.ask("page/tasks")[1]["tasks"]]
+                == [(2, 1)]
+            )
+        )
         self.assertEqual(self.ask(f"page/queues/shop/jobs/{job.id}")[1]["state"], "done")
         shards.move(self.client, [b"shop"], 1)
         second.kill()

@@ -22,12 +22,14 @@ class SizesTest(ShopCase):
     @contextlib.contextmanager
     def timed(self, name, limit_s):
         """Time the block, and the slowest read of another client meanwhile."""
+
         def probe():
             with Client(self.servers) as client:
                 while not ended.wait(0.005):
                     sent = time.monotonic()
                     client.kv_get("probe")
                     waits.append(time.monotonic() - sent)
+
         ended, waits, began = threading.Event(), [], time.monotonic()
         (thread := threading.Thread(target=probe)).start()
         try:
@@ -53,8 +55,12 @@ class SizesTest(ShopCase):
     def test_a_flood(self):
         for part in range(250):
             self.queue.enqueue_batch(["flood"] * 1000, group="globex", keep_s=60)
-            self.client.execute([{"enqueue": "shop", "messages": ["x"], "keep": 60,
-                                  "group": f"{part}.{number}"} for number in range(1000)])
+            self.client.execute(
+                [
+                    {"enqueue": "shop", "messages": ["x"], "keep": 60, "group": f"{part}.{number}"}
+                    for number in range(1000)
+                ]
+            )
         self.client.snapshot()
         with self.timed("the largest groups of 500,000 messages", 5):
             self.open("queues/shop/groups", "250,000")

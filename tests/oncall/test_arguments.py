@@ -13,14 +13,16 @@ class ArgumentsTest(unittest.TestCase):
     def setUp(self):
         self.client = self.enterContext(shop.app.testing()).client
         self.reads = self.enterContext(
-            mock.patch.object(messages, "read_page", wraps=messages.read_page))
+            mock.patch.object(messages, "read_page", wraps=messages.read_page)
+        )
 
     def lease(self, name, count):
         """Lease jobs whose argument is the queue's name and their number, and return their rows."""
         queue = self.client.queue(name)
         queue.enqueue_batch(json=[{"task": "export", "args": [name, at]} for at in range(count)])
-        return [{"queue": name, "id": each.id, "arguments": None}
-                for each in queue.lease(3600, count)]
+        return [
+            {"queue": name, "id": each.id, "arguments": None} for each in queue.lease(3600, count)
+        ]
 
     def arguments(self, rows):
         perform(self.client, lambda _: taskviews.add_arguments(rows))

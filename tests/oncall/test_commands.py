@@ -22,10 +22,11 @@ class CommandsTest(ShopCase):
             stranger = root.create_token("stranger", prefix="other")
         self.use([writer])
         self.stage()
-        for url, checks in {reader: (self.failing, self.tasks, self.workflows, self.search,
-                                     self.cannot_send),
-                            stranger: (self.nothing, self.cannot_send),
-                            writer: (self.groups, self.send, self.stop)}.items():
+        for url, checks in {
+            reader: (self.failing, self.tasks, self.workflows, self.search, self.cannot_send),
+            stranger: (self.nothing, self.cannot_send),
+            writer: (self.groups, self.send, self.stop),
+        }.items():
             self.servers = [url]
             for check in checks:
                 with self.subTest(check.__name__):
@@ -33,28 +34,35 @@ class CommandsTest(ShopCase):
 
     def failing(self):
         first, *others = self.cli("why").stdout.splitlines()
-        self.assertRegex(first, "task invoice in queue shop is failing: . of . attempts failed "
-                                ".*most often with \"KeyError: 'vat'")
+        self.assertRegex(
+            first,
+            "task invoice in queue shop is failing: . of . attempts failed "
+            ".*most often with \"KeyError: 'vat'",
+        )
         self.assertNotRegex("\n".join(others), "failing|shard 2: all is well")
 
     def tasks(self):
         rows = self.json("tasks", "--sort", "failed")
-        self.assertEqual([(row["task"], row["failed"]) for row in rows[:2]],
-                         [("invoice", 8), ("(unknown)", 2)])
+        self.assertEqual(
+            [(row["task"], row["failed"]) for row in rows[:2]], [("invoice", 8), ("(unknown)", 2)]
+        )
         by_name = {row["task"]: row for row in rows}
         self.assertEqual([by_name["poll"][name] for name in ("retry", "failed")], [10, 0])
         self.assertGreater(by_name["resize"]["p95_s"], 0)
-        self.assertEqual([line.count("\t") for line in self.cli("tasks").stdout.splitlines()],
-                         [8] * len(rows))
-        self.assertRegex(self.cli("tasks", "--running", "-q", "shop/slow").stdout,
-                         rf"\Ashop/slow\t{self.export.id}\texport\t1\t.+:{self.process.pid}\t"
-                         r'[\d.]+\trunning\t"<img.*\n\Z')
+        self.assertEqual(
+            [line.count("\t") for line in self.cli("tasks").stdout.splitlines()], [8] * len(rows)
+        )
+        self.assertRegex(
+            self.cli("tasks", "--running", "-q", "shop/slow").stdout,
+            rf"\Ashop/slow\t{self.export.id}\texport\t1\t.+:{self.process.pid}\t"
+            r'[\d.]+\trunning\t"<img.*\n\Z',
+        )
         (running,) = self.json("tasks", "--running", "-q", "shop/slow")
         self.assertEqual(json.loads(running["arguments"]), shop.HOSTILE)
         self.assertEqual(self.cli("tasks", "--running", "-q", "shop/slow").stdout.count("\t"), 7)
         shown = self.on_terminal("tasks", "--running", "-q", "shop/slow")
         self.assertIn("  ARGUMENTS\r\n", shown)
-        self.assertEqual(shown.count(running["arguments"]), 2)      # its progress is the same
+        self.assertEqual(shown.count(running["arguments"]), 2)  # its progress is the same
         self.assertIn("\tshop,shop/slow\n", self.cli("tasks", "--pools").stdout)
 
     def on_terminal(self, *words):
@@ -71,14 +79,18 @@ class CommandsTest(ShopCase):
 
     def workflows(self):
         (found,) = self.json("inspect", "-q", "shop", "--id", self.stuck.id)
-        self.assertEqual([(each["name"], each["state"]) for each in found["steps"]],
-                         [("charge", "done"), ("reserve-stock", "waiting")])
+        self.assertEqual(
+            [(each["name"], each["state"]) for each in found["steps"]],
+            [("charge", "done"), ("reserve-stock", "waiting")],
+        )
         self.assertEqual(found["steps"][1]["counts"], {"done": 2, "retrying": 1})
         (child,) = found["steps"][1]["children"]
-        for id, text in {child["id"]: f"parent: job {self.stuck.id} of shop",
-                         self.stuck.id: f"job {child['id']} of shop: retrying: TimeoutError",
-                         self.sleeping.id: 'waits for the sleep "grace period" (ends in ',
-                         self.receiving.id: 'the event "approval" (times out in '}.items():
+        for id, text in {
+            child["id"]: f"parent: job {self.stuck.id} of shop",
+            self.stuck.id: f"job {child['id']} of shop: retrying: TimeoutError",
+            self.sleeping.id: 'waits for the sleep "grace period" (ends in ',
+            self.receiving.id: 'the event "approval" (times out in ',
+        }.items():
             done = self.cli("inspect", "-q", "shop", "--id", id)
             self.assertIn(text, done.stderr)
             self.assertRegex(done.stdout, rf"\A{id}\t.*\n(    nacked.*\n)?\Z")
@@ -115,8 +127,9 @@ class CommandsTest(ShopCase):
         self.assertEqual(self.receiving.result(WAIT_S), True)
 
     def stop(self):
-        self.assertIn("still waits for the sleep",
-                      self.cli("promote", "-q", "shop", self.sleeping.id).stderr)
+        self.assertIn(
+            "still waits for the sleep", self.cli("promote", "-q", "shop", self.sleeping.id).stderr
+        )
         self.export.cancel(running=True)
         self.wait_for(cancelled=1)
         self.process.terminate()

@@ -19,8 +19,9 @@ class DetailsTest(unittest.TestCase):
 
     def details(self, job, queue="shop"):
         now_ms, (message,) = self.client.queue(queue).inspect(1, id=job.id)
-        found = perform(self.client,
-                        lambda _: details(JobKeys(queue, job.id), message, self.cluster.now()))
+        found = perform(
+            self.client, lambda _: details(JobKeys(queue, job.id), message, self.cluster.now())
+        )
         self.text = "\n".join(job_lines(message, now_ms, found))
         json.dumps(job_fields(found), allow_nan=False, ensure_ascii=False).encode()
         return found
@@ -39,11 +40,15 @@ class DetailsTest(unittest.TestCase):
 
     def test_many_steps_of_an_old_worker(self):
         job = shop.approve.enqueue()
-        self.client.kv_put(f"shop/steps/{job.id}", json={"sleep nap": 1e10} | {
-            f"step {number}": [number] for number in range(STEPS_MAX + 7)})
+        self.client.kv_put(
+            f"shop/steps/{job.id}",
+            json={"sleep nap": 1e10}
+            | {f"step {number}": [number] for number in range(STEPS_MAX + 7)},
+        )
         found = self.details(job)
-        self.assertEqual((found.omitted, [each["name"] for each in found.steps[:2]]),
-                         (7, ["nap", "7"]))
+        self.assertEqual(
+            (found.omitted, [each["name"] for each in found.steps[:2]]), (7, ["nap", "7"])
+        )
 
     def test_damaged_steps_are_reported(self):
         job = shop.fulfil.enqueue(["cat", "owl"])
@@ -69,13 +74,17 @@ class DetailsTest(unittest.TestCase):
         self.client.execute([{"put": job.progress, "json": {"value": job.id}} for job in stored])
         for count in 5, 300, len(jobs):
             wanted = chance.sample(jobs, count)
-            self.assertEqual(perform(self.client, lambda _, some=wanted: progress_of(some)),
-                             {job: str(job.id) for job in {*wanted} & {*stored}})
+            self.assertEqual(
+                perform(self.client, lambda _, some=wanted: progress_of(some)),
+                {job: str(job.id) for job in {*wanted} & {*stored}},
+            )
 
     def test_a_group_is_listed_in_all_states_without_reading_the_others(self):
         queue = self.client.queue("mail")
-        ids = {group: list(queue.enqueue_batch(["x"] * count, group=group))
-               for group, count in (("b", 7), ("a", 3000), ("c", 3000))}
+        ids = {
+            group: list(queue.enqueue_batch(["x"] * count, group=group))
+            for group, count in (("b", 7), ("a", 3000), ("c", 3000))
+        }
         queue.lease(60)
         ids["b"].insert(0, queue.enqueue("x", group="b", delay_s=60))
         _, page = queue.inspect(99, group="b", requests_max=2)

@@ -19,9 +19,11 @@ class RetryFromAnErrorTest(FiguresCase):
     async def test_it_is_a_finding_but_its_outcome_is_retry(self):
         await self.retry(30)
         self.assertRegex(self.findings(), "task mail in queue shop: 30 of 30 .*OSError: down")
-        row, = taskviews.task_rows(self.figures())
-        self.assertEqual((row["retry"], row["failed"], row["failing"], row["reason"]),
-                         (30, 0, True, "OSError: down"))
+        (row,) = taskviews.task_rows(self.figures())
+        self.assertEqual(
+            (row["retry"], row["failed"], row["failing"], row["reason"]),
+            (30, 0, True, "OSError: down"),
+        )
 
     async def test_an_update_of_large_figures_has_it_too(self):
         for number in range(20):
@@ -76,7 +78,7 @@ class AdviceTest(FiguresCase):
 
     async def test_a_pool_that_publishes_no_ids_is_judged_by_its_attempts(self):
         await self.fail_jobs(range(10))
-        stored, = self.stored()
+        (stored,) = self.stored()
         document = json.loads(stored.value)
         del document["tasks"]["mail"]["failed_ids"]
         record = decode(stored.key, json.dumps(document).encode(), 0)

@@ -39,7 +39,7 @@ class FiguresCase(unittest.IsolatedAsyncioTestCase):
         core.add_worker(self.worker)
         self.publisher = Publisher(core, cluster, lambda: self.now)
         self.publisher.start(has_app)
-        self.publisher.abandon()        # the test ticks
+        self.publisher.abandon()  # the test ticks
 
     async def write(self, call):
         if self.is_full:
@@ -52,9 +52,20 @@ class FiguresCase(unittest.IsolatedAsyncioTestCase):
     def end(self, count=1, reason="", task="mail", body=b"{}", id=1, **fields):
         message = LeasedMessage(id, body, 1, 1, None)
         message.queue, message.group = "shop", "group"
-        self.publisher.add([Job(message, FINISHED, task=task, started=0, outcome=Outcome.DONE,
-                                ending=Ending("nack", None, reason) if reason else ACK,
-                                **fields)] * count)
+        self.publisher.add(
+            [
+                Job(
+                    message,
+                    FINISHED,
+                    task=task,
+                    started=0,
+                    outcome=Outcome.DONE,
+                    ending=Ending("nack", None, reason) if reason else ACK,
+                    **fields,
+                )
+            ]
+            * count
+        )
 
     async def run_for(self, seconds, done=0, failed=0, reason="KeyError: 1 (a.py:1)"):
         for _ in range(0, seconds, CHANGED_S):
@@ -65,16 +76,25 @@ class FiguresCase(unittest.IsolatedAsyncioTestCase):
             await asyncio.sleep(0)
 
     def stored(self, queue=b"shop/"):
-        return [StoredValue(key, value, self.now - at)
-                for key, (value, at) in sorted(self.keys.items()) if key.startswith(queue)]
+        return [
+            StoredValue(key, value, self.now - at)
+            for key, (value, at) in sorted(self.keys.items())
+            if key.startswith(queue)
+        ]
 
     def figures(self):
-        return Figures([record for queue in (b"shop/", b"a/", b"b/")
-                        for record in decode_records(self.stored(queue))])
+        return Figures(
+            [
+                record
+                for queue in (b"shop/", b"a/", b"b/")
+                for record in decode_records(self.stored(queue))
+            ]
+        )
 
     def findings(self):
-        return "".join(f"{each.subject()}: {each.facts}"
-                       for each in taskviews.failures(self.figures()))
+        return "".join(
+            f"{each.subject()}: {each.facts}" for each in taskviews.failures(self.figures())
+        )
 
 
 class FiguresTest(FiguresCase):
@@ -96,7 +116,7 @@ class FiguresTest(FiguresCase):
     async def test_a_scheduled_job_is_reported_throughout_its_backoff(self):
         for attempt in range(1, 13):
             self.end(1, "OSError", body=b'{"task": "mail", "tick": "1800000000"}')
-            await self.run_for(min(2 ** attempt, 600))
+            await self.run_for(min(2**attempt, 600))
             self.assertEqual("ticks of a schedule wait" in self.findings(), attempt >= 5)
         await self.run_for(400)
         self.assertEqual(self.findings(), "")
@@ -130,8 +150,10 @@ class FiguresTest(FiguresCase):
         for number in range(2 * TASKS_MAX):
             self.end(task=str(number))
         await self.run_for(2)
-        self.assertEqual(sorted(row["done"] for row in taskviews.task_rows(self.figures())),
-                         [1] * TASKS_MAX + [TASKS_MAX])
+        self.assertEqual(
+            sorted(row["done"] for row in taskviews.task_rows(self.figures())),
+            [1] * TASKS_MAX + [TASKS_MAX],
+        )
 
     async def test_an_idle_pool_writes_its_queues_together(self):
         await self.run_for(4, done=1)
@@ -166,9 +188,15 @@ class FiguresTest(FiguresCase):
             damage(value, chance)
             if record := decode(key, json.dumps(value).encode(), 1):
                 figures, decoded = Figures([record]), decoded + 1
-                json.dumps([taskviews.task_rows(figures), taskviews.running_rows(figures),
-                            [each.facts for each in taskviews.failures(figures)]],
-                           allow_nan=False, ensure_ascii=False).encode()
+                json.dumps(
+                    [
+                        taskviews.task_rows(figures),
+                        taskviews.running_rows(figures),
+                        [each.facts for each in taskviews.failures(figures)],
+                    ],
+                    allow_nan=False,
+                    ensure_ascii=False,
+                ).encode()
         self.assertIn(decoded, range(50, 950))
 
 
@@ -186,8 +214,10 @@ class ManyTasksTest(FiguresCase):
         for second in range(0, seconds, CHANGED_S):
             for number in range(50):
                 for _ in range(jobs_per_tick):
-                    self.end(task=f"shop.orders.task_{number}",
-                             duration_s=chance.lognormvariate(number % 7 - 6, spread))
+                    self.end(
+                        task=f"shop.orders.task_{number}",
+                        duration_s=chance.lognormvariate(number % 7 - 6, spread),
+                    )
             if second > 70:
                 self.end(reason=f"KeyError: {second}")
             message = LeasedMessage(second, b"", 1, 1, None)
@@ -245,8 +275,9 @@ class ManyTasksTest(FiguresCase):
         header = header_of(totals.key, totals.value)
         huge = encode_update(header, b" " * 3_000_000 + totals.value)
         for value in header, header + b"x" * 9, update.value[:-50], huge:
-            self.assertEqual(decode_records([update._replace(value=value), totals]),
-                             [decode(*totals)])
+            self.assertEqual(
+                decode_records([update._replace(value=value), totals]), [decode(*totals)]
+            )
 
 
 def damage(value, chance):

@@ -27,8 +27,10 @@ class SurveysTest(unittest.TestCase):
             self.root.queue(name).lease(3600, consumer=name)
         self.assertEqual(len(self.ask(self.root, Subject.POOLS).rows("pools")), 2)
         told = self.ask(self.own, Subject.POOLS)
-        self.assertEqual([name for table in told.tables for name, _ in table.rows],
-                         [b"full", b"own/raftnet.pools/0123abcd", b"own"])
+        self.assertEqual(
+            [name for table in told.tables for name, _ in table.rows],
+            [b"full", b"own/raftnet.pools/0123abcd", b"own"],
+        )
         for subject in Subject:
             self.assertRaisesRegex(RefusedError, "may not", self.ask, self.own, subject, b"other")
         self.assertRaisesRegex(RefusedError, "unknown subject", self.ask, self.own, 9)
@@ -37,8 +39,12 @@ class SurveysTest(unittest.TestCase):
         queue = self.root.queue("many")
         for part in range(24):
             queue.enqueue_batch(["x"] * 3, group="large", delay_s=3600 * (part % 2))
-            self.root.execute([{"enqueue": "many", "messages": ["x"], "group": f"{part}.{number}"}
-                               for number in range(1000)])
+            self.root.execute(
+                [
+                    {"enqueue": "many", "messages": ["x"], "group": f"{part}.{number}"}
+                    for number in range(1000)
+                ]
+            )
         queue.lease(3600)
         rows = self.ask(self.root, Subject.GROUPS, b"many").rows("groups")
         self.assertEqual([row["messages"] for row in rows.values()], [72] + [1] * 49)

@@ -47,10 +47,15 @@ class TestSeries(unittest.TestCase):
     def test_a_healed_link_is_dialled_again_and_the_timeouts_stay_short(self):
         node = self.cluster.leader(LIMIT_S)
         self.cut_off(node)
-        time.sleep(5)       # the length of the partition
+        time.sleep(5)  # the length of the partition
         self.network.heal()
-        wait_until(lambda: any("the network was interrupted" in each.log_text()
-                               for each in self.cluster.nodes), LIMIT_S, "a node dials again")
+        wait_until(
+            lambda: any(
+                "the network was interrupted" in each.log_text() for each in self.cluster.nodes
+            ),
+            LIMIT_S,
+            "a node dials again",
+        )
         for status in self.cluster.wait_settled(LIMIT_S).values():
             self.assertLess(status.election_timeout_ms, 4_000)
 

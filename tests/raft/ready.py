@@ -18,13 +18,13 @@ from raftnet.raft.types import HardState, Outgoing, ReadState, SnapshotId, Snaps
 class Ready:
     """Everything, in the order in which it must be done."""
 
-    job: int                                # number of its disk work, 0 where there is none
-    messages: list[Outgoing]                # may leave at once
-    hard_state: HardState | None            # make durable, before the entries
-    entries: list[Entry]                    # make durable
-    messages_after_sync: list[Outgoing]     # leave when the job is durable
-    committed: list[Entry]                  # apply in order
-    reads: list[ReadState]                  # serve once applied_index >= read.index
+    job: int  # number of its disk work, 0 where there is none
+    messages: list[Outgoing]  # may leave at once
+    hard_state: HardState | None  # make durable, before the entries
+    entries: list[Entry]  # make durable
+    messages_after_sync: list[Outgoing]  # leave when the job is durable
+    committed: list[Entry]  # apply in order
+    reads: list[ReadState]  # serve once applied_index >= read.index
     rewound: bool = False
     committed_from_file: tuple[int, int] | None = None
     chunk: tuple[int, bytes] | None = None
@@ -41,10 +41,20 @@ def ready_of(core: Raft, apply: bool = True) -> Ready | None:
     job = core._queued.popleft() if alone else core._make_job()
     found = Ready(0, [], None, [], [], [], [])
     if job is not None:
-        found = Ready(job.number, [], job.hard_state, job.entries, job.promises, [], [],
-                      job.rewound, chunk=job.chunk, install=job.install)
+        found = Ready(
+            job.number,
+            [],
+            job.hard_state,
+            job.entries,
+            job.promises,
+            [],
+            [],
+            job.rewound,
+            chunk=job.chunk,
+            install=job.install,
+        )
         if alone:
-            return found        # an install, or what comes before it
+            return found  # an install, or what comes before it
     log = core.log
     if apply and log.applied_index < log.commit_index:
         found.committed_from_file = log.hand_to_apply_from_file()
@@ -69,8 +79,10 @@ def describe_ready(node_id: int, ready: Ready) -> str:
         parts.append(f"write {len(ready.chunk[1])}B of the snapshot at {ready.chunk[0]}")
     if ready.install is not None:
         parts.append(f"install {describe_snapshot(ready.install)}")
-    parts += [f"after sync {describe_message(node_id, to, message)}"
-              for to, message in ready.messages_after_sync]
+    parts += [
+        f"after sync {describe_message(node_id, to, message)}"
+        for to, message in ready.messages_after_sync
+    ]
     if ready.committed_from_file is not None:
         parts.append("apply from the file {}..{}".format(*ready.committed_from_file))
     if ready.committed:

@@ -10,11 +10,20 @@ ABSENT = object()
 
 def celery_message(**changes: object) -> bytes:
     """Return the message for CALL with these headers changed. ABSENT removes a header."""
-    headers = {"task": "shop.add", "id": TASK_ID, "argsrepr": "(1, 2)",
-               "kwargsrepr": "{'width': 80}", "lang": "py", "eta": None, "retries": 0} | changes
+    headers = {
+        "task": "shop.add",
+        "id": TASK_ID,
+        "argsrepr": "(1, 2)",
+        "kwargsrepr": "{'width': 80}",
+        "lang": "py",
+        "eta": None,
+        "retries": 0,
+    } | changes
     envelope = {
         "headers": {name: value for name, value in headers.items() if value is not ABSENT},
-        "content-type": "application/json", "content-encoding": "utf-8",
+        "content-type": "application/json",
+        "content-encoding": "utf-8",
         "properties": {"body_encoding": "base64"},
-        "body": base64.b64encode(b'[["secret"], {}, {}]').decode()}
+        "body": base64.b64encode(b'[["secret"], {}, {}]').decode(),
+    }
     return json.dumps(envelope, separators=(",", ":")).encode()

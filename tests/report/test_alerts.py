@@ -33,7 +33,7 @@ PROBLEMS = {
     "MemoryFull": ["memory_full"],
     "LimitNear": ["limit_reached"],
     "DiskNearlyFull": ["disk_nearly_full"],
-    "DiskFullSoon": ["disk_full"],          # its prediction needs history
+    "DiskFullSoon": ["disk_full"],  # its prediction needs history
     "RepairStuck": ["repairing", "repair_stuck", "rewriting"],
 }
 # The findings about nodes that need not be `wrong`.
@@ -95,8 +95,10 @@ class AlertsTest(unittest.TestCase):
 
     def test_short_memory_is_the_headline(self):
         look = Play().look()._replace(memory={"h:2": MemoryUse(76, 100, False)})
-        self.assertEqual(finding_objects(report_of(look))[0]["headline"],
-                         "h:2 is low on memory. The cluster is still serving.")
+        self.assertEqual(
+            finding_objects(report_of(look))[0]["headline"],
+            "h:2 is low on memory. The cluster is still serving.",
+        )
 
     def test_the_share_of_a_disk_is_no_limit_for_the_headline_either(self):
         self.assertIn('limit!~"memory|disk"', RULES["LimitNear"])

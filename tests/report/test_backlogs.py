@@ -90,19 +90,23 @@ class OldMessagesTest(BacklogCase):
         self.assertEqual(self.kinds(), ["all_well"])
         self.wait(1)
         note, well = why.explain(self.look())
-        self.assertEqual(note.text, "the queue shop is not keeping up: 2 messages ready, the "
-                                    "oldest for 10 min, and 1 in flight")
+        self.assertEqual(
+            note.text,
+            "the queue shop is not keeping up: 2 messages ready, the "
+            "oldest for 10 min, and 1 in flight",
+        )
         self.assertIn("`leases -q shop`", note.advice)
         self.assertFalse(note.wrong)
         self.assertRegex(well.text, "^the cluster itself is healthy")
-        self.assertEqual(self.headline(),
-                         ("soon", "Queue shop is not keeping up.", "#/queues/shop/running"))
+        self.assertEqual(
+            self.headline(), ("soon", "Queue shop is not keeping up.", "#/queues/shop/running")
+        )
 
     def test_a_busy_queue_that_keeps_up_has_no_finding(self):
         self.queue.enqueue("job")
         for _ in range(30):
             self.queue.enqueue("job")
-            message, = self.queue.lease(HOUR_S)
+            (message,) = self.queue.lease(HOUR_S)
             self.wait(MINUTE_MS)
             self.assertEqual(self.kinds(), ["all_well"])
             message.ack()
@@ -134,12 +138,12 @@ class OldMessagesTest(BacklogCase):
         self.wait(11 * MINUTE_MS)
         self.assertEqual(self.kinds(), ["old_messages", "all_well"])
         first.ack()
-        self.queue.lease(HOUR_S)        # the worker continues, and leaves an old message ready
+        self.queue.lease(HOUR_S)  # the worker continues, and leaves an old message ready
         self.assertEqual((self.queue.describe().ready, self.kinds()), (1, ["all_well"]))
 
     def test_the_sleep_of_a_workflow_does_not_count(self):
         self.queue.enqueue("workflow")
-        message, = self.queue.lease(HOUR_S)
+        (message,) = self.queue.lease(HOUR_S)
         self.leader.execute([{"release": message, "delay": HOUR_S}])
         self.wait(30 * MINUTE_MS)
         self.assertEqual(self.kinds(), ["all_well"])
@@ -191,8 +195,10 @@ class HeldCallsTest(BacklogCase):
     def test_a_full_queue_replaces_the_headline(self):
         fill_with_held_calls(self.leader, max_messages=10)
         self.assertEqual(self.kinds(), ["held_calls", "all_well"])
-        self.assertEqual(self.headline(), ("soon", "Queue shop is running out of room.",
-                                           "#/queues/shop/scheduled"))
+        self.assertEqual(
+            self.headline(),
+            ("soon", "Queue shop is running out of room.", "#/queues/shop/scheduled"),
+        )
         self.queue.configure(max_messages=100)
         self.assertEqual(self.kinds(), ["all_well"])
 
@@ -210,11 +216,19 @@ class RealNodeTest(unittest.TestCase):
     def test_why_and_the_web_process_read_the_backlogs(self):
         with Whole(1) as whole:
             fill_with_held_calls(whole.client, max_messages=10)
-            wait_until(lambda: whole.ask("status")[1]["findings"][0]["kind"] == "held_calls", 60,
-                       "the web process reports the queue")
+            wait_until(
+                lambda: whole.ask("status")[1]["findings"][0]["kind"] == "held_calls",
+                60,
+                "the web process reports the queue",
+            )
             done = subprocess.run(
                 [sys.executable, "mqclient.py", "-s", whole.cluster.addresses[0], "why", "--json"],
-                cwd=ROOT, env=own_environment(), capture_output=True, timeout=120, check=True)
+                cwd=ROOT,
+                env=own_environment(),
+                capture_output=True,
+                timeout=120,
+                check=True,
+            )
         self.assertEqual(json.loads(done.stdout)[0]["kind"], "held_calls")
 
 

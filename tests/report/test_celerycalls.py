@@ -7,7 +7,6 @@ from tests.report.celerymessages import ABSENT, CALL, TASK_ID, celery_message
 
 
 class CeleryCallTest(unittest.TestCase):
-
     def assert_arguments(self, argsrepr, kwargsrepr, expected):
         call = celery_call(celery_message(argsrepr=argsrepr, kwargsrepr=kwargsrepr))
         self.assertEqual(call.text, f"shop.add({expected})")
@@ -24,8 +23,9 @@ class CeleryCallTest(unittest.TestCase):
         self.assert_arguments("('xx...', ...)", "{'a': 1, ...}", "'xx...', ..., a=1, ...")
 
     def test_only_the_outermost_keys_become_keywords(self):
-        self.assert_arguments("()", "{'a': {'b': 1, 'c': [2]}, 'größe': f(3)}",
-                              "a={'b': 1, 'c': [2]}, größe=f(3)")
+        self.assert_arguments(
+            "()", "{'a': {'b': 1, 'c': [2]}, 'größe': f(3)}", "a={'b': 1, 'c': [2]}, größe=f(3)"
+        )
         self.assert_arguments("()", r"{'a': 'x\', \'b\': (', 'c': 1}", r"a='x\', \'b\': (', c=1")
         self.assert_arguments("()", """{'a': "x, 'b': (", 'c': 1}""", """a="x, 'b': (", c=1""")
         self.assert_arguments("()", "{'a-b': 1, 'c': 2}", "'a-b': 1, c=2")
@@ -41,8 +41,9 @@ class CeleryCallTest(unittest.TestCase):
                 self.assert_arguments(value, "{'a': 1}", "…, a=1")
                 self.assert_arguments("(1,)", value, "1, …")
                 self.assert_arguments(value, value, "…")
-                self.assertEqual(celery_call(celery_message(id=value)),
-                                 CeleryCall("shop.add", "", CALL))
+                self.assertEqual(
+                    celery_call(celery_message(id=value)), CeleryCall("shop.add", "", CALL)
+                )
 
     def test_nothing_is_read_from_a_nested_value(self):
         self.assert_arguments({"kwargsrepr": "inner"}, "{}", "…")
@@ -60,8 +61,9 @@ class CeleryCallTest(unittest.TestCase):
         hostile = "<b>\x1b[2J\n\t\x9b\u202e\udcff\ud800"
         escaped = r"<b>\x1b[2J\n\t\x9b\u202e\udcff\ud800"
         message = celery_message(task=hostile, id=hostile, argsrepr=hostile, kwargsrepr=hostile)
-        self.assertEqual(celery_call(message),
-                         CeleryCall(escaped, escaped, f"{escaped}({escaped}, {escaped})"))
+        self.assertEqual(
+            celery_call(message), CeleryCall(escaped, escaped, f"{escaped}({escaped}, {escaped})")
+        )
         self.assertEqual(celery_call(b'{"headers":{"task":"\xff\n"').task, "\ufffd\\n")
 
     def test_a_message_may_be_cut_anywhere(self):
@@ -71,8 +73,16 @@ class CeleryCallTest(unittest.TestCase):
         self.assertEqual(set(calls[:name_end]), {None})
         self.assertEqual({call.task_id for call in calls[name_end:]}, {"", TASK_ID})
         texts = list(dict.fromkeys(call.text for call in calls[name_end:]))
-        self.assertEqual(texts[:5], ["shop.add(…)", "shop.add('…)", "shop.add('é…)",
-                                     "shop.add('é😀…)", "shop.add('é😀\"…)"])
+        self.assertEqual(
+            texts[:5],
+            [
+                "shop.add(…)",
+                "shop.add('…)",
+                "shop.add('é…)",
+                "shop.add('é😀…)",
+                "shop.add('é😀\"…)",
+            ],
+        )
         self.assertEqual([text for text in texts if "…" not in text], ["shop.add('é😀\"', a=1)"])
 
     def test_the_longest_texts_of_celery_are_whole_and_longer_ones_are_cut(self):

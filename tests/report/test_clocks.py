@@ -26,19 +26,28 @@ class TestClocks(TokenCase):
             node.state.calendar = SimpleNamespace(now_s=lambda now_s=now_s: now_s)
             found[address] = node.replica.reads.status()
             told[address] = each = statistics.decode_statistics_reply(
-                self.answer(ROOT, Kind.STATISTICS, statistics.encode_statistics(), node)[1])
+                self.answer(ROOT, Kind.STATISTICS, statistics.encode_statistics(), node)[1]
+            )
             each.received_s = 60.0 * place
             if ahead is None:
-                each.tables = [table._replace(rows=[r for r in table.rows if r[0] != b"unix_ms"])
-                               for table in each.tables if table.name != "expiring_tokens"]
+                each.tables = [
+                    table._replace(rows=[r for r in table.rows if r[0] != b"unix_ms"])
+                    for table in each.tables
+                    if table.name != "expiring_tokens"
+                ]
         look = Look(self.addresses, found, statistics=told)
-        return [each for each in why.explain(look, look)
-                if each.kind in ("clock_differs", "token_expires")]
+        return [
+            each
+            for each in why.explain(look, look)
+            if each.kind in ("clock_differs", "token_expires")
+        ]
 
     def test_the_node_that_differs_from_most_is_named(self):
-        for clocks, place, text in (((0, 7_200, 1), 1, "2 h ahead of"),
-                                    ((-90, 0, 0), 0, "1 min 30 s behind"),
-                                    ((0, None, -11), 2, "11 s behind")):
+        for clocks, place, text in (
+            ((0, 7_200, 1), 1, "2 h ahead of"),
+            ((-90, 0, 0), 0, "1 min 30 s behind"),
+            ((0, None, -11), 2, "11 s behind"),
+        ):
             (finding,) = self.findings(*clocks)
             self.assertEqual((finding.address, finding.wrong), (self.addresses[place], True))
             self.assertIn(f"the clock of {self.addresses[place]} is {text}", finding.line)
@@ -57,9 +66,13 @@ class TestClocks(TokenCase):
         self.ok(ROOT, tokens.encode_token_delete("gone"))
         access.forget("idle")
         found = [each for each in self.findings(0, 2 * 86_400, 0) if not each.wrong]
-        self.assertEqual([each.text for each in found],
-                         ["the token idle is in use and expires in 1 d",
-                          "the token soon is in use and expires in 3 d"])
+        self.assertEqual(
+            [each.text for each in found],
+            [
+                "the token idle is in use and expires in 1 d",
+                "the token soon is in use and expires in 3 d",
+            ],
+        )
         self.leader.state.now_ms += 7 * DAY_MS
         (table,) = access.expiring_tables(1000 * NOW_S)
         self.assertEqual([name for name, _ in table.rows], [b"soon"])

@@ -19,15 +19,17 @@ class DiskTest(WhyCase):
         if size is not None:
             numbers.append((b"disk_size_bytes", (size,)))
         follower = Statistics("h:2", "1", [Table(NUMBERS, ("value",), numbers)])
-        look = self.look(statistics={"h:1": self.ask(), "h:2": follower},
-                         limits={"h:2": [Limit("disk", files, files + free)]})
+        look = self.look(
+            statistics={"h:1": self.ask(), "h:2": follower},
+            limits={"h:2": [Limit("disk", files, files + free)]},
+        )
         return {finding.kind: finding for finding in why.explain(look)}
 
     def test_a_low_disk_is_one_amber_note_with_its_free_space(self):
         findings = self.findings(2 * MIB, 600 * MIB)
         self.assertEqual(list(findings), ["all_well", "disk_short"])
         low = findings["disk_short"]
-        self.assertFalse(low.wrong)         # `why` still exits with status 0
+        self.assertFalse(low.wrong)  # `why` still exits with status 0
         self.assertTrue(_is_problem(low))
         shown = finding_object(low)
         self.assertEqual((shown["level"], shown["headline"]), ("soon", "h:2 is low on disk space."))

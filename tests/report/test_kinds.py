@@ -16,10 +16,14 @@ COMPUTED = {
     "NoteKind(note.kind).name.lower()": set(NOTE_KINDS),
     "FAILING": {"jobs_failing"},
     "key_kind": set(KEY_ADVICE),
-    "change.kind": {each.kind for each in vars(securing).values()
-                    if isinstance(each, securing._Change)},
-    "f'schedule_{kind}'": {"schedule_late", *(f"schedule_{each.name.lower()}"
-                                              for each in set(Problem) - DELAYS)}}
+    "change.kind": {
+        each.kind for each in vars(securing).values() if isinstance(each, securing._Change)
+    },
+    "f'schedule_{kind}'": {
+        "schedule_late",
+        *(f"schedule_{each.name.lower()}" for each in set(Problem) - DELAYS),
+    },
+}
 
 
 def values_of(expression):
@@ -33,8 +37,13 @@ def values_of(expression):
 class KindsTest(unittest.TestCase):
     def test_no_kind_is_missing(self):
         texts = [path.read_text("utf-8") for path in Path(ROOT, "raftnet").rglob("*.py")]
-        made = [node for text in texts if "Finding(" in text for node in ast.walk(ast.parse(text))
-                if isinstance(node, ast.Call) and ast.unparse(node.func).endswith("Finding")]
+        made = [
+            node
+            for text in texts
+            if "Finding(" in text
+            for node in ast.walk(ast.parse(text))
+            if isinstance(node, ast.Call) and ast.unparse(node.func).endswith("Finding")
+        ]
         self.assertEqual(set().union(*(values_of(node.args[0]) for node in made)), set(KINDS))
 
     def test_each_headline_is_a_sentence(self):

@@ -21,18 +21,22 @@ class MixedTest(CommandLineCase):
     def test_why_does_without(self):
         answer(self.leader, SESSIONS)
         self.follower.handlers[Kind.MEMORY] = lambda _: (
-            Kind.MEMORY_REPLY, encode_memory_reply(MemoryUse(80, 100, False)))
+            Kind.MEMORY_REPLY,
+            encode_memory_reply(MemoryUse(80, 100, False)),
+        )
         look = look_around(endpoint_of(self.follower.address), 5.0)
         self.assertEqual(look.memory, {self.follower.address: MemoryUse(80, 100, False)})
         self.assertEqual(look.limits, {self.follower.address: [], self.leader.address: [SESSIONS]})
         answer(self.leader, SESSIONS, Limit("memory", 85, 100))
         look = look_around(endpoint_of(self.leader.address), 5.0)
-        self.assertEqual(look.memory[self.leader.address],
-                         MemoryUse(85, 100, False))
+        self.assertEqual(look.memory[self.leader.address], MemoryUse(85, 100, False))
         with mock.patch.object(cluster, "SECOND_LOOK_S", 0.0):
             out = self.run_words("why")[1]
-        self.assertIn("95 of 100 sessions are used (sessions_max); at the limit, new clients are "
-                      "refused. Reuse one client per program", out)
+        self.assertIn(
+            "95 of 100 sessions are used (sessions_max); at the limit, new clients are "
+            "refused. Reuse one client per program",
+            out,
+        )
 
 
 class LimitsTest(unittest.TestCase):
@@ -41,15 +45,30 @@ class LimitsTest(unittest.TestCase):
     def find(self, limits: dict[str, list[Limit]], earlier: dict | None = None) -> list:
         play = test_why.Play()
         before = None if earlier is None else play.look()._replace(limits=earlier)
-        return [(finding.kind, finding.wrong, finding.text)
-                for finding in explain(play.look()._replace(limits=limits), before)][1:]
+        return [
+            (finding.kind, finding.wrong, finding.text)
+            for finding in explain(play.look()._replace(limits=limits), before)
+        ][1:]
 
     def test_each_has_words_and_advice(self):
-        for name in ("sessions_max", "kept_reply_bytes_max", "waiters_max", "leases_max",
-                     "settings_max", "dedup_ids_max", "keys_max", "watches_max",
-                     "waiting_bytes_max", "reads_waiting_max", "connections_max",
-                     "buffer_bytes_max", "disk", "subscriptions_max", "schedules_max",
-                     "tokens_max"):
+        for name in (
+            "sessions_max",
+            "kept_reply_bytes_max",
+            "waiters_max",
+            "leases_max",
+            "settings_max",
+            "dedup_ids_max",
+            "keys_max",
+            "watches_max",
+            "waiting_bytes_max",
+            "reads_waiting_max",
+            "connections_max",
+            "buffer_bytes_max",
+            "disk",
+            "subscriptions_max",
+            "schedules_max",
+            "tokens_max",
+        ):
             with self.subTest(name):
                 self.assertEqual(self.find({"h:1": [Limit(name, 90, 100)]}), [])
                 near, full = Limit(name, 91, 100), Limit(name, 100, 100)

@@ -20,8 +20,8 @@ from tests.cli import test_commandline
 from tests.support import timelimits
 from tests.support.silentnodes import SilentNodes
 
-WAIT_S = 30.0       # a node that gets all of it has a reason that is no CutShort
-SLOW_S = 0.2        # longer than the wait for a node that is known to be unreachable
+WAIT_S = 30.0  # a node that gets all of it has a reason that is no CutShort
+SLOW_S = 0.2  # longer than the wait for a node that is known to be unreachable
 
 
 class RollCallTest(unittest.TestCase):
@@ -32,7 +32,7 @@ class RollCallTest(unittest.TestCase):
     def setUp(self):
         self.nodes = SilentNodes(self)
         self.leader, self.second, self.last = self.nodes.addresses
-        self.follower = self.nodes.cluster.nodes[1]     # for `run_words`
+        self.follower = self.nodes.cluster.nodes[1]  # for `run_words`
         self.servers = [self.last, self.second, self.leader]
 
     def ask(self, servers=None, **options):
@@ -51,7 +51,7 @@ class RollCallTest(unittest.TestCase):
             with self.subTest(servers):
                 self.nodes.statuses_asked.clear()
                 found = self.ask(servers)
-                self.assertEqual(list(found)[:len(servers)], servers)
+                self.assertEqual(list(found)[: len(servers)], servers)
                 self.assertIsInstance(found[self.last], CutShort)
                 self.assertEqual(found[self.leader].role, "leader")
                 self.assertEqual(self.nodes.statuses_asked, dict.fromkeys(self.servers, 1))
@@ -89,10 +89,11 @@ class RollCallTest(unittest.TestCase):
     def test_a_slow_node_is_waited_for(self):
         everyone = dict.fromkeys(self.servers, 0.75 * SLOW_S)
         for case, unreachable, delays_s, round_trips_ms in (
-                ("the leader reaches it", {}, {}, {}),
-                ("the leader has no quorum", {self.last, self.second}, {}, {}),
-                ("the leader knows it as far", {self.last}, {}, {self.last: 200}),
-                ("all nodes are far", {self.last}, everyone, {})):
+            ("the leader reaches it", {}, {}, {}),
+            ("the leader has no quorum", {self.last, self.second}, {}, {}),
+            ("the leader knows it as far", {self.last}, {}, {self.last: 200}),
+            ("all nodes are far", {self.last}, everyone, {}),
+        ):
             with self.subTest(case):
                 self.nodes.unreachable = unreachable
                 self.nodes.delays_s = delays_s | {self.last: SLOW_S}
@@ -100,7 +101,7 @@ class RollCallTest(unittest.TestCase):
                 self.assertIsInstance(self.ask([self.leader])[self.last], NodeStatus)
 
     def test_a_second_look_does_not_wait_again(self):
-        self.nodes.freeze(self.last)        # the leader still reaches it
+        self.nodes.freeze(self.last)  # the leader still reaches it
         found = self.ask(earlier={self.last: "the first reason"})
         self.assertEqual(found[self.last], "the first reason")
 
@@ -108,8 +109,10 @@ class RollCallTest(unittest.TestCase):
         self.nodes.unreachable.add(self.last)
         self.nodes.delays_s[self.last] = 2 * SLOW_S
         status, out, err = self.run_command("--json", "status")
-        self.assertEqual((status, [node["reachable"] for node in json.loads(out)["nodes"]]),
-                         (0, [False, True, True]))
+        self.assertEqual(
+            (status, [node["reachable"] for node in json.loads(out)["nodes"]]),
+            (0, [False, True, True]),
+        )
         self.assertIn(f"`status {self.last}` waits longer", err)
         out = self.run_command("--json", "status", self.last)[1]
         self.assertTrue(json.loads(out)["nodes"][0]["reachable"])

@@ -10,8 +10,9 @@ from tests.report.test_why import Play
 
 def look_at(uptime_s, quick, slow, starts=1):
     """Return a look at a cluster whose node h:2 has counted these syncs since its start."""
-    numbers = Table(NUMBERS, ("value",), [(b"uptime_ms", (1000 * uptime_s,)),
-                                          (b"starts", (starts,))])
+    numbers = Table(
+        NUMBERS, ("value",), [(b"uptime_ms", (1000 * uptime_s,)), (b"starts", (starts,))]
+    )
     syncs = Table(DURATIONS, ("count", "up_to_500_ms"), [(b"disk_sync", (quick + slow, quick))])
     return Play().look()._replace(statistics={"h:2": Statistics("h:2", "1", [numbers, syncs])})
 
@@ -23,8 +24,10 @@ def is_reported(look, earlier=None):
 class WhyTest(unittest.TestCase):
     def test_it_comes_first_and_is_a_note(self):
         note, well = why.explain(look_at(60, quick=5, slow=20))
-        self.assertEqual(note.text, "the disk of h:2 is slow: 20 of 25 syncs in the last 1 min "
-                                    "took longer than 0.5 s")
+        self.assertEqual(
+            note.text,
+            "the disk of h:2 is slow: 20 of 25 syncs in the last 1 min took longer than 0.5 s",
+        )
         self.assertFalse(note.wrong)
         self.assertRegex(well.text, "^the cluster is still serving")
 
@@ -48,8 +51,11 @@ class WebTest(unittest.TestCase):
 
     def test_it_covers_the_last_five_minutes(self):
         self.assertFalse(self.poll(0, look_at(9_000, quick=10**6, slow=0)))
-        reported = [at for at in range(10, 600, 10)
-                    if self.poll(at, look_at(9_000 + at, quick=10**6 + at // 10, slow=5))]
+        reported = [
+            at
+            for at in range(10, 600, 10)
+            if self.poll(at, look_at(9_000 + at, quick=10**6 + at // 10, slow=5))
+        ]
         self.assertEqual(reported, list(range(10, 330, 10)))
 
     def test_a_restart_resets_the_counts(self):

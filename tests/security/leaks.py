@@ -10,7 +10,7 @@ from raftnet.security.secret import read_secret
 from tests.support.load import LoadThread
 
 _SAMPLE_S = 0.005
-_PART_BYTES = 8     # a log may shorten a value, so each part of this length counts
+_PART_BYTES = 8  # a log may shorten a value, so each part of this length counts
 
 
 class Needles:
@@ -35,9 +35,13 @@ class Needles:
 
     def _add(self, name, value):
         for start in range(0, len(value), _PART_BYTES):
-            part = value[start:start + _PART_BYTES]
-            for form in (part, part.hex().encode(), part.hex().upper().encode(),
-                         repr(part)[2:-1].encode()):
+            part = value[start : start + _PART_BYTES]
+            for form in (
+                part,
+                part.hex().encode(),
+                part.hex().upper().encode(),
+                repr(part)[2:-1].encode(),
+            ):
                 self._names[form] = name
 
     def found_in(self, data):
@@ -46,8 +50,11 @@ class Needles:
 
     def found_under(self, folder):
         """Return those names for each file that has any, by its path relative to the folder."""
-        found = {str(path.relative_to(folder)): self.found_in(path.read_bytes())
-                 for path in Path(folder).rglob("*") if path.is_file()}
+        found = {
+            str(path.relative_to(folder)): self.found_in(path.read_bytes())
+            for path in Path(folder).rglob("*")
+            if path.is_file()
+        }
         return {path: names for path, names in found.items() if names}
 
 
@@ -84,14 +91,19 @@ class ArgumentSampler(LoadThread):
 
 # These two run thousands of times a second, and glob and pathlib would double their cost.
 def _children(pid):
-    with contextlib.suppress(FileNotFoundError, ProcessLookupError):    # the process has ended
-        return [int(word) for task in os.listdir(f"/proc/{pid}/task")
-                for word in _read(pid, f"task/{task}/children").split()]
+    with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # the process has ended
+        return [
+            int(word)
+            for task in os.listdir(f"/proc/{pid}/task")
+            for word in _read(pid, f"task/{task}/children").split()
+        ]
     return []
 
 
 def _read(pid, name):
-    with (contextlib.suppress(FileNotFoundError, ProcessLookupError),
-          open(f"/proc/{pid}/{name}", "rb", buffering=0) as file):
+    with (
+        contextlib.suppress(FileNotFoundError, ProcessLookupError),
+        open(f"/proc/{pid}/{name}", "rb", buffering=0) as file,
+    ):
         return file.read()
     return b""

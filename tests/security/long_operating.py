@@ -45,11 +45,16 @@ class RoundsTest(unittest.TestCase):
         said = []
 
         def look():
-            said[:] = run("-s", ",".join(self.cluster.addresses), "why",
-                          *(f"--secret={file}" for file in files))
+            said[:] = run(
+                "-s",
+                ",".join(self.cluster.addresses),
+                "why",
+                *(f"--secret={file}" for file in files),
+            )
             return said[1].count("\n") == lines and all(
-                part in said[1] if isinstance(part, str) else part.search(said[1])
-                for part in parts)
+                part in said[1] if isinstance(part, str) else part.search(said[1]) for part in parts
+            )
+
         with self.subTest(parts, said=said):
             wait_until(look, WAIT_S / 2, "why says so")
             self.assertEqual(said[0], 0 if "all is well" in parts else 1)
@@ -70,8 +75,14 @@ class RoundsTest(unittest.TestCase):
         for leader, state in ((last, "is a member"), (two[0], "members can reach it")):
             with Client(self.cluster.addresses, WAIT_S) as client:
                 client.transfer(leader.address)
-            self.why([old], f"{last.address} is running", state, "no secret",
-                     f"Restart {last.address} with", lines=2)
+            self.why(
+                [old],
+                f"{last.address} is running",
+                state,
+                "no secret",
+                f"Restart {last.address} with",
+                lines=2,
+            )
         self.restart([last], old, True)
         self.why([], "no other client or node", "start the second round")
         with Client(self.cluster.addresses) as client:
@@ -87,12 +98,15 @@ class RoundsTest(unittest.TestCase):
         self.restart([last], [new, old])
         with Client(url) as client:
             client.queue().enqueue("y")
-            self.why([new], f"; currently connected with the old secret: shop@{HOST}",
-                     "token url")
+            self.why([new], f"; currently connected with the old secret: shop@{HOST}", "token url")
         url = self.token("url", "shop", "--secret", new)
         self.restart(two, new)
-        self.why([new], f"accepted by {last.address};", "only --secret NEW",
-                 re.compile("(second round:|their new URLs,) restart the listed nodes"))
+        self.why(
+            [new],
+            f"accepted by {last.address};",
+            "only --secret NEW",
+            re.compile("(second round:|their new URLs,) restart the listed nodes"),
+        )
         self.restart([last], new)
         self.why([new], "all is well")
         self.assertEqual(run("-s", url, "dequeue", "-n", "2"), (0, "x\ny\n", ""))
@@ -119,30 +133,58 @@ class ProgramsTest(unittest.TestCase):
 
     def start(self, *words, **environment):
         with open(self.shown, "wb") as shown:
-            process = subprocess.Popen([sys.executable, "-m", *words], cwd=ROOT, stdout=shown,
-                                       stderr=shown, env=os.environ | environment)
+            process = subprocess.Popen(
+                [sys.executable, "-m", *words],
+                cwd=ROOT,
+                stdout=shown,
+                stderr=shown,
+                env=os.environ | environment,
+            )
         self.addCleanup(process.wait, WAIT_S)
         self.addCleanup(process.terminate)
         return process
 
     def paste(self, pattern):
         """Run the printed command that ends so, and return its output."""
-        line = wait_until(lambda: re.search(rf"(?m)^  python3 (.* {pattern})$",
-                                            self.shown.read_text()), WAIT_S, pattern)
-        return subprocess.run([sys.executable, *shlex.split(line[1])], capture_output=True,
-                              text=True, timeout=WAIT_S, check=True).stdout
+        line = wait_until(
+            lambda: re.search(rf"(?m)^  python3 (.* {pattern})$", self.shown.read_text()),
+            WAIT_S,
+            pattern,
+        )
+        return subprocess.run(
+            [sys.executable, *shlex.split(line[1])],
+            capture_output=True,
+            text=True,
+            timeout=WAIT_S,
+            check=True,
+        ).stdout
 
     def test_a_local_cluster(self):
         file = shutil.copy(secret_file(), self.folder / "a b")
         os.chmod(file, 0o644)
         port, web_port = map(str, free_ports(2))
-        words = ("raftnet", "cluster", "--nodes", "1", "--port", port, "--web-port", web_port,
-                 "--data", str(self.folder))
+        words = (
+            "raftnet",
+            "cluster",
+            "--nodes",
+            "1",
+            "--port",
+            port,
+            "--web-port",
+            web_port,
+            "--data",
+            str(self.folder),
+        )
         self.start(*words, RAFTNET_SECRET_FILE=str(file))
         self.assertEqual(self.paste("enqueue hello world"), "1\n2\n")
         token = read_url(self.paste("token create me"))[1].token
-        subprocess.run([sys.executable, "-m", *words, "restart"], cwd=ROOT, timeout=WAIT_S,
-                       check=True, capture_output=True)
+        subprocess.run(
+            [sys.executable, "-m", *words, "restart"],
+            cwd=ROOT,
+            timeout=WAIT_S,
+            check=True,
+            capture_output=True,
+        )
         self.assertEqual(self.paste("dequeue -n 2"), "hello\nworld\n")
         wait_until(lambda: port_is_taken(f"{HOST}:{web_port}"), WAIT_S, "the web process listens")
         request = urllib.request.Request(f"http://{HOST}:{web_port}/queues/jobs", b"hello")

@@ -31,7 +31,7 @@ from tools.processes import free_ports, wait_until
 tearDownModule = asyncface.end_loop
 WRITER = Grant(Role.WRITE)
 REVOKED = requests.encode_error(ErrorCode.UNAUTHENTICATED, "the token was revoked")
-LONG_S = 3600       # a call that waited for its time limit would hang the test
+LONG_S = 3600  # a call that waited for its time limit would hang the test
 
 
 class FakeNodesCase(unittest.TestCase):
@@ -43,8 +43,9 @@ class FakeNodesCase(unittest.TestCase):
         self.tokens = faketls.secure(self.leader, secret(), grant=WRITER)
 
     def endpoint(self, *nodes):
-        return Endpoint(tuple(getattr(node, "address", node) for node in nodes), True,
-                        (self.credential,))
+        return Endpoint(
+            tuple(getattr(node, "address", node) for node in nodes), True, (self.credential,)
+        )
 
     def client(self, *nodes, timeout_s=LONG_S, **options):
         return self.enterContext(Client(self.endpoint(*nodes), timeout_s, **options))
@@ -105,8 +106,11 @@ class ClientTest(FakeNodesCase):
     def test_a_timeout_names_the_leader_with_another_secret(self):
         faketls.secure(self.other, secret("other"))
         self.cluster.leader = self.other.address
-        self.assertRaisesRegex(NoAnswerError, f"{self.other.address}: .* a different secret",
-                               self.client(self.leader, timeout_s=0.4).queues)
+        self.assertRaisesRegex(
+            NoAnswerError,
+            f"{self.other.address}: .* a different secret",
+            self.client(self.leader, timeout_s=0.4).queues,
+        )
 
     def test_the_token_of_the_matching_secret_is_sent(self):
         credentials = secret("other").credential(), self.credential
@@ -121,8 +125,10 @@ class ClientTest(FakeNodesCase):
 
     def test_a_single_node_is_asked_again_until_it_knows_the_token(self):
         address, behind = self.leader.address, Refuse(ErrorCode.NOT_LEADER, self.other.address)
-        for call in (lambda: self.client(address).kv_get("key", local=address),
-                     lambda: self.client(address, redirect=False).kv_get("key")):
+        for call in (
+            lambda: self.client(address).kv_get("key", local=address),
+            lambda: self.client(address, redirect=False).kv_get("key"),
+        ):
             tokens = faketls.secure(self.leader, secret(), [behind])
             self.assertIsNone(call())
             self.assertEqual(len(tokens), 2)
@@ -130,8 +136,12 @@ class ClientTest(FakeNodesCase):
 
     def test_a_node_that_never_knows_the_token_is_named(self):
         faketls.secure(self.leader, secret(), [Refuse(ErrorCode.NOT_LEADER)] * 100)
-        self.assertRaisesRegex(NoAnswerError, "does not know the token yet",
-                               self.client(self.leader, timeout_s=0.2).status, self.leader.address)
+        self.assertRaisesRegex(
+            NoAnswerError,
+            "does not know the token yet",
+            self.client(self.leader, timeout_s=0.2).status,
+            self.leader.address,
+        )
 
     def test_a_refused_token_is_not_tried_at_other_nodes(self):
         faketls.secure(self.other, secret(), [Refuse(ErrorCode.UNAUTHENTICATED)])
@@ -154,8 +164,9 @@ class ClientTest(FakeNodesCase):
 
     def test_tokens_need_state_4(self):
         self.cluster.machine.state_version = 3
-        self.assertRaisesRegex(RefusedError, "state version 4.*upgrade",
-                               self.client(self.leader).revoke_token, "shop")
+        self.assertRaisesRegex(
+            RefusedError, "state version 4.*upgrade", self.client(self.leader).revoke_token, "shop"
+        )
 
 
 class AsyncClientTest(asyncface.OnAsyncClient, ClientTest):
@@ -191,7 +202,7 @@ class BlockingTest(FakeNodesCase):
         self.leader.handlers[Kind.AUTH] = lambda body: time.sleep(0.2) or answer(body)
         connection = Connection(self.endpoint(self.leader), clock() + 10, dial_s=0.35)
         connection.close()
-        self.assertLess(connection.round_trip_s, 0.35)      # by the steady clock
+        self.assertLess(connection.round_trip_s, 0.35)  # by the steady clock
 
     def test_open_socket_sends_no_hello(self):
         sock, tls = open_socket(self.endpoint(self.leader), clock() + 10)
@@ -208,8 +219,10 @@ class GivingUpTest(unittest.TestCase):
         search = LeaderSearch(Nodes(Endpoint(tuple(addresses))))
         if was_reached:
             search.nodes.reached(addresses[-1], "")
-        return [search.locked_out(address, error, dial_s) is not None
-                for address, error in zip(addresses, errors, strict=True)]
+        return [
+            search.locked_out(address, error, dial_s) is not None
+            for address, error in zip(addresses, errors, strict=True)
+        ]
 
     def test_slow_nodes_get_more_time_unless_most_nodes_have_another_secret(self):
         pin, slow = PinError("the node has a different secret"), TimeoutError()

@@ -34,7 +34,7 @@ from tests.support.secretfiles import secret_file
 from tools.processes import LocalCluster, free_ports, wait_until
 
 WAIT_S = 20
-LONG_S = 3600       # a call that waited for its time limit would hang the test
+LONG_S = 3600  # a call that waited for its time limit would hang the test
 cluster = root = None
 
 
@@ -90,7 +90,7 @@ class Relay:
 
 class TokenCase(unittest.TestCase):
     def setUp(self):
-        self.name = f"t{os.urandom(6).hex()}"       # of this test's token, and its prefix
+        self.name = f"t{os.urandom(6).hex()}"  # of this test's token, and its prefix
         self.url = root.create_token(self.name, prefix=self.name)
         self.threads = self.enterContext(ThreadPoolExecutor())
 
@@ -123,9 +123,17 @@ class ClientTest(TokenCase):
 
     def test_invalid_arguments(self):
         owner = self.client(cluster.endpoint)
-        for options in ({"name": "root"}, {"name": "A b"}, {"name": 7}, {"role": "boss"},
-                        {"role": "root"}, {"role": "admin", "prefix": "a"}, {"expires": 0},
-                        {"expires": "soon"}, {"prefix": "p" * 256}):
+        for options in (
+            {"name": "root"},
+            {"name": "A b"},
+            {"name": 7},
+            {"role": "boss"},
+            {"role": "root"},
+            {"role": "admin", "prefix": "a"},
+            {"expires": 0},
+            {"expires": "soon"},
+            {"prefix": "p" * 256},
+        ):
             with self.subTest(options), self.assertRaises(MalformedError):
                 owner.create_token(**{"name": "fine"} | options)
         self.assertRaisesRegex(MalformedError, "secret file", self.client().create_token, "fine")
@@ -140,14 +148,20 @@ class ClientTest(TokenCase):
         mistyped = f"{token[:-1]}{'1' if token[-1] == '0' else '0'}@{rest}"
         expired = root.create_token(f"{self.name}-e", expires=0.001)
         plain = self.enterContext(LocalCluster(1)).start()
-        for servers, pattern in ((cluster.addresses, "requires a token.*RAFTNET_URL.*--secret"),
-                                 (mistyped, "token.*URL"), (expired, "expired"),
-                                 (self.url[:-32] + "0" * 32, "different secret"),
-                                 (endpoint_of(self.url).at(plain.addresses), "has no secret")):
+        for servers, pattern in (
+            (cluster.addresses, "requires a token.*RAFTNET_URL.*--secret"),
+            (mistyped, "token.*URL"),
+            (expired, "expired"),
+            (self.url[:-32] + "0" * 32, "different secret"),
+            (endpoint_of(self.url).at(plain.addresses), "has no secret"),
+        ):
             client = self.client(servers)
             with self.subTest(pattern):
-                for call in (client.rights, lambda c=client: c.status(c.servers[0]),
-                             lambda c=client: c.queue(self.name).enqueue("a")):
+                for call in (
+                    client.rights,
+                    lambda c=client: c.status(c.servers[0]),
+                    lambda c=client: c.queue(self.name).enqueue("a"),
+                ):
                     self.assert_refused(ErrorCode.UNAUTHENTICATED, pattern, call)
 
     def test_a_relay_sees_nothing_and_a_flipped_bit_costs_one_connection(self):
@@ -185,29 +199,42 @@ class ClientTest(TokenCase):
         self.assertEqual(reader.queue(self.name).leases(), writer.queue(self.name).leases())
         with reader.watch(queue=self.name) as events:
             self.assertEqual(next(events).version, 0)
-            for call in (lambda: writer.queue("foreign").enqueue("a"), writer.tokens,
-                         lambda: writer.kv_get("foreign"), lambda: list(writer.log()),
-                         lambda: reader.queue(self.name).enqueue("a"),
-                         lambda: reader.queue(self.name).enqueue_many(["a"] * 3000)):
+            for call in (
+                lambda: writer.queue("foreign").enqueue("a"),
+                writer.tokens,
+                lambda: writer.kv_get("foreign"),
+                lambda: list(writer.log()),
+                lambda: reader.queue(self.name).enqueue("a"),
+                lambda: reader.queue(self.name).enqueue_many(["a"] * 3000),
+            ):
                 self.assert_refused(ErrorCode.FORBIDDEN, "token", call)
             writer.queue(self.name).enqueue("a")
             self.assertEqual(next(events).version, 1)
         self.assertEqual(reader.queue(self.name).size().messages, 1)
 
     def test_a_revocation_ends_loops_watches_and_waits(self):
-        client, follower = self.client(), next(
-            node.address for node in cluster.nodes if node is not cluster.leader())
-        self.enterContext(self.assertNoLogs("raftnet", "WARNING"))      # nothing is retried
+        client, follower = (
+            self.client(),
+            next(node.address for node in cluster.nodes if node is not cluster.leader()),
+        )
+        self.enterContext(self.assertNoLogs("raftnet", "WARNING"))  # nothing is retried
         self.enterContext(root.lock(self.name, LONG_S))
-        watches = [self.enterContext(client.watch(self.name, local=local))
-                   for local in (None, follower)]
+        watches = [
+            self.enterContext(client.watch(self.name, local=local)) for local in (None, follower)
+        ]
         for events in watches:
             next(events)
-        is_free = self.enterContext(mock.patch.object(LockState, "_is_free", autospec=True,
-                                                      side_effect=LockState._is_free))
-        running = [self.threads.submit(call) for call in (
-            lambda: list(client.queue(self.name).consume()), client.lock(self.name).acquire,
-            *(events.__next__ for events in watches))]
+        is_free = self.enterContext(
+            mock.patch.object(LockState, "_is_free", autospec=True, side_effect=LockState._is_free)
+        )
+        running = [
+            self.threads.submit(call)
+            for call in (
+                lambda: list(client.queue(self.name).consume()),
+                client.lock(self.name).acquire,
+                *(events.__next__ for events in watches),
+            )
+        ]
         wait_until(lambda: root.queue(self.name).describe().waiting, WAIT_S, "the loop waits")
         # A write that is in flight at the revocation would have an unknown outcome.
         wait_until(lambda: is_free.called, WAIT_S, "the lock's first write is answered")
@@ -222,9 +249,12 @@ class ClientTest(TokenCase):
         client = self.client()
         client.queue(self.name).enqueue("a")
         loop = iter(client.queue(self.name).consume(lease_s=0.3))
-        with (self.assertLogs("raftnet") as logged, self.assertRaisesRegex(LockError, "revoked"),
-              mock.patch("raftnet.client.lockstate.RENEWALS", LONG_S * 20),
-              client.lock(self.name, LONG_S) as lock):
+        with (
+            self.assertLogs("raftnet") as logged,
+            self.assertRaisesRegex(LockError, "revoked"),
+            mock.patch("raftnet.client.lockstate.RENEWALS", LONG_S * 20),
+            client.lock(self.name, LONG_S) as lock,
+        ):
             next(loop)
             root.revoke_token(self.name)
             self.assertTrue(lock.lost.wait(WAIT_S))
@@ -301,8 +331,12 @@ class OtherUsersTest(TokenCase):
             self.assert_revoked(future.result, WAIT_S)
 
     def test_the_advice_for_a_new_node_has_the_secret(self):
-        self.assertRaisesRegex(RefusedError, "--join .* --secret SECRET-FILE$", root.add,
-                               f"127.0.0.1:{free_ports(1)[0]}")
+        self.assertRaisesRegex(
+            RefusedError,
+            "--join .* --secret SECRET-FILE$",
+            root.add,
+            f"127.0.0.1:{free_ports(1)[0]}",
+        )
 
     def test_zatt(self):
         url, down = root.create_token(f"{self.name}-z"), f"127.0.0.1:{free_ports(1)[0]}"

@@ -26,8 +26,10 @@ class PrecedenceTest(unittest.TestCase):
     def check(self, addresses, credentials, servers=None, files=None, **variables):
         with mock.patch.dict(os.environ, {f"RAFTNET_{k}": v for k, v in variables.items()}):
             for kind in (Client, AsyncClient):
-                self.assertEqual(kind(servers, secret=files).endpoint,
-                                 Endpoint(tuple(addresses.split(",")), True, tuple(credentials)))
+                self.assertEqual(
+                    kind(servers, secret=files).endpoint,
+                    Endpoint(tuple(addresses.split(",")), True, tuple(credentials)),
+                )
 
     def test_a_url_is_accepted_wherever_servers_are(self):
         for servers in (URL, [URL], URL.split(","), f' "{URL}"\n'):
@@ -59,8 +61,9 @@ class PrecedenceTest(unittest.TestCase):
                 self.assertRaisesRegex(MalformedError, f"^{name}: ", Client, "c:3")
 
     def test_a_cluster_without_a_secret_ignores_the_variables(self):
-        self.enterContext(mock.patch.dict(os.environ, RAFTNET_SECRET_FILE=secret_file(),
-                                          RAFTNET_URL=URL))
+        self.enterContext(
+            mock.patch.dict(os.environ, RAFTNET_SECRET_FILE=secret_file(), RAFTNET_URL=URL)
+        )
         with LocalCluster(1) as cluster, Client(cluster.start().endpoint) as client:
             self.assertEqual((client.endpoint.credentials, client.queues()), ((), []))
 
@@ -69,8 +72,9 @@ class PrecedenceTest(unittest.TestCase):
             node = cluster.nodes[0]
             self.assertEqual(node.endpoint, cluster.endpoint)
             node.set_secret([secret_file(), secret_file("old")], insecure=True)
-            self.assertEqual(node.endpoint.credentials,
-                             (secret().credential(), secret("old").credential()))
+            self.assertEqual(
+                node.endpoint.credentials, (secret().credential(), secret("old").credential())
+            )
             self.assertIn("--insecure", node.arguments)
             node.set_secret(None)
             self.assertEqual(node.arguments, [node.address, "--data", mock.ANY])
@@ -86,10 +90,21 @@ class SecrecyTest(unittest.TestCase):
         self.assertEqual(pickle.loads(pickle.dumps(root)), root)
 
     def test_no_error_shows_a_mistyped_token(self):
-        for servers in (URL[:-1], URL[1:], URL[10:], URL.replace("//", "/"), URL.replace("@", ""),
-                        URL.replace("@", ":"), URL.replace("shop.", "shop"),
-                        URL.replace("a:1", "a"), URL.partition("@")[0], GIVEN.token,
-                        ["c:3", URL], [URL, "c:3"], f"{MAC}@a:1"):
+        for servers in (
+            URL[:-1],
+            URL[1:],
+            URL[10:],
+            URL.replace("//", "/"),
+            URL.replace("@", ""),
+            URL.replace("@", ":"),
+            URL.replace("shop.", "shop"),
+            URL.replace("a:1", "a"),
+            URL.partition("@")[0],
+            GIVEN.token,
+            ["c:3", URL],
+            [URL, "c:3"],
+            f"{MAC}@a:1",
+        ):
             with self.subTest(servers), self.assertRaises(MalformedError) as raised:
                 Client(servers)
             self.assertNotIn(MAC, str(raised.exception))
@@ -106,10 +121,13 @@ class SecrecyTest(unittest.TestCase):
         self.assertIn("chmod 600", logged.output[0])
 
     def test_a_plain_client_imports_no_cryptography(self):
-        program = ("import sys; from raftnet.client import Client; Client('c:3');"
-                   "print(*{'ssl', 'hmac', 'hashlib'} & set(sys.modules))")
-        self.assertEqual(subprocess.check_output([sys.executable, "-S", "-c", program], cwd=ROOT),
-                         b"\n")
+        program = (
+            "import sys; from raftnet.client import Client; Client('c:3');"
+            "print(*{'ssl', 'hmac', 'hashlib'} & set(sys.modules))"
+        )
+        self.assertEqual(
+            subprocess.check_output([sys.executable, "-S", "-c", program], cwd=ROOT), b"\n"
+        )
 
 
 if __name__ == "__main__":

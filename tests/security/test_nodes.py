@@ -41,7 +41,8 @@ class NodesCase(unittest.TestCase):
         address = address or free_address()
         name = os.path.join(self.cluster.directory, f"other-{len(self.cluster.nodes)}")
         self.cluster.nodes.append(
-            NodeProcess(address, [address, "--data", name, *arguments], name + ".log"))
+            NodeProcess(address, [address, "--data", name, *arguments], name + ".log")
+        )
         return self.cluster.nodes[-1].start()
 
     def assert_ends_with_one_line(self, node, *words):
@@ -68,16 +69,23 @@ class OptionTest(NodesCase):
     def test_typed_secrets_replace_those_of_the_config_file(self):
         config = Path(self.cluster.directory, "node.json")
         config.write_text(json.dumps({"secret": [secret_file("other"), self.file]}))
-        for typed, pins in (((), f"{secret('other').pin} and {secret().pin}"),
-                            (("--secret", self.file), secret().pin)):
+        for typed, pins in (
+            ((), f"{secret('other').pin} and {secret().pin}"),
+            (("--secret", self.file), secret().pin),
+        ):
             node = self.node("--config", str(config), *typed)
             wait_until(lambda node=node: "listening on" in node.log_text(), LIMIT_S, "it starts")
             self.assertIn(f"TLS and a token are required (pin {pins})", node.log_text())
 
     def test_the_variable_gives_the_secret(self):
-        done = subprocess.run(self.first.command[:3], capture_output=True, text=True, check=False,
-                              env=os.environ | {"RAFTNET_SECRET_FILE": "/no/such.secret"},
-                              timeout=LIMIT_S)
+        done = subprocess.run(
+            self.first.command[:3],
+            capture_output=True,
+            text=True,
+            check=False,
+            env=os.environ | {"RAFTNET_SECRET_FILE": "/no/such.secret"},
+            timeout=LIMIT_S,
+        )
         self.assertIn("cannot read the secret file '/no/such.secret'", done.stderr)
 
     def test_another_address_than_loopback_suggests_a_secret_first(self):
@@ -98,9 +106,15 @@ class OptionTest(NodesCase):
 class JoiningTest(NodesCase):
     def warning(self, node):
         """Return the node's only warning, once it has one. Pauses on a busy machine are ignored."""
-        (line,) = wait_until(lambda: [line for line in node.log_text().splitlines()
-                                      if "WARNING" in line and "process was paused" not in line],
-                             LIMIT_S, "a warning")
+        (line,) = wait_until(
+            lambda: [
+                line
+                for line in node.log_text().splitlines()
+                if "WARNING" in line and "process was paused" not in line
+            ],
+            LIMIT_S,
+            "a warning",
+        )
         return line
 
     def test_only_a_node_with_the_secret_joins(self):
@@ -115,15 +129,21 @@ class JoiningTest(NodesCase):
             "this node has none: start this node with --secret": self.node(*join),
             "both nodes with the same --secret": self.node(*join, "--secret", secret_file("other")),
             "copy the same file to both nodes again": self.node(*join, "--secret", str(damaged)),
-            "does not use TLS: start that node with --secret":
-                self.node("--join", plain.address, "--secret", self.file)}
+            "does not use TLS: start that node with --secret": self.node(
+                "--join", plain.address, "--secret", self.file
+            ),
+        }
         for text, node in refused.items():
             self.assertIn(text, self.warning(node))
         self.node(*join, "--secret", secret_file("other"), "--secret", self.file)
-        wait_until(lambda: sum(m.voter for m in self.first.status(LIMIT_S).members) == 2, LIMIT_S,
-                   "the node with the secret is a voter")
-        self.assertEqual([len(node.status(LIMIT_S).members) for node in (self.first, plain)],
-                         [2, 1])
+        wait_until(
+            lambda: sum(m.voter for m in self.first.status(LIMIT_S).members) == 2,
+            LIMIT_S,
+            "the node with the secret is a voter",
+        )
+        self.assertEqual(
+            [len(node.status(LIMIT_S).members) for node in (self.first, plain)], [2, 1]
+        )
 
     def test_a_copy_of_a_directory_is_detected(self):
         self.cluster.start()
@@ -157,14 +177,19 @@ class RelayTest(unittest.TestCase):
         leader = cluster.start().leader()
         term, text = leader.status(LIMIT_S).term, "a confidential message " * 200
         bound = leader.arguments[leader.arguments.index("--bind") + 1]
-        with Client(leader.endpoint.only(bound)) as client:     # not through a relay
+        with Client(leader.endpoint.only(bound)) as client:  # not through a relay
             flips.append(True)
             for _ in range(3):
                 client.queue().enqueue(text)
             self.assertEqual(client.queue().size().messages, 3)
         self.assertEqual({status.term for status in cluster.wait_settled().values()}, {term})
-        self.assertEqual(sum(bool(re.search(r"refused .*: BAD_FRAME: a TLS record is damaged",
-                                            node.log_text())) for node in cluster.nodes), 1)
+        self.assertEqual(
+            sum(
+                bool(re.search(r"refused .*: BAD_FRAME: a TLS record is damaged", node.log_text()))
+                for node in cluster.nodes
+            ),
+            1,
+        )
         seen = b"".join(recorded)
         self.assertGreater(len(seen), 6 * len(text))
         for hidden in (b"confidential", secret().credential().token[-32:].encode(), b"127.0.0.1"):

@@ -36,8 +36,13 @@ class PipedSecretTest(unittest.TestCase):
         with open(reader, "rb"), open(self.output, "ab") as output:
             process = subprocess.Popen(
                 [sys.executable, "-m", "raftnet", *map(str, words), "--secret", path],
-                pass_fds=[reader], cwd=self.folder, env=os.environ | {"PYTHONPATH": ROOT},
-                stdin=subprocess.DEVNULL, stdout=output, stderr=output)
+                pass_fds=[reader],
+                cwd=self.folder,
+                env=os.environ | {"PYTHONPATH": ROOT},
+                stdin=subprocess.DEVNULL,
+                stdout=output,
+                stderr=output,
+            )
         self.addCleanup(process.kill)
         self.addCleanup(process.wait, WAIT_S)
         self.addCleanup(process.send_signal, signal.SIGINT)
@@ -47,6 +52,7 @@ class PipedSecretTest(unittest.TestCase):
         def match():
             self.assertIsNone(process.poll(), self.output.read_text())
             return re.search(pattern, self.output.read_text())
+
         return wait_until(match, WAIT_S, pattern)
 
     def test_a_node_its_snapshot_and_a_pool(self):
@@ -58,8 +64,18 @@ class PipedSecretTest(unittest.TestCase):
         self.assertEqual((pool.wait(WAIT_S), job.result(0)), (0, "ROOT"))
 
     def test_a_local_cluster_its_web_process_and_a_restarted_node(self):
-        cluster = self.start("cluster", "--nodes", 1, "--port", self.port, "--data", "data",
-                             "--web-port", self.web_port, "--restart")
+        cluster = self.start(
+            "cluster",
+            "--nodes",
+            1,
+            "--port",
+            self.port,
+            "--data",
+            "data",
+            "--web-port",
+            self.web_port,
+            "--restart",
+        )
         os.kill(int(self.wait_for(r"kill -9 (\d+)", cluster)[1]), signal.SIGKILL)
         self.wait_for("was killed", cluster)
         self.assertEqual(self.client.queue().enqueue("a"), 1)

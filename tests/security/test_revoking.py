@@ -22,11 +22,13 @@ def session(number):
 
 
 class EndingCase(TokenCase):
-
     def ended(self):
         """Return the last words to each client that was disconnected."""
-        errors = {client: requests.decode_error(body)
-                  for client, request_id, _, body in self.nodes.answers if not request_id}
+        errors = {
+            client: requests.decode_error(body)
+            for client, request_id, _, body in self.nodes.answers
+            if not request_id
+        }
         self.assertLessEqual({code for code, _, _ in errors.values()}, {ErrorCode.UNAUTHENTICATED})
         return {client: text for client, (_, _, text) in errors.items()}
 
@@ -34,14 +36,14 @@ class EndingCase(TokenCase):
         """Send a message as soon as root has a reply, and check that nobody takes it."""
         self.nodes.run_until(lambda: self.answers_to(ROOT))
         self.send(ROOT, ENQUEUE)
-        self.nodes.run_until(lambda: self.leader.replica.gateway.is_idle
-                             and not self.leader.replica.access.ending)
+        self.nodes.run_until(
+            lambda: self.leader.replica.gateway.is_idle and not self.leader.replica.access.ending
+        )
         self.assertEqual(self.machine.waits(), [])
         self.assertEqual(self.machine.executor.queues.by_name[b"q"].ready(), 1)
 
 
 class CheckTokenTest(EndingCase):
-
     def verdict(self, node, name, token_id, unix_ms=0):
         return node.replica.access.check_token(name, token_id, unix_ms)
 
@@ -57,9 +59,11 @@ class CheckTokenTest(EndingCase):
         self.assertEqual(self.verdict(late, "shop", token_id), Grant(Role.READ, 0, b"shop."))
         newer = token_id + (1 << 32)
         self.assertEqual(self.verdict(late, "shop", newer)[0], ErrorCode.NOT_LEADER)
-        for node, name, other_id, word in ((late, "shop", token_id + 1, "revoked"),
-                                           (late, "other", token_id, "revoked"),
-                                           (self.leader, "shop", newer, "unknown")):
+        for node, name, other_id, word in (
+            (late, "shop", token_id + 1, "revoked"),
+            (late, "other", token_id, "revoked"),
+            (self.leader, "shop", newer, "unknown"),
+        ):
             code, text = self.verdict(node, name, other_id)
             self.assertEqual(code, ErrorCode.UNAUTHENTICATED)
             self.assertRegex(text, f"{name} .*{word}.*token create")
@@ -87,32 +91,42 @@ class CheckTokenTest(EndingCase):
         self.create("shop", expires_ms=1_000)
         self.nodes.run_until(self.nodes.settled)
         follower, token_id = self.followers[0], self.ids["shop"]
-        self.assertEqual([self.verdict(node, "shop", token_id, 1_000)[0]
-                          for node in (follower, self.leader)],
-                         [ErrorCode.NOT_LEADER, ErrorCode.UNAUTHENTICATED])
-        self.answer(self.connect("watcher", "shop", follower), Kind.WATCH,
-                    encode_watch(True, WatchWhat.PREFIX, 0, b""), follower)
+        self.assertEqual(
+            [self.verdict(node, "shop", token_id, 1_000)[0] for node in (follower, self.leader)],
+            [ErrorCode.NOT_LEADER, ErrorCode.UNAUTHENTICATED],
+        )
+        self.answer(
+            self.connect("watcher", "shop", follower),
+            Kind.WATCH,
+            encode_watch(True, WatchWhat.PREFIX, 0, b""),
+            follower,
+        )
         self.nodes.answers = []
         follower.replica.access.expire(1_000)
-        follower.replica.client_frame("watcher", 5, Kind.READ,
-                                      requests.encode_read(True, commands.encode_size(b"q")))
+        follower.replica.client_frame(
+            "watcher", 5, Kind.READ, requests.encode_read(True, commands.encode_size(b"q"))
+        )
         self.nodes.step()
-        self.assertEqual([(kind, requests.decode_error(body)[0])
-                          for kind, body in self.answers_to("watcher")],
-                         [(Kind.ERROR, ErrorCode.NOT_LEADER)] * 2)
+        self.assertEqual(
+            [(kind, requests.decode_error(body)[0]) for kind, body in self.answers_to("watcher")],
+            [(Kind.ERROR, ErrorCode.NOT_LEADER)] * 2,
+        )
         self.assertEqual(follower.replica.watches.count, 0)
 
 
 class RevokingTest(EndingCase):
-
     def test_each_node_ends_the_connections_in_the_turn_that_executes_it(self):
         self.begin(3)
         self.create("other")
         self.create("shop")
         self.nodes.run_until(self.nodes.settled)
         follower = self.followers[0]
-        self.answer(self.connect("watcher", "shop", follower), Kind.WATCH,
-                    encode_watch(True, WatchWhat.PREFIX, 0, b""), follower)
+        self.answer(
+            self.connect("watcher", "shop", follower),
+            Kind.WATCH,
+            encode_watch(True, WatchWhat.PREFIX, 0, b""),
+            follower,
+        )
         self.send("shop", WAIT, session=session(0))
         self.nodes.run_until(self.machine.waits)
         self.send(ROOT, REVOKE)
@@ -126,7 +140,7 @@ class RevokingTest(EndingCase):
 
     def test_an_admin_that_revokes_itself_gets_its_reply(self):
         config = Config()
-        config.gateway.answers_turn_max = 2         # so its reply leaves in a later turn
+        config.gateway.answers_turn_max = 2  # so its reply leaves in a later turn
         self.begin(config=config)
         self.create("shop", Role.ADMIN)
         for _ in range(5):
@@ -166,10 +180,11 @@ class RevokingTest(EndingCase):
         self.begin(3)
         self.create("shop", expires_ms=1)
         self.leader.replica.client_frame(
-            "shop", 5, Kind.REQUEST, requests.encode_request(session(1), 1, 1, [ENQUEUE]))
+            "shop", 5, Kind.REQUEST, requests.encode_request(session(1), 1, 1, [ENQUEUE])
+        )
         self.leader.replica.access.expire(1)
         self.nodes.run_until(lambda: not self.leader.replica.reads.waiting)
-        self.assertFalse(self.leader.replica.gateway.refusals)      # the gateway never saw it again
+        self.assertFalse(self.leader.replica.gateway.refusals)  # the gateway never saw it again
 
     def test_waits_that_are_admitted_and_have_not_begun(self):
         for stage in ("admitted", "proposed", "put off"):
@@ -182,7 +197,7 @@ class RevokingTest(EndingCase):
                 self.send(ROOT, REVOKE)
                 self.nodes.step()
                 if stage == "put off":
-                    self.leader.replica.gateway.costly.index = 1 << 60      # none is released
+                    self.leader.replica.gateway.costly.index = 1 << 60  # none is released
                     self.leader.replica.gateway.costly._from_ms = HOUR_MS
                     self.send("shop", MUCH)
                 if stage == "admitted":
@@ -225,7 +240,6 @@ class RevokingTest(EndingCase):
 
 
 class LentMachineTest(EndingCase):
-
     def setUp(self):
         config = Config()
         config.gateway.apply_work_max = 2_000

@@ -31,7 +31,9 @@ class SecretFileTest(unittest.TestCase):
         self.path = Path(self.enterContext(tempfile.TemporaryDirectory()), "copy")
 
     def test_pin_and_token_follow_the_documented_formats(self):
-        certificate = self.text[self.text.index("-----BEGIN CERT"):self.text.index("-----BEGIN RA")]
+        certificate = self.text[
+            self.text.index("-----BEGIN CERT") : self.text.index("-----BEGIN RA")
+        ]
         pin = hashlib.sha256(ssl.PEM_cert_to_DER_cert(certificate)).hexdigest()[:32]
         key = base64.b64decode(self.text.splitlines()[-2])
         mac = hmac.new(key, b"token shop.000000075be1c0de", hashlib.sha256).hexdigest()[:32]
@@ -62,8 +64,10 @@ class SecretFileTest(unittest.TestCase):
         self.assertFalse(self.path.exists())
 
     def test_without_openssl_it_says_what_to_install(self):
-        with (mock.patch.dict(os.environ, PATH=str(self.path.parent)),
-              self.assertRaisesRegex(RaftnetError, "`openssl`: install it")):
+        with (
+            mock.patch.dict(os.environ, PATH=str(self.path.parent)),
+            self.assertRaisesRegex(RaftnetError, "`openssl`: install it"),
+        ):
             create_secret(str(self.path))
 
     def test_a_file_cut_anywhere_is_refused(self):
@@ -80,8 +84,11 @@ class SecretFileTest(unittest.TestCase):
 
     def test_a_file_in_utf_16_works(self):
         windows = self.text.replace("\n", "\r\n")
-        for data in ((mark + windows).encode(encoding) for mark in ("\ufeff", "")
-                     for encoding in ("utf-16-le", "utf-16-be")):
+        for data in (
+            (mark + windows).encode(encoding)
+            for mark in ("\ufeff", "")
+            for encoding in ("utf-16-le", "utf-16-be")
+        ):
             with self.subTest(data[:8]):
                 self.path.write_bytes(data)
                 copy = read_secret(self.path)
@@ -108,10 +115,13 @@ class SecretFileTest(unittest.TestCase):
     def test_a_copy_is_private_and_temporary_and_a_plain_file_needs_none(self):
         self.path.write_text(self.text, "utf-16")
         for has_proc in (True, False):
-            with (mock.patch("os.path.isdir", os.path.isdir if has_proc else lambda _: False),
-                  read_secret(self.path).plain_file() as path):
-                self.assertEqual((Path(path).read_text(), os.stat(path).st_mode & 0o777),
-                                 (self.text, 0o600))
+            with (
+                mock.patch("os.path.isdir", os.path.isdir if has_proc else lambda _: False),
+                read_secret(self.path).plain_file() as path,
+            ):
+                self.assertEqual(
+                    (Path(path).read_text(), os.stat(path).st_mode & 0o777), (self.text, 0o600)
+                )
             self.assertFalse(os.path.exists(path))
         with secret().plain_file() as path:
             self.assertEqual(path, secret_file())
@@ -136,8 +146,10 @@ class SecretFileTest(unittest.TestCase):
 
     def test_a_key_of_another_certificate_is_refused(self):
         other = Path(secret_file("other")).read_text()
-        self.path.write_text(other[:other.index("-----BEGIN CERT")]
-                             + self.text[self.text.index("-----BEGIN CERT"):])
+        self.path.write_text(
+            other[: other.index("-----BEGIN CERT")]
+            + self.text[self.text.index("-----BEGIN CERT") :]
+        )
         with self.assertRaisesRegex(MalformedError, "rejects its key"):
             Certificates([read_secret(self.path)])
 
@@ -161,7 +173,7 @@ class UrlTest(unittest.TestCase):
 
     def test_no_error_shows_the_token(self):
         for place in range(len(URL)):
-            for wrong in (URL[:place], URL[place:], URL[:place] + URL[place + 1:]):
+            for wrong in (URL[:place], URL[place:], URL[:place] + URL[place + 1 :]):
                 try:
                     (read_url if is_url(wrong) else read_addresses)(wrong)
                 except MalformedError as error:
@@ -180,7 +192,7 @@ class TlsTest(unittest.TestCase):
         pieces = [b"a", bytes(range(256)) * 300, b"b", b"c"]
         for size in (1, 1000, 16_385, 10**6):
             data = b"".join(map(client.encrypt, pieces))
-            got = [server.decrypt(data[at:at + size]) for at in range(0, len(data), size)]
+            got = [server.decrypt(data[at : at + size]) for at in range(0, len(data), size)]
             self.assertEqual(b"".join(got), b"".join(pieces))
 
     def test_a_replayed_record_is_damage(self):

@@ -128,8 +128,9 @@ class StrangersCase(unittest.TestCase):
         """The caller receives one ERROR, and then the end of the connection."""
         ((kind, its_id, body),) = caller.frames()
         code, leader, text = decode_error(body)
-        self.assertEqual((kind, its_id, code, leader),
-                         (Kind.ERROR, request_id, ErrorCode.UNAUTHENTICATED, ""))
+        self.assertEqual(
+            (kind, its_id, code, leader), (Kind.ERROR, request_id, ErrorCode.UNAUTHENTICATED, "")
+        )
         for word in words:
             self.assertIn(word, text)
         self.assertNotIn(self.root.token[-20:-2], text)
@@ -141,8 +142,10 @@ class AuthTest(StrangersCase):
         caller = Caller(self, self.root)
         caller.send(auth(self.root.token, 7), greeting.FRAME, STATUS * 2000)
         frames = caller.frames(2002)
-        self.assertEqual([frame[:2] for frame in frames], [
-            (Kind.AUTH_REPLY, 7), (Kind.HELLO_REPLY, 0), *[(Kind.STATUS_REPLY, 9)] * 2000])
+        self.assertEqual(
+            [frame[:2] for frame in frames],
+            [(Kind.AUTH_REPLY, 7), (Kind.HELLO_REPLY, 0), *[(Kind.STATUS_REPLY, 9)] * 2000],
+        )
         self.assertEqual(decode_auth_reply(frames[0][2]), ROOT_GRANT)
         self.assertFalse(self.waiting)
 
@@ -161,8 +164,9 @@ class AuthTest(StrangersCase):
                     caller = Caller(self, credential).send(first, STATUS)
                     self.assert_refused(caller, "RAFTNET_URL", "--secret", request_id=5)
                     caller.sock.close()
-        self.assertEqual(self.server.replica.state.refusals[ErrorCode.UNAUTHENTICATED],
-                         2 * len(Kind))
+        self.assertEqual(
+            self.server.replica.state.refusals[ErrorCode.UNAUTHENTICATED], 2 * len(Kind)
+        )
 
     def test_a_token_is_not_accepted_without_tls(self):
         self.assert_refused(Caller(self).send(auth(self.root.token), STATUS), "RAFTNET_URL")
@@ -170,8 +174,16 @@ class AuthTest(StrangersCase):
     def test_wrong_tokens(self):
         token = self.root.token
         other_digit = "1" if token[-1] == "0" else "0"
-        for wrong in (token[:-1] + other_digit, token[:-1], token + "0", token.upper(), "", "ä",
-                      "shop" + token[4:], secret("other").credential().token):
+        for wrong in (
+            token[:-1] + other_digit,
+            token[:-1],
+            token + "0",
+            token.upper(),
+            "",
+            "ä",
+            "shop" + token[4:],
+            secret("other").credential().token,
+        ):
             with self.subTest(wrong=wrong):
                 caller = Caller(self, self.root).send(auth(wrong), STATUS)
                 self.assert_refused(caller, "the token is not valid")
@@ -196,10 +208,11 @@ class AuthTest(StrangersCase):
         draw = random.Random(1)
         for number in range(300):
             caller = Caller(self, self.root if number % 3 == 0 else None)
-            data = bytearray(auth(self.root.token) if number % 3 < 2
-                             else Tls.client([self.root]).handshake())
+            data = bytearray(
+                auth(self.root.token) if number % 3 < 2 else Tls.client([self.root]).handshake()
+            )
             data[draw.randrange(len(data))] ^= draw.randrange(1, 256)
-            caller.send(data[:draw.choice((len(data), draw.randrange(1, len(data))))])
+            caller.send(data[: draw.choice((len(data), draw.randrange(1, len(data))))])
             caller.sock.shutdown(socket.SHUT_WR)
             while caller.receive():
                 self.assertFalse(self.listener._open)
@@ -252,7 +265,7 @@ class LimitsTest(StrangersCase):
         self.assert_served(client)
 
     def test_a_stranger_may_send_16_kib_in_its_handshake(self):
-        hello = b"\x01" + (100_000).to_bytes(3, "big") + bytes(996)       # the start of a long one
+        hello = b"\x01" + (100_000).to_bytes(3, "big") + bytes(996)  # the start of a long one
         caller = Caller(self)
         for piece in (hello, *[bytes(1000)] * 15):
             caller.send(b"\x16\x03\x01" + len(piece).to_bytes(2, "big") + piece)
@@ -292,7 +305,7 @@ class LimitsTest(StrangersCase):
         self.serve(lambda: self.listener._paused_until_ms)
         self.assertEqual([each.poll() for each in strangers], [None] * 9)
         for stranger in self.waiting:
-            stranger.since_ms = 5_000       # they keep their slots
+            stranger.since_ms = 5_000  # they keep their slots
         self.step(1_000)
         self.assertEqual(strangers[4].receive(), b"")
         self.step(30_000)
@@ -398,5 +411,7 @@ class TransitionTest(StrangersCase):
     def test_callers_with_the_old_secret_are_listed(self):
         self.client(secret("other").credential())
         self.assertEqual(self.outdated(), {b"127.0.0.1": (0, 1, 0)})
-        self.assertEqual(self.listener.numbers(None, None).security,
-                         {"secrets": 2, "accepts_plain": 1, "unauthenticated_connections": 0})
+        self.assertEqual(
+            self.listener.numbers(None, None).security,
+            {"secrets": 2, "accepts_plain": 1, "unauthenticated_connections": 0},
+        )

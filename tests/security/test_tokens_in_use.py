@@ -17,11 +17,11 @@ DEADLINE_S = 30
 
 
 class TokensInUseTest(unittest.TestCase):
-
     @classmethod
     def setUpClass(cls):
         cls.cluster = cls.enterClassContext(
-            LocalCluster(arguments=STEADY_LEADER, secret=secret_file()))
+            LocalCluster(arguments=STEADY_LEADER, secret=secret_file())
+        )
         cls.cluster.start()
         cls.root = cls.enterClassContext(Client(cls.cluster.endpoint))
 
@@ -51,11 +51,13 @@ class TokensInUseTest(unittest.TestCase):
         queue = client.queue("look.q")
         for verb in ("cancel", "promote"):
             self.assert_refused(ErrorCode.FORBIDDEN, getattr(queue, verb), number)
-            self.assert_refused(ErrorCode.FORBIDDEN, client.execute,
-                                [{verb: "look.q", "ids": [number]}])
+            self.assert_refused(
+                ErrorCode.FORBIDDEN, client.execute, [{verb: "look.q", "ids": [number]}]
+            )
         for query in ({"state": "delayed"}, {"id": number}, {"find": "see"}):
-            self.assertEqual([(each.id, each.state) for each in queue.inspect(**query)[1]],
-                             [(number, "delayed")])
+            self.assertEqual(
+                [(each.id, each.state) for each in queue.inspect(**query)[1]], [(number, "delayed")]
+            )
         self.assertEqual(queue.waiters(), [])
 
     def test_the_prefix_applies_to_single_messages(self):
@@ -70,29 +72,36 @@ class TokensInUseTest(unittest.TestCase):
         for query in ({"state": "delayed"}, {"find": "hid"}, {"id": ids[0]}, {"id": ids[1]}):
             self.assertEqual(own.inspect(**query)[1], [])
             for local in (None, self.follower()):
-                self.assert_refused(ErrorCode.FORBIDDEN, partial(foreign.inspect, **query),
-                                    10, local)
+                self.assert_refused(
+                    ErrorCode.FORBIDDEN, partial(foreign.inspect, **query), 10, local
+                )
         first = {"cancel": "single.q", "ids": [kept]}
         for verb in ("cancel", "promote"):
             self.assert_refused(ErrorCode.FORBIDDEN, getattr(foreign, verb), ids)
             self.assertEqual(getattr(own, verb)(ids), dict.fromkeys(ids, "unknown"))
-            self.assert_refused(ErrorCode.FORBIDDEN, client.execute,
-                                [first, {verb: "apart.q", "ids": ids[1:]}])
+            self.assert_refused(
+                ErrorCode.FORBIDDEN, client.execute, [first, {verb: "apart.q", "ids": ids[1:]}]
+            )
             with self.assertRaisesRegex(RefusedError, "not in the queue"):
                 client.execute([first, {verb: "single.q", "ids": ids[1:]}])
         self.assertEqual(own.cancel(kept), {kept: "cancelled"})
         _, left = self.root.queue("apart.q").inspect(state="all")
-        self.assertEqual({each.id: each.state for each in left},
-                         dict(zip(ids, ("ready", "delayed"))))
+        self.assertEqual(
+            {each.id: each.state for each in left}, dict(zip(ids, ("ready", "delayed")))
+        )
 
     def test_the_prefix_applies_to_the_settings_in_a_transaction(self):
         client, reader = self.client("tune"), self.client("view", role="read")
         first = {"put": "tune.key", "value": "v"}
         for queue, dead in (("tune.q", "apart.dead"), ("apart.q", "tune.dead")):
-            self.assert_refused(ErrorCode.FORBIDDEN, client.execute,
-                                [first, {"configure": queue, "settings": {"dead-letter": dead}}])
-        self.assert_refused(ErrorCode.FORBIDDEN, reader.execute,
-                            [{"configure": "view.q", "settings": {"ttl": 1}}])
+            self.assert_refused(
+                ErrorCode.FORBIDDEN,
+                client.execute,
+                [first, {"configure": queue, "settings": {"dead-letter": dead}}],
+            )
+        self.assert_refused(
+            ErrorCode.FORBIDDEN, reader.execute, [{"configure": "view.q", "settings": {"ttl": 1}}]
+        )
         self.assertIsNone(client.kv_get("tune.key"))
         self.assertFalse(client.queue("tune.q").describe().configured)
         client.execute([first, {"configure": "tune.q", "settings": {"dead-letter": "tune.dead"}}])
@@ -118,8 +127,10 @@ class TokensInUseTest(unittest.TestCase):
         self.root.kv_put("gone.key", "v")
         self.assertEqual(watch.take(DEADLINE_S).text, "v")
         with ThreadPoolExecutor() as threads:
-            calls = [threads.submit(client.queue("gone.q").dequeue, DEADLINE_S),
-                     threads.submit(watch.take, DEADLINE_S)]
+            calls = [
+                threads.submit(client.queue("gone.q").dequeue, DEADLINE_S),
+                threads.submit(watch.take, DEADLINE_S),
+            ]
             while not queue.describe().waiting:
                 self.assertFalse(calls[0].done())
             began = time.monotonic()
@@ -137,8 +148,9 @@ class TokensInUseTest(unittest.TestCase):
         began = time.monotonic()
         with self.assertRaisesRegex(RefusedError, "the token brief has expired"):
             client.watch(prefix="").take(DEADLINE_S)
-        timelimits.at_most("a watch ends after its token expired", time.monotonic() - began - 1, 1,
-                           "s")
+        timelimits.at_most(
+            "a watch ends after its token expired", time.monotonic() - began - 1, 1, "s"
+        )
 
     def test_a_forbidden_call_harms_no_other_call_in_its_request(self):
         url = self.root.create_token("tasks", prefix="tasks.")
@@ -152,10 +164,14 @@ class TokensInUseTest(unittest.TestCase):
         before = self.root.leader_status().last_index
         results = asyncio.run(enqueue_all())
         self.assertLess(self.root.leader_status().last_index - before, 100, "calls share requests")
-        self.assertEqual([getattr(result, "code", type(result)) for result in results],
-                         [int if name == "tasks.q" else ErrorCode.FORBIDDEN for name in names])
-        self.assertEqual([message.text for message in self.root.queue("tasks.q").dequeue_many(300)],
-                         [str(number) for number in range(300) if number % 3])
+        self.assertEqual(
+            [getattr(result, "code", type(result)) for result in results],
+            [int if name == "tasks.q" else ErrorCode.FORBIDDEN for name in names],
+        )
+        self.assertEqual(
+            [message.text for message in self.root.queue("tasks.q").dequeue_many(300)],
+            [str(number) for number in range(300) if number % 3],
+        )
         self.assertEqual(self.root.queue("foreign.q").size().messages, 0)
 
     def test_the_library_works_inside_a_prefix(self):
@@ -169,8 +185,10 @@ class TokensInUseTest(unittest.TestCase):
         with client.lock("shop.lock") as lock, client.leadership("shop.leader"):
             for message in jobs.consume(wait_s=0):
                 if message.text == "one":
-                    client.execute([{"ack": message}, {"put": "shop.done", "value": "1"}],
-                                   when=[lock.condition])
+                    client.execute(
+                        [{"ack": message}, {"put": "shop.done", "value": "1"}],
+                        when=[lock.condition],
+                    )
                 elif message.text == "two":
                     message.extend()
                     message.nack()
@@ -178,10 +196,14 @@ class TokensInUseTest(unittest.TestCase):
         self.assertEqual([key for key, *_ in client.kv_list()], [b"shop.done"])
         client.queue("shop.jobs.dead").redrive()
         self.assertEqual(jobs.dequeue().text, "two")
-        for call in (client.lock("a").acquire, client.queue("a").size, lambda: client.kv_get("a"),
-                     lambda: client.execute([{"put": "a", "value": "1"}]),
-                     lambda: client.watch("a").take(DEADLINE_S),
-                     lambda: next(iter(client.queue("a").consume())),
-                     lambda: client.queue("a").enqueue_many(["m"] * 10)):
+        for call in (
+            client.lock("a").acquire,
+            client.queue("a").size,
+            lambda: client.kv_get("a"),
+            lambda: client.execute([{"put": "a", "value": "1"}]),
+            lambda: client.watch("a").take(DEADLINE_S),
+            lambda: next(iter(client.queue("a").consume())),
+            lambda: client.queue("a").enqueue_many(["m"] * 10),
+        ):
             self.assert_refused(ErrorCode.FORBIDDEN, call)
         self.assertEqual(client.kv["shop.done"], "1")

@@ -37,8 +37,12 @@ class SearchTest(unittest.TestCase):
     def test_followers_alone_end_no_search_and_the_timeout_names_their_reason(self):
         search = LeaderSearch(Nodes(Endpoint(("a:1", "b:1", "c:1"))))
         expired = ExpiredHereError("", "the token t has expired by this node's clock")
-        for address, error in (("a:1", expired), ("b:1", expired), ("c:1", PinError("other")),
-                               ("b:1", ConnectionRefusedError(111, "refused"))):
+        for address, error in (
+            ("a:1", expired),
+            ("b:1", expired),
+            ("c:1", PinError("other")),
+            ("b:1", ConnectionRefusedError(111, "refused")),
+        ):
             self.assertIsNone(search.locked_out(address, error, 1.0))
             search.not_reached(address, error, 1.0, 0.0, 9.0)
         self.assertIn(f"b:1: {expired}", str(search.trouble.out_of_time(Read(0, b"", 0, 1))))
@@ -81,6 +85,7 @@ class WrongClockTest(unittest.TestCase):
         async def read():
             async with AsyncClient(endpoint, LIMIT_S) as client:
                 return await client.kv_get("shop.none", *local)
+
         return asyncio.run(read())
 
     def test_a_valid_token_works_through_the_wrong_node(self):
@@ -92,8 +97,10 @@ class WrongClockTest(unittest.TestCase):
     def test_an_expired_token_gets_nothing_and_a_clear_error(self):
         endpoint = self.token(0.001)
         client = self.client(endpoint)
-        for local, text in (((), f"{self.leader}: the token .* has expired: ask"),
-                            ((self.other,), "has expired by this node's clock")):
+        for local, text in (
+            ((), f"{self.leader}: the token .* has expired: ask"),
+            ((self.other,), "has expired by this node's clock"),
+        ):
             with self.refused(text):
                 client.kv_get("key", *local)
             with self.refused(text):
@@ -129,15 +136,35 @@ class WrongClockTest(unittest.TestCase):
         endpoint = self.token()
         self.jump()
         done = subprocess.run(
-            [sys.executable, "-m", "raftnet", "why", "-s", self.leader, "--secret",
-             self.cluster.arguments[-1]], cwd=ROOT, capture_output=True, text=True, check=False)
+            [
+                sys.executable,
+                "-m",
+                "raftnet",
+                "why",
+                "-s",
+                self.leader,
+                "--secret",
+                self.cluster.arguments[-1],
+            ],
+            cwd=ROOT,
+            capture_output=True,
+            text=True,
+            check=False,
+        )
         self.assertEqual(done.returncode, 1, done)
         self.assertRegex(done.stdout, f"the clock of {self.wrong} is (2 h|1 h 59 min) ahead")
-        wait_until(lambda: f"the clock of {self.wrong} is".encode() in self.web.ask(
-            endpoint.credentials[0].token, "GET", "/status").body, LIMIT_S, "the web process")
+        wait_until(
+            lambda: (
+                f"the clock of {self.wrong} is".encode()
+                in self.web.ask(endpoint.credentials[0].token, "GET", "/status").body
+            ),
+            LIMIT_S,
+            "the web process",
+        )
         findings = why.explain(why.look_around(endpoint, LIMIT_S))
-        self.assertEqual([each.address for each in findings if each.kind == "clock_differs"],
-                         [self.wrong])
+        self.assertEqual(
+            [each.address for each in findings if each.kind == "clock_differs"], [self.wrong]
+        )
         self.assertLessEqual({"token_expires"}, {each.kind for each in findings})
         self.assertNotIn("credential_refused", {each.kind for each in findings})
 

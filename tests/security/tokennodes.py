@@ -25,7 +25,7 @@ from raftnet.wire.throttle import Allowance, encode_throttle
 from tests.support.replicas import Nodes, ReplicaCase
 from tests.wire.shardsamples import SHARD_COMMANDS
 
-ROOT = "root"       # the owner's connection at every node
+ROOT = "root"  # the owner's connection at every node
 HOUR_MS = 3_600_000
 
 
@@ -34,39 +34,60 @@ def samples(name, receipt, second=None):
     second = name + b"2" if second is None else second
     put = kvcommands.encode_kv_put(name, b"value")
     found = [
-        commands.encode_enqueue(name, [b"one", b"two"]), commands.encode_dequeue(name),
-        commands.encode_execute([put]), commands.encode_peek(name, 5), commands.encode_size(name),
-        commands.encode_queues(), commands.encode_close(), commands.encode_time(),
-        commands.encode_cancel(b"s" * 16, 1), encode_throttle(Allowance()),
+        commands.encode_enqueue(name, [b"one", b"two"]),
+        commands.encode_dequeue(name),
+        commands.encode_execute([put]),
+        commands.encode_peek(name, 5),
+        commands.encode_size(name),
+        commands.encode_queues(),
+        commands.encode_close(),
+        commands.encode_time(),
+        commands.encode_cancel(b"s" * 16, 1),
+        encode_throttle(Allowance()),
         queuecommands.encode_enqueue_with(name, [b"three"], 1, dedup_ids=[b"id"]),
-        queuecommands.encode_lease(name, HOUR_MS), queuecommands.encode_ack([receipt]),
+        queuecommands.encode_lease(name, HOUR_MS),
+        queuecommands.encode_ack([receipt]),
         queuecommands.encode_nack([receipt], 0, b"reason"),
-        queuecommands.encode_release([receipt]), queuecommands.encode_reject([receipt], b"reason"),
+        queuecommands.encode_release([receipt]),
+        queuecommands.encode_reject([receipt], b"reason"),
         queuecommands.encode_extend([receipt], HOUR_MS),
-        queuecommands.encode_configure(name, {Setting.DELIVERY_LIMIT: 1,
-                                              Setting.DEAD_LETTER: second}),
-        queuecommands.encode_delete_queue(name), queuecommands.encode_purge(name, 1),
-        queuecommands.encode_purge_with(name, 1, True), queuecommands.encode_redrive(name, second),
-        queuecommands.encode_redrive_with(name, second), queuecommands.encode_describe(name),
-        queuecommands.encode_leases(name, 5), queuecommands.encode_inspect(name, 5),
-        kvcommands.encode_kv_get(name), put, kvcommands.encode_kv_delete(name),
+        queuecommands.encode_configure(
+            name, {Setting.DELIVERY_LIMIT: 1, Setting.DEAD_LETTER: second}
+        ),
+        queuecommands.encode_delete_queue(name),
+        queuecommands.encode_purge(name, 1),
+        queuecommands.encode_purge_with(name, 1, True),
+        queuecommands.encode_redrive(name, second),
+        queuecommands.encode_redrive_with(name, second),
+        queuecommands.encode_describe(name),
+        queuecommands.encode_leases(name, 5),
+        queuecommands.encode_inspect(name, 5),
+        kvcommands.encode_kv_get(name),
+        put,
+        kvcommands.encode_kv_delete(name),
         kvcommands.encode_kv_list(name),
         transactions.encode_transact([transactions.QueueCondition(name)], [put]),
-        tokens.encode_token_put("made", Role.ADMIN, b"", 0, 1), tokens.encode_token_delete("none"),
-        tokens.encode_tokens(), tokens.encode_forbidden(),
+        tokens.encode_token_put("made", Role.ADMIN, b"", 0, 1),
+        tokens.encode_token_delete("none"),
+        tokens.encode_tokens(),
+        tokens.encode_forbidden(),
         jobs.encode_send(jobs.Send(name, [b"four"], group=b"group", keep_ms=HOUR_MS)),
         jobs.encode_ack_with(receipt, b"result"),
-        topics.encode_subscribe(name, second or name, False), topics.encode_subscriptions(name),
+        topics.encode_subscribe(name, second or name, False),
+        topics.encode_subscriptions(name),
         schedules.encode_schedule(schedules.Schedule(name, b"daily", b"0 0 * * *", b"UTC")),
-        schedules.encode_schedules(name), schedules.encode_schedule_get(name, b"daily"),
+        schedules.encode_schedules(name),
+        schedules.encode_schedule_get(name, b"daily"),
         schedules.encode_tick(schedules.Tick(name, b"daily", 0, 0, 1, 0)),
         messagecommands.encode_cancel_messages(name, [receipt[0] + 1]),
         messagecommands.encode_promote(name, [receipt[0] + 1]),
         messagecommands.encode_promote(name, [receipt[0] + 1], messagecommands.NewDelay(1)),
-        listings.encode_list_messages(listings.Query(name)), listings.encode_waiters(name, 5),
+        listings.encode_list_messages(listings.Query(name)),
+        listings.encode_waiters(name, 5),
         receives.encode_receive(name, 1, 0, HOUR_MS, b"", receives.LATE),
         receives.encode_settle(receives.Settle(name, [receipt], None)),
-        *SHARD_COMMANDS.values()]
+        *SHARD_COMMANDS.values(),
+    ]
     return {Operation(command[4]): command for command in found + list(map(newest_form, found))}
 
 
@@ -107,14 +128,16 @@ class TokenCase(ReplicaCase):
     def send(self, client, *asked, session=requests.NO_SESSION, first=1):
         """Send a REQUEST without waiting for its answer."""
         self.leader.replica.client_frame(
-            client, 5, Kind.REQUEST, requests.encode_request(session, first, 0, list(asked)))
+            client, 5, Kind.REQUEST, requests.encode_request(session, first, 0, list(asked))
+        )
 
     def answer(self, client, kind, body, node=None):
         return self.nodes.answer_to(node or self.leader, kind, body, client)
 
     def reply(self, client, *asked, session=requests.NO_SESSION, first=1):
-        kind, body = self.answer(client, Kind.REQUEST,
-                                 requests.encode_request(session, first, 0, list(asked)))
+        kind, body = self.answer(
+            client, Kind.REQUEST, requests.encode_request(session, first, 0, list(asked))
+        )
         self.assertEqual(kind, Kind.REPLY, body)
         return requests.decode_reply(body)
 

@@ -32,8 +32,9 @@ def run(job):
 
 def ask_web(address, path, token, body=None):
     """Send an HTTP request, and return the status and the body of its response."""
-    request = urllib.request.Request(f"http://{address}{path}", body,
-                                     {"Authorization": f"Bearer {token}"})
+    request = urllib.request.Request(
+        f"http://{address}{path}", body, {"Authorization": f"Bearer {token}"}
+    )
     opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
     try:
         response = opener.open(request, timeout=WAIT_S)
@@ -55,8 +56,11 @@ class UserCase(unittest.TestCase):
         self.folder.mkdir()
         (top / "raftnet").symlink_to(Path(ROOT, "raftnet"))
         (self.folder / "tools").symlink_to(Path(ROOT, "tools"))
-        self.environment = {"PATH": self._programs, "HOME": str(self.folder),
-                            "PYTHONPATH": str(top)}
+        self.environment = {
+            "PATH": self._programs,
+            "HOME": str(self.folder),
+            "PYTHONPATH": str(top),
+        }
         self.needles, self._secrets = Needles(), set()
         self._numbers = itertools.count(1)
         self._running = []
@@ -84,9 +88,17 @@ class UserCase(unittest.TestCase):
 
     def _run(self, command, variables):
         """Run it. A printed URL becomes a needle, and is the only output that is not kept."""
-        done = subprocess.run(command, shell=True, cwd=self.folder, capture_output=True, text=True,
-                              env=self.environment | variables, stdin=subprocess.DEVNULL,
-                              timeout=2 * WAIT_S, check=False)
+        done = subprocess.run(
+            command,
+            shell=True,
+            cwd=self.folder,
+            capture_output=True,
+            text=True,
+            env=self.environment | variables,
+            stdin=subprocess.DEVNULL,
+            timeout=2 * WAIT_S,
+            check=False,
+        )
         output = kept = done.stdout + done.stderr
         self.assertNotIn("Traceback", output)
         if _PRINTS_URL.search(command) and not done.returncode:
@@ -114,14 +126,20 @@ class UserCase(unittest.TestCase):
         path = self._output_path(command)
         with open(path, "wb") as output:
             process = subprocess.Popen(
-                shlex.split(command), cwd=self.folder, env=self.environment | variables,
-                stdin=subprocess.DEVNULL, stdout=output, stderr=output)
+                shlex.split(command),
+                cwd=self.folder,
+                env=self.environment | variables,
+                stdin=subprocess.DEVNULL,
+                stdout=output,
+                stderr=output,
+            )
         self._running.append(process)
         self.addCleanup(_stop, process)
 
         def match():
             self.assertIsNone(process.poll(), f"{command}\n{path.read_text()}")
             return re.search(ready, path.read_text())
+
         return wait_until(match, WAIT_S, f"{command} prints {ready}")
 
     def _output_path(self, command):
@@ -136,13 +154,16 @@ class UserCase(unittest.TestCase):
         addresses, credential = read_url(url)
         root = f"raftnet -s {','.join(addresses)} --secret {secret}"
         reader = self.type(f"{root} token create observer --role read")
-        web = self.start(f"raftnet web -s {reader} --listen 127.0.0.1:0 --plots web.plots",
-                         r"open http://(\S+)/")[1]
+        web = self.start(
+            f"raftnet web -s {reader} --listen 127.0.0.1:0 --plots web.plots", r"open http://(\S+)/"
+        )[1]
         mistyped = credential.token[:-1] + ("1" if credential.token.endswith("0") else "0")
-        for path, token, status in (("/queues/shop.mail", credential.token, 201),
-                                    ("/queues/other", credential.token, 403),
-                                    ("/queues/shop.mail", mistyped, 401),
-                                    ("/queues/shop.mail", url[:-1], 401)):
+        for path, token, status in (
+            ("/queues/shop.mail", credential.token, 201),
+            ("/queues/other", credential.token, 403),
+            ("/queues/shop.mail", mistyped, 401),
+            ("/queues/shop.mail", url[:-1], 401),
+        ):
             answer = ask_web(web, path, token, b"hello")
             self.assertEqual(answer[0], status, answer)
             self._output_path("").write_bytes(answer[1])
@@ -151,12 +172,21 @@ class UserCase(unittest.TestCase):
         self.start(f"raftnet -s {url} work jobs:run -q shop.mail --processes 2", "done: .*hello")
         wait_until(lambda: self.sampler.has_seen(_WORKER), WAIT_S, "a worker is sampled")
 
-        for wrong, status in ((url.replace(credential.token, mistyped), 1),
-                              (url.replace(credential.pin, 32 * "0"), 1), (url[:-1], 2)):
+        for wrong, status in (
+            (url.replace(credential.token, mistyped), 1),
+            (url.replace(credential.pin, 32 * "0"), 1),
+            (url[:-1], 2),
+        ):
             self.type(f"raftnet -s {wrong} size -q shop.mail", status)
             self.type("raftnet size -q shop.mail", status, RAFTNET_URL=wrong)
-        for words, status in (("size -q other", 1), ("token list", 1), (f"size {url}", 2),
-                              (url, 2), (f"size --secret {url}", 2), (f"transfer {url}x", 2)):
+        for words, status in (
+            ("size -q other", 1),
+            ("token list", 1),
+            (f"size {url}", 2),
+            (url, 2),
+            (f"size --secret {url}", 2),
+            (f"transfer {url}x", 2),
+        ):
             self.type(f"raftnet {words}", status, RAFTNET_URL=url)
         self.type(f"raftnet node {url}", 2)
         self.type(f"{root} token revoke observer")

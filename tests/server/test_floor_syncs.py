@@ -20,7 +20,7 @@ class FloorSyncsTest(test_accepting.AcceptingCase):
         wait_until(self.has_settled, LIMIT_S, "the node is the leader, and its disk is idle")
         self.term = self.state.raft.current_term
 
-        self.syncs = queue.SimpleQueue()        # an event that ends each sync that has begun
+        self.syncs = queue.SimpleQueue()  # an event that ends each sync that has begun
         disk = server._store.disk
         self.enterContext(mock.patch.object(disk, "sync", self.wait_for_the_test))
         type(server._worker).look(server._worker)
@@ -28,9 +28,10 @@ class FloorSyncsTest(test_accepting.AcceptingCase):
         self.addCleanup(lambda: self.sync.set())
         self.write_may_end = threading.Event()
         self.addCleanup(self.write_may_end.set)
-        self.enterContext(mock.patch.object(server._store, "perform",
-                                            lambda _: self.write_may_end.wait(LIMIT_S)))
-        self.state.raft.propose(bytes(8))       # a time stamp, and no request
+        self.enterContext(
+            mock.patch.object(server._store, "perform", lambda _: self.write_may_end.wait(LIMIT_S))
+        )
+        self.state.raft.propose(bytes(8))  # a time stamp, and no request
         self.pass_time(0)
 
     def has_settled(self):

@@ -8,7 +8,7 @@ import unittest
 from raftnet.client import Client
 from tools.processes import HOST, ROOT, LocalCluster, free_ports
 
-WAIT_S = 120.0          # only a guard against hanging
+WAIT_S = 120.0  # only a guard against hanging
 # A node that prints two numbers instead of serving: how many collections have walked the loaded
 # data, and how many objects are garbage.
 PROGRAM = """
@@ -34,8 +34,14 @@ command.main()
 
 class GarbageTest(unittest.TestCase):
     def start(self, *arguments):
-        done = subprocess.run([sys.executable, "-c", PROGRAM, *arguments], cwd=ROOT, text=True,
-                              capture_output=True, timeout=WAIT_S, check=False)
+        done = subprocess.run(
+            [sys.executable, "-c", PROGRAM, *arguments],
+            cwd=ROOT,
+            text=True,
+            capture_output=True,
+            timeout=WAIT_S,
+            check=False,
+        )
         self.assertEqual(done.stdout, "0 0\n", done.stderr)
 
     def test_after_a_restart_and_after_a_restore(self):
@@ -49,5 +55,10 @@ class GarbageTest(unittest.TestCase):
             client.queue().enqueue("only in the log")
         cluster.stop(WAIT_S)
         self.start(*cluster.nodes[0].arguments)
-        self.start(f"{HOST}:{free_ports(1)[0]}", "--restore", backup, "--data",
-                   os.path.join(cluster.directory, "restored"))
+        self.start(
+            f"{HOST}:{free_ports(1)[0]}",
+            "--restore",
+            backup,
+            "--data",
+            os.path.join(cluster.directory, "restored"),
+        )

@@ -28,9 +28,9 @@ class TestPageFaults(PagedCase):
         self.assert_drains("jobs", 10, 2 * BATCH)
 
     def test_pages_that_cannot_be_written_stay_in_memory_until_they_can(self):
-        cluster = self.new_cluster(1, memory="128M")        # it pages from the fourth batch on
+        cluster = self.new_cluster(1, memory="128M")  # it pages from the fourth batch on
         node = self.start(cluster, ballast=1)
-        self.client.snapshot()      # from now on, new page files have their lasting names
+        self.client.snapshot()  # from now on, new page files have their lasting names
         limits = resource.prlimit(node.pid, resource.RLIMIT_NOFILE)
         resource.prlimit(node.pid, resource.RLIMIT_NOFILE, (0, limits[1]))
         self.enqueue("jobs", 0, 4 * BATCH)

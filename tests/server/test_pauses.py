@@ -21,9 +21,11 @@ class PausesTest(test_accepting.AcceptingCase):
             return ready.pop()
 
         server.replica.state.due_ms = 1_000
-        with mock.patch.object(server._loop._selector, "select", select), \
-                mock.patch.object(server.replica, "resumed", lambda: events.append("resumed")), \
-                mock.patch.object(server, "_turn", lambda: False):
+        with (
+            mock.patch.object(server._loop._selector, "select", select),
+            mock.patch.object(server.replica, "resumed", lambda: events.append("resumed")),
+            mock.patch.object(server, "_turn", lambda: False),
+        ):
             server._serve()
         return events
 

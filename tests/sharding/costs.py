@@ -10,7 +10,7 @@ from raftnet.client.admin import shards
 from tests.sharding.stores import WAIT_S, clusters_of
 
 NAME, VALUE = "cost", b"v" * 100
-CALLS = {       # in this order, each finds what it needs
+CALLS = {  # in this order, each finds what it needs
     "enqueue": lambda client, queue, leased: queue.enqueue(VALUE),
     "dequeue": lambda client, queue, leased: queue.dequeue(),
     "enqueue with options": lambda client, queue, leased: queue.enqueue(VALUE, priority=1),
@@ -18,7 +18,8 @@ CALLS = {       # in this order, each finds what it needs
     "ack": lambda client, queue, leased: client.ack(leased.pop()),
     "kv_put": lambda client, queue, leased: client.kv_put(NAME, VALUE),
     "kv_get": lambda client, queue, leased: client.kv_get(NAME),
-    "transaction": lambda client, queue, leased: client.execute([{"put": NAME, "value": VALUE}])}
+    "transaction": lambda client, queue, leased: client.execute([{"put": NAME, "value": VALUE}]),
+}
 
 
 @contextlib.contextmanager
@@ -60,15 +61,20 @@ async def _measure(measure, count, rounds, clusters):
     costs = {}
     async with contextlib.AsyncExitStack() as stack:
         blocking = [stack.enter_context(Client(each.endpoint, WAIT_S)) for each in clusters]
-        awaiting = [await stack.enter_async_context(AsyncClient(each.endpoint, WAIT_S))
-                    for each in clusters]
+        awaiting = [
+            await stack.enter_async_context(AsyncClient(each.endpoint, WAIT_S)) for each in clusters
+        ]
         for face, clients in (("blocking", blocking), ("asyncio", awaiting)):
             for place, client in list(enumerate(clients)) * rounds:
                 queue, leased = client.queue(NAME), []
                 for title, call in CALLS.items():
                     with measure(costs.setdefault(f"{face} {title}", ([], []))[place]):
-                        found = [await call(client, queue, leased) if clients is awaiting
-                                 else call(client, queue, leased) for _ in range(count)]
+                        found = [
+                            await call(client, queue, leased)
+                            if clients is awaiting
+                            else call(client, queue, leased)
+                            for _ in range(count)
+                        ]
                     assert all(found), title
                     leased = found
     return costs

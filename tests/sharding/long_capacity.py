@@ -1,7 +1,7 @@
 """Moves between real shards with little memory or disk space, and between those of a release.
 
-    python3 -m unittest tests.sharding.long_capacity
-    python3 -m unittest tests.sharding.long_capacity.LargeBacklog       # not part of the first
+python3 -m unittest tests.sharding.long_capacity
+python3 -m unittest tests.sharding.long_capacity.LargeBacklog       # not part of the first
 """
 
 import random
@@ -25,7 +25,7 @@ from tests.upgrade import programs
 from tools.processes import own_environment
 
 MB = 1_000_000
-RELEASE = programs.VERSION_4      # the first with shards
+RELEASE = programs.VERSION_4  # the first with shards
 only_linux = unittest.skipUnless(sys.platform == "linux", "nodes measure their memory on Linux")
 
 
@@ -44,7 +44,6 @@ class Producer(LoadThread):
 
 
 class CapacityCase(StoreCase):
-
     def start(self, *arguments, nodes=1):
         """Start two shards. The second has no slots."""
         self.clusters = self.enterContext(clusters_of(2, nodes, (*STEADY_LEADER, *arguments)))
@@ -56,8 +55,9 @@ class CapacityCase(StoreCase):
 
     def fill(self, names, count=10, size=100_000):
         for name in names:
-            self.client.queue(name).enqueue_batch([self.random.randbytes(size)
-                                                   for _ in range(count)])
+            self.client.queue(name).enqueue_batch(
+                [self.random.randbytes(size) for _ in range(count)]
+            )
 
     def moved(self, names):
         return shards.where(self.operator, [name.encode() for name in names]).count(2)
@@ -78,8 +78,10 @@ class BacklogTest(CapacityCase):
         finally:
             producer.end()
         self.assertIsNone(producer.error)
-        print(f"\n{self.moved(names)} of {self.queues} queues in {len(done)} moves, "
-              f"{sum(move.seconds for move in done):.1f} s; {producer.count} enqueues meanwhile")
+        print(
+            f"\n{self.moved(names)} of {self.queues} queues in {len(done)} moves, "
+            f"{sum(move.seconds for move in done):.1f} s; {producer.count} enqueues meanwhile"
+        )
         self.assertTrue(0.4 <= self.moved(names) / self.queues <= 0.6)
         self.assertRegex(self.succeeds("shards", "rebalance"), "^nothing to move")
         for cluster in self.clusters:
@@ -89,8 +91,10 @@ class BacklogTest(CapacityCase):
         for cluster in self.clusters:
             cluster.kill()
             cluster.start(WAIT_S)
-        self.assertEqual(sum(self.client.queue(name).size().messages for name in names),
-                         10 * self.queues + producer.count)
+        self.assertEqual(
+            sum(self.client.queue(name).size().messages for name in names),
+            10 * self.queues + producer.count,
+        )
 
 
 class LargeBacklog(BacklogTest):
@@ -98,7 +102,6 @@ class LargeBacklog(BacklogTest):
 
 
 class RebalanceTest(CapacityCase):
-
     def test_it_stops_before_the_disk_of_its_target_is_short(self):
         """The target's disk has room for 1 MB, and reports each move only after the next."""
         self.start()
@@ -112,11 +115,19 @@ class RebalanceTest(CapacityCase):
             return sizes._replace(room=sizes.room._replace(disk=max(MB - used, 0)))
 
         pauses = []
-        with (mock.patch.object(moves, "decode_sizes_result", with_small_disk),
-              mock.patch.multiple(calls, SETTLE_S=WAIT_S,
-                                  pause=lambda _, pause=calls.pause: pauses.append(1) or pause(0)),
-              self.assertRaisesRegex(RefusedError, r"^the slots of .{,150} more cannot leave shard "
-                                     "1, because shard 2 has the disk space for only")):
+        with (
+            mock.patch.object(moves, "decode_sizes_result", with_small_disk),
+            mock.patch.multiple(
+                calls,
+                SETTLE_S=WAIT_S,
+                pause=lambda _, pause=calls.pause: pauses.append(1) or pause(0),
+            ),
+            self.assertRaisesRegex(
+                RefusedError,
+                r"^the slots of .{,150} more cannot leave shard "
+                "1, because shard 2 has the disk space for only",
+            ),
+        ):
             shards.rebalance(self.operator, on_move=done.append)
         self.assertTrue(0.9 * MB < sum(move.size for move in done) <= MB)
         self.assertLess(shards.table(self.operator)[1]["slots"], 200)
@@ -128,8 +139,9 @@ class RebalanceTest(CapacityCase):
         large = [f"large{number}" for number in range(4)]
         self.fill(large)
         for command, count in ((("rebalance",), 2), (("remove", 2), 0)):
-            text = self.fails(1, r"large\d \(9.*limit is 500K", "shards", *command,
-                              "--max-size", "500K")
+            text = self.fails(
+                1, r"large\d \(9.*limit is 500K", "shards", *command, "--max-size", "500K"
+            )
             self.succeeds("shards", *command, *re.findall(r"(--max-size) to (\w+)", text)[0])
             self.assertEqual(self.moved(large), count)
             if count:
@@ -138,7 +150,6 @@ class RebalanceTest(CapacityCase):
 
 
 class FullShardTest(CapacityCase):
-
     @only_linux
     def test_a_full_shard_gives_slots_away_and_gets_none(self):
         self.start("--memory", "64M")
@@ -148,8 +159,12 @@ class FullShardTest(CapacityCase):
         with self.assertRaisesRegex(RefusedError, "memory is full"):
             for number in range(2_000):
                 self.client.kv_put(f"key{number}", self.random.randbytes(50_000))
-        self.assertNotIn("--max-size", self.fails(1, "shard 1 has the memory to pack only",
-                                                  "shards", "move", "backlog", "--to", 2))
+        self.assertNotIn(
+            "--max-size",
+            self.fails(
+                1, "shard 1 has the memory to pack only", "shards", "move", "backlog", "--to", 2
+            ),
+        )
         self.fails(1, "shard 1 has 0 of free memory", "shards", "move", "small", "--to", 1)
         keys = [f"key{number}" for number in range(10)]
         self.put(2, *keys)
@@ -157,7 +172,6 @@ class FullShardTest(CapacityCase):
 
 
 class ReleaseTest(CapacityCase):
-
     def setUp(self):
         super().setUp()
         self.old = self.enterContext(tempfile.TemporaryDirectory(prefix="raftnet-"))
@@ -181,15 +195,29 @@ class ReleaseTest(CapacityCase):
     def test_the_command_of_the_release_shares_the_data_of_todays_shards(self):
         self.start()
         self.fill(self.names, 1, 10_000)
-        subprocess.run([sys.executable, "mqclient.py", "-s", self.clusters[0].addresses[0],
-                        "shards", "rebalance", "--max-size", "400K"], cwd=self.old, check=True,
-                       env=own_environment(), capture_output=True)
+        subprocess.run(
+            [
+                sys.executable,
+                "mqclient.py",
+                "-s",
+                self.clusters[0].addresses[0],
+                "shards",
+                "rebalance",
+                "--max-size",
+                "400K",
+            ],
+            cwd=self.old,
+            check=True,
+            env=own_environment(),
+            capture_output=True,
+        )
         self.assertEqual(self.moved(self.names), self.expected)
 
 
 def load_tests(loader, tests, pattern):
-    return unittest.TestSuite(map(loader.loadTestsFromTestCase,
-                                  (BacklogTest, RebalanceTest, FullShardTest, ReleaseTest)))
+    return unittest.TestSuite(
+        map(loader.loadTestsFromTestCase, (BacklogTest, RebalanceTest, FullShardTest, ReleaseTest))
+    )
 
 
 if __name__ == "__main__":

@@ -40,8 +40,11 @@ def square(message):
 
 
 def _movers(cluster):
-    return {pid for node in cluster.nodes
-            for pid in re.findall(r"started the mover, process (\d+)", node.log_text())}
+    return {
+        pid
+        for node in cluster.nodes
+        for pid in re.findall(r"started the mover, process (\d+)", node.log_text())
+    }
 
 
 class Load(LoadThread):
@@ -63,8 +66,8 @@ class Run:
         self.counts = Counter()
         self._clusters, self._client, self._chance = clusters, client, chance
         self._stop = threading.Event()
-        self._sent = {name: [] for name in QUEUES}      # (id, number)
-        self._taken = []                                # from the queue "single"
+        self._sent = {name: [] for name in QUEUES}  # (id, number)
+        self._taken = []  # from the queue "single"
         self._jobs, self._increments, self._fences = {}, [], []
 
     # --- the load
@@ -85,8 +88,11 @@ class Run:
                 assert not message.ack()
 
     def _stream(self, client):
-        lines = (str(10 * number + each) if each < 10 else None     # None sends what there is
-                 for number in self._numbers() for each in range(11))
+        lines = (
+            str(10 * number + each) if each < 10 else None  # None sends what there is
+            for number in self._numbers()
+            for each in range(11)
+        )
         ids = client.queue("stream").enqueue_stream(lines)
         self._sent["stream"] += zip(filter(None, ids), itertools.count())
 
@@ -98,14 +104,16 @@ class Run:
 
         async def run():
             async with AsyncClient(client.servers, WAIT_S) as shared:
-                await asyncio.gather(*(task(shared.queue(name), self._sent[name])
-                                       for name in QUEUES[2:]))
+                await asyncio.gather(
+                    *(task(shared.queue(name), self._sent[name]) for name in QUEUES[2:])
+                )
+
         asyncio.run(run())
 
     def _submit(self, client):
         for number in self._numbers():
             job = client.queue("jobs").submit(json=number)
-            assert job.result(WAIT_S) == number ** 2
+            assert job.result(WAIT_S) == number**2
             self._jobs[job.id] = number
 
     def _count(self, client):
@@ -118,7 +126,7 @@ class Run:
     def _lock(self, client):
         for _ in self._numbers():
             with client.lock("lock", ttl_s=WAIT_S) as held:
-                self._fences += held.number, held.number      # another holder would come between
+                self._fences += held.number, held.number  # another holder would come between
                 time.sleep(_PAUSE_S)
                 assert self._fences[-1] == held.number
 
@@ -129,22 +137,44 @@ class Run:
         client.kv_put("counter", "0")
         client.queue("ballast").enqueue_many([bytes([each]) * 100_000 for each in range(20)])
         shards.move(client, NAMES, 1)
-        functions = (self._single, self._stream, self._tasks, self._submit, self._count,
-                     self._count, self._lock, self._lock)
+        functions = (
+            self._single,
+            self._stream,
+            self._tasks,
+            self._submit,
+            self._count,
+            self._count,
+            self._lock,
+            self._lock,
+        )
         with contextlib.ExitStack() as stack:
-            pool = stack.enter_context(subprocess.Popen(launch.command(
-                self._clusters[1].addresses, "work", "-q", "jobs",
-                "tests.sharding.long_crash:square",
-                "--processes=2", "--quiet", f"--lease={WAIT_S}"), cwd=ROOT))
+            pool = stack.enter_context(
+                subprocess.Popen(
+                    launch.command(
+                        self._clusters[1].addresses,
+                        "work",
+                        "-q",
+                        "jobs",
+                        "tests.sharding.long_crash:square",
+                        "--processes=2",
+                        "--quiet",
+                        f"--lease={WAIT_S}",
+                    ),
+                    cwd=ROOT,
+                )
+            )
             stack.callback(pool.terminate)
-            threads = [Load(function.__name__, function, addresses[place % 2], self._stop)
-                       for place, function in enumerate(functions)]
+            threads = [
+                Load(function.__name__, function, addresses[place % 2], self._stop)
+                for place, function in enumerate(functions)
+            ]
             for thread in threads:
                 thread.start()
                 stack.callback(thread.end)
             end = time.monotonic() + seconds
             while not self._stop.is_set() and (
-                    time.monotonic() < end or self.counts["moves"] < MOVES_MIN):
+                time.monotonic() < end or self.counts["moves"] < MOVES_MIN
+            ):
                 self._round(self.counts["moves"])
                 self._stop.wait(self._chance.uniform(0.5, 2.0))
             assert pool.poll() is None, "the pool has exited"
@@ -157,16 +187,22 @@ class Run:
         source, target = self._clusters[::-1] if number % 2 else self._clusters
         victim, seen = VICTIMS[number % len(VICTIMS)], _movers(source)
         words = "shards", "move", *map(os.fsdecode, NAMES), "--to", (number + 1) % 2 + 1
-        with subprocess.Popen(launch.command(target.addresses, f"--timeout={WAIT_S}", *words),
-                              stdout=subprocess.DEVNULL, stderr=subprocess.PIPE) as process:
+        with subprocess.Popen(
+            launch.command(target.addresses, f"--timeout={WAIT_S}", *words),
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.PIPE,
+        ) as process:
             started = wait_until(lambda: _movers(source) - seen, WAIT_S, "the mover starts")
             self._kill(victim, process, int(started.pop()), source, target)
             _, err = process.communicate(timeout=WAIT_S)
             assert process.returncode in (0, -signal.SIGKILL), err
         for cluster in self._clusters:
             cluster.start(WAIT_S)
-        wait_until(lambda: not any(row["moving"] for row in shards.table(self._client)), WAIT_S,
-                   "the move completes")
+        wait_until(
+            lambda: not any(row["moving"] for row in shards.table(self._client)),
+            WAIT_S,
+            "the move completes",
+        )
         assert set(shards.where(self._client, NAMES)) == {words[-1]}
         self.counts["moves"] += 1
 
@@ -191,8 +227,11 @@ class Run:
     def _judge(self):
         client = self._client
         for name, sent in self._sent.items():
-            found = [(message.id, message.json()) for piece in client.queue(name).dequeue_pieces()
-                     for message in piece]
+            found = [
+                (message.id, message.json())
+                for piece in client.queue(name).dequeue_pieces()
+                for message in piece
+            ]
             assert sent and (self._taken if name == "single" else []) + found == sent, name
             assert sent == sorted(sent), f"the ids of {name} do not rise"
             self.counts["messages"] += len(sent)
@@ -204,21 +243,24 @@ class Run:
         assert self.counts["kills between PACK and DROP"] >= len(VICTIMS), self.counts
         self.counts.update(jobs=len(self._jobs), increments=total, locks=len(self._fences) // 2)
         for cluster in self._clusters:
-            assert len(cluster.wait_settled(WAIT_S)) == 3       # it compares the digests
+            assert len(cluster.wait_settled(WAIT_S)) == 3  # it compares the digests
             for path in Path(cluster.directory).glob("*.log"):
                 assert "Traceback" not in path.read_text("utf-8", "replace"), path
 
 
 def main():
     """Run the test once."""
-    parser = argparse.ArgumentParser(prog="python3 -m tests.sharding.long_crash",
-                                     description=__doc__.split("\n")[0])
+    parser = argparse.ArgumentParser(
+        prog="python3 -m tests.sharding.long_crash", description=__doc__.split("\n")[0]
+    )
     parser.add_argument("--seed", type=int, default=random.randrange(1 << 32))
     parser.add_argument("--seconds", type=float, default=60)
     arguments = parser.parse_args()
     print(f"seed {arguments.seed}", flush=True)
-    with (store_of(2, 3, arguments=("--snapshot-after", "4M")) as clusters,
-          Client(clusters[0].addresses, WAIT_S) as client):
+    with (
+        store_of(2, 3, arguments=("--snapshot-after", "4M")) as clusters,
+        Client(clusters[0].addresses, WAIT_S) as client,
+    ):
         run = Run(clusters, client, random.Random(arguments.seed))
         try:
             run.run(arguments.seconds)

@@ -28,16 +28,22 @@ from tests.support.secretfiles import secret_file
 
 WAYS = ("kill", "suspend")
 USERS = ("clients", "new-clients", "consume", "locks", "pools", "http", "sqs", "revoked")
-_STALL_S = 20.0         # without progress; less than the time limit of a pool's requests
-_ROUNDS = 4             # in each outage: a new client calls either shard, and lists either
+_STALL_S = 20.0  # without progress; less than the time limit of a pool's requests
+_ROUNDS = 4  # in each outage: a new client calls either shard, and lists either
 _POLL_S = 0.25
 
 
 def parse(words):
     parser = argparse.ArgumentParser(description=__doc__.partition("\n\n")[0])
     parser.add_argument("--seconds", type=float, default=20.0, help="the length of each outage")
-    parser.add_argument("--shards", type=int, nargs="+", choices=SHARDS, default=SHARDS,
-                        help="the shards that are taken away")
+    parser.add_argument(
+        "--shards",
+        type=int,
+        nargs="+",
+        choices=SHARDS,
+        default=SHARDS,
+        help="the shards that are taken away",
+    )
     parser.add_argument("--ways", nargs="+", choices=WAYS, default=WAYS)
     parser.add_argument("--users", nargs="+", choices=USERS, default=USERS)
     return parser.parse_args(words)
@@ -52,13 +58,13 @@ class IsolationTest(StoreCase):
     def setUp(self):
         self.clusters = self.enterContext(store_of(len(SHARDS), secret=secret_file()))
         super().setUp()
-        logging.disable(logging.WARNING)        # consumers of the missing shard lose their leases
+        logging.disable(logging.WARNING)  # consumers of the missing shard lose their leases
         self.addCleanup(logging.disable, logging.NOTSET)
         for shard in SHARDS:
             self.put(shard, f"app{shard}", f"app-sqs{shard}")
         self.outages = [(shard, way) for way in self.options.ways for shard in self.options.shards]
-        self.away = set()                                   # until its users have recovered
-        self.absences = {shard: [] for shard in SHARDS}     # the times of that
+        self.away = set()  # until its users have recovered
+        self.absences = {shard: [] for shard in SHARDS}  # the times of that
         self.healthy = Path(self.clusters[0].directory, "healthy")
         self.announce(0)
         self.credential = self.new_token("app")
@@ -78,12 +84,14 @@ class IsolationTest(StoreCase):
         return read_url(self.operator.create_token(name, prefix="app"))[1]
 
     def endpoint(self, credential, *shards):
-        return Endpoint(tuple(self.clusters[shard - 1].addresses[0] for shard in shards),
-                        credentials=(credential,))
+        return Endpoint(
+            tuple(self.clusters[shard - 1].addresses[0] for shard in shards),
+            credentials=(credential,),
+        )
 
     def announce(self, number):
         """Tell the jobs in advance which shards they may call during this outage."""
-        healthy = set(SHARDS) - {shard for shard, _ in self.outages[number:number + 1]}
+        healthy = set(SHARDS) - {shard for shard, _ in self.outages[number : number + 1]}
         new = self.healthy.with_suffix(".new")
         new.write_text(" ".join(map(str, healthy)), "ascii")
         new.replace(self.healthy)
@@ -91,11 +99,20 @@ class IsolationTest(StoreCase):
     def start_pools(self):
         """Return a default pool, an async pool, and one whose jobs need their leases extended."""
         url = re.sub("@[^/]*", f"@{self.clusters[0].addresses[0]}", self.operator.token_url("app"))
-        return [Pool(self, url, self.clusters[0].directory, *words,
-                     environment={HEALTHY_VARIABLE: str(self.healthy)}) for words in (
-            ("plain",),
-            ("short", "--max-jobs=14", "--processes=1", "--concurrency=2", "--prefetch=3"),
-            ("long", "--processes=1", "--concurrency=3", f"--lease={LEASE_S}s", "--grace=0"))]
+        return [
+            Pool(
+                self,
+                url,
+                self.clusters[0].directory,
+                *words,
+                environment={HEALTHY_VARIABLE: str(self.healthy)},
+            )
+            for words in (
+                ("plain",),
+                ("short", "--max-jobs=14", "--processes=1", "--concurrency=2", "--prefetch=3"),
+                ("long", "--processes=1", "--concurrency=3", f"--lease={LEASE_S}s", "--grace=0"),
+            )
+        ]
 
     def start_users(self):
         runner = asyncio.Runner(loop_factory=asyncio.new_event_loop)
@@ -105,12 +122,19 @@ class IsolationTest(StoreCase):
         endpoint = self.endpoint(self.credential, 1)
         blocking, other = Client(endpoint, CALL_S), AsyncClient(endpoint, CALL_S)
         web = self.web.address, self.credential.token
-        programs = {"clients": [(users.client, blocking), (users.async_client, other)],
-                    "consume": [(users.consume, blocking), (users.async_consume, other)],
-                    "locks": [(users.lock, blocking), (users.async_lock, other)],
-                    "http": [(users.http, web)], "sqs": [(users.sqs, web)]}
-        found = [User(*program, shard, self.away, loop) for kind in self.options.users
-                 for program in programs.get(kind, ()) for shard in SHARDS]
+        programs = {
+            "clients": [(users.client, blocking), (users.async_client, other)],
+            "consume": [(users.consume, blocking), (users.async_consume, other)],
+            "locks": [(users.lock, blocking), (users.async_lock, other)],
+            "http": [(users.http, web)],
+            "sqs": [(users.sqs, web)],
+        }
+        found = [
+            User(*program, shard, self.away, loop)
+            for kind in self.options.users
+            for program in programs.get(kind, ())
+            for shard in SHARDS
+        ]
 
         def end():
             for user in found:
@@ -161,17 +185,30 @@ class IsolationTest(StoreCase):
         end, workers = began + self.options.seconds, [pool.workers() for pool in replacing]
         for pool in replacing[:1]:
             pool.end_a_worker(healthy[0])
-        self.in_parallel([(check, shard) for check in (self.use_unseen_tokens, self.check_revoked)
-                          for shard in healthy])
+        self.in_parallel(
+            [
+                (check, shard)
+                for check in (self.use_unseen_tokens, self.check_revoked)
+                for shard in healthy
+            ]
+        )
         for number in range(_ROUNDS):
             now = time.monotonic()
-            self.in_parallel([
-                (self.use_new_client, program, healthy[number % 2], away, healthy[number // 2])
-                for program in (users.new_client, users.new_async_client)])
+            self.in_parallel(
+                [
+                    (self.use_new_client, program, healthy[number % 2], away, healthy[number // 2])
+                    for program in (users.new_client, users.new_async_client)
+                ]
+            )
             self.await_progress(healthy, replacing, since=now)
             time.sleep(max(0.0, began + (end - began) * (number + 1) / _ROUNDS - time.monotonic()))
-        self.until(lambda: [f"{pool.name} has replaced no worker" for pool, before
-                            in zip(replacing, workers, strict=True) if pool.workers() <= before])
+        self.until(
+            lambda: [
+                f"{pool.name} has replaced no worker"
+                for pool, before in zip(replacing, workers, strict=True)
+                if pool.workers() <= before
+            ]
+        )
         self.await_progress(healthy, self.pools, since=(began + end) / 2)
 
     def in_parallel(self, calls):
@@ -194,13 +231,16 @@ class IsolationTest(StoreCase):
     def check_revoked(self, shard):
         if "revoked" not in self.options.users:
             return
-        with (Client(self.endpoint(self.revoked, shard), CALL_S) as client,
-              self.assertRaises(RefusedError) as raised):
+        with (
+            Client(self.endpoint(self.revoked, shard), CALL_S) as client,
+            self.assertRaises(RefusedError) as raised,
+        ):
             client.queue(f"app-sqs{shard}").enqueue("revoked")
         self.assertEqual(raised.exception.code, ErrorCode.UNAUTHENTICATED)
         with peer_of(self.web.address, self.revoked.token) as peer:
-            answer = peer.plain("POST", f"/queues/app-sqs{shard}", "revoked",
-                                Authorization=f"Bearer {peer.token}")
+            answer = peer.plain(
+                "POST", f"/queues/app-sqs{shard}", "revoked", Authorization=f"Bearer {peer.token}"
+            )
         self.assertEqual(answer.status, 401, answer)
         with peer_of(self.web.address, self.revoked.token) as peer:
             answer = peer.ask("SendMessage", f"app-sqs{shard}", MessageBody="revoked")
@@ -211,11 +251,16 @@ class IsolationTest(StoreCase):
     def await_progress(self, shards, pools, limit_s=_STALL_S, since=None):
         """Wait until each user has made a whole step, and each pool has started a job, on each of
         these shards and after this time."""
+
         def idle():
             newest = {user.name: user.stepped_at for user in self.users if user.shard in shards}
-            newest |= {f"{pool.name} on shard {shard}": max(
-                (now for _, _, now in pool.jobs(shard)), default=0.0)
-                for pool in pools for shard in shards}
+            newest |= {
+                f"{pool.name} on shard {shard}": max(
+                    (now for _, _, now in pool.jobs(shard)), default=0.0
+                )
+                for pool in pools
+                for shard in shards
+            }
             return [f"{name} makes no progress" for name, at in newest.items() if at < since]
 
         since = since or time.monotonic()
@@ -228,8 +273,9 @@ class IsolationTest(StoreCase):
             self.check_users()
             if not (found := missing()):
                 return
-            self.assertLess(time.monotonic(), end,
-                            "\n".join([*found, *(pool.log() for pool in self.pools)]))
+            self.assertLess(
+                time.monotonic(), end, "\n".join([*found, *(pool.log() for pool in self.pools)])
+            )
             time.sleep(_POLL_S)
 
     # --- results
@@ -246,9 +292,13 @@ class IsolationTest(StoreCase):
         for shard, name in pool.queues.items():
             starts = {}
             for text, _, now in pool.jobs(shard):
-                self.assertTrue(text not in starts or any(
-                    starts[text] < end and now > began for began, end in self.absences[shard]),
-                    f"job {text} of {name} was repeated\n{pool.log()}")
+                self.assertTrue(
+                    text not in starts
+                    or any(
+                        starts[text] < end and now > began for began, end in self.absences[shard]
+                    ),
+                    f"job {text} of {name} was repeated\n{pool.log()}",
+                )
                 starts[text] = now
             queue = self.operator.queue(name)
             self.assertEqual(queue.describe().leased, 0, pool.log())

@@ -1,6 +1,6 @@
 """Shards that are lost for good, and tokens that only some shards know.
 
-    python3 -m unittest tests.sharding.long_losses
+python3 -m unittest tests.sharding.long_losses
 """
 
 import asyncio
@@ -48,8 +48,15 @@ class LossCase(StoreCase):
             self.client.queue(f"on{number}").enqueue("first")
 
     def give_up(self, numbers, *addresses, shard):
-        done = launch.mqclient(self.clusters[shard - 1].addresses, "shards", "remove", numbers,
-                               *addresses, "--accept-loss", *self.secret)
+        done = launch.mqclient(
+            self.clusters[shard - 1].addresses,
+            "shards",
+            "remove",
+            numbers,
+            *addresses,
+            "--accept-loss",
+            *self.secret,
+        )
         self.assertEqual(done.returncode, 0, done.stderr)
         self.assertIn("make sure that none of its nodes is running", done.stderr)
         return done.stdout
@@ -65,8 +72,9 @@ class LossCase(StoreCase):
 
     def restore(self, number, path):
         self.clusters[number - 1].kill()
-        cluster = self.enterContext(LocalCluster(1, founders=False, status_s=WAIT_S,
-                                                 **self.options))
+        cluster = self.enterContext(
+            LocalCluster(1, founders=False, status_s=WAIT_S, **self.options)
+        )
         cluster.add(cluster.addresses[0], [cluster.addresses[0], "--restore", path])
         self.clusters[number - 1] = cluster.start(WAIT_S)
         return cluster.addresses[0]
@@ -88,10 +96,11 @@ class LossTest(LossCase):
 
         self.assertRegex(self.give_up(3, shard=2), "shard 1 starts empty in 17[01] slots")
         self.assertEqual(sorted(self.slots(1)), [1, 2])
-        self.assertEqual(queue.size().messages, 0)      # this client has the old map
+        self.assertEqual(queue.size().messages, 0)  # this client has the old map
         self.assertGreater(queue.enqueue("new"), last_id)
-        self.assertGreater(queue.dequeue(lease_s=600).delivery & COUNTER_MASK,
-                           old.delivery & COUNTER_MASK)
+        self.assertGreater(
+            queue.dequeue(lease_s=600).delivery & COUNTER_MASK, old.delivery & COUNTER_MASK
+        )
         self.assertGreater(self.client.kv_put("on3", "v"), version)
         self.assertEqual(old.ack(), Outcome.STALE)
         self.assertEqual([name for name, _ in self.client.queues()], ["on1", "on2", "on3"])
@@ -105,18 +114,21 @@ class LossTest(LossCase):
         self.fails(1, "shard 3, which was given up", "shards", "sync", stray)
         for words in (["sync"], ["rebalance"], ["move", "on3", "--to", 1], ["remove", 2]):
             self.fails(1, "shard 3, which was given up", "shards", *words, shard=3)
-        self.assertEqual(shards.where(self.new_client(), [b"%d" % each for each in range(3_000)]),
-                         before)
+        self.assertEqual(
+            shards.where(self.new_client(), [b"%d" % each for each in range(3_000)]), before
+        )
         self.succeeds("shards", "remove", 2)
         self.assertEqual(self.slots(1), {1: 1_024})
 
     def test_the_target_of_a_move_and_another_shard_are_lost_together(self):
         self.clusters[2].kill()
-        self.operator._perform(Command(moves.encode_pack(set_of([slot_of(b"on1")]), 3, 0, 1 << 20),
-                                       lambda *_: None))
+        self.operator._perform(
+            Command(moves.encode_pack(set_of([slot_of(b"on1")]), 3, 0, 1 << 20), lambda *_: None)
+        )
         self.clusters[1].kill()
-        self.fails(4, "needs shard 2.*remove 2,3 --accept-loss", "shards", "remove", 3,
-                   "--accept-loss")
+        self.fails(
+            4, "needs shard 2.*remove 2,3 --accept-loss", "shards", "remove", 3, "--accept-loss"
+        )
         self.assertIn("shard 1 takes back 1 slot", printed := self.give_up("2,3", shard=1))
         self.assertIn("messages may be delivered again", printed)
         self.assertEqual(self.new_client().queue("on1").dequeue().text, "first")
@@ -171,15 +183,16 @@ class LossTest(LossCase):
         with clusters_of(1, 2) as (fourth,):
             self.succeeds("shards", "add", fourth.addresses[0])
             fourth.nodes[0].kill()
-            self.fails(1, f"still answers at {fourth.addresses[1]}", "shards", "remove", 4,
-                       "--accept-loss")
+            self.fails(
+                1, f"still answers at {fourth.addresses[1]}", "shards", "remove", 4, "--accept-loss"
+            )
 
     def test_another_shard_is_restored(self):
         path = self.backup(2)
         self.clusters[2].kill()
         self.give_up(3, self.restore(2, path), shard=1)
         self.assertEqual(self.succeeds("peek", "-q", "on2"), "first\n")
-        address = self.restore(2, path)     # whose map has not heard of the loss
+        address = self.restore(2, path)  # whose map has not heard of the loss
         self.assertIn("starts empty", self.succeeds("shards", "sync", address, "--accept-loss"))
         self.assertEqual(self.succeeds("peek", "-q", "on2"), "first\n")
         self.assertEqual(sum(self.slots(2).values()), 1_024)
@@ -195,8 +208,9 @@ class TokenTest(LossCase):
         """Return those of these shards that accept the token."""
         found = []
         for number in numbers:
-            with Client(format_url(self.clusters[number - 1].addresses, read_url(url)[1]),
-                        WAIT_S) as client:
+            with Client(
+                format_url(self.clusters[number - 1].addresses, read_url(url)[1]), WAIT_S
+            ) as client:
                 try:
                     client.status(self.clusters[number - 1].addresses[0])
                     found.append(number)
@@ -214,8 +228,9 @@ class TokenTest(LossCase):
         self.clusters[1].start(WAIT_S)
 
         self.give_up(1, shard=3)
-        self.assertEqual([self.valid_on(url, 2, 3) for url in (kept, late, revoked)],
-                         [[2, 3], [2, 3], []])
+        self.assertEqual(
+            [self.valid_on(url, 2, 3) for url in (kept, late, revoked)], [[2, 3], [2, 3], []]
+        )
         operator = self.new_client(3)
         new = operator.create_token("new", prefix="on")
         self.assertTrue(operator.revoke_token("kept"))
@@ -244,8 +259,12 @@ class TokenTest(LossCase):
     def test_a_token_is_revoked_while_shard_1_is_down(self):
         url = self.client.create_token("leaked")
         self.clusters[0].kill()
-        self.assertRaisesRegex(NoAnswerError, "revoked only on the shards that answer",
-                               self.new_client(2, 2.0).revoke_token, "leaked")
+        self.assertRaisesRegex(
+            NoAnswerError,
+            "revoked only on the shards that answer",
+            self.new_client(2, 2.0).revoke_token,
+            "leaked",
+        )
         self.clusters[0].start(WAIT_S)
         self.assertEqual(self.valid_on(url, 1, 2, 3), [1])
         self.succeeds("shards", "sync", *self.secret)

@@ -1,6 +1,6 @@
 """Shards that are down, restored, removed or secured, and `raftnet cluster --shards`.
 
-    python3 -m unittest tests.sharding.long_outages
+python3 -m unittest tests.sharding.long_outages
 """
 
 import json
@@ -52,13 +52,23 @@ class DownTest(StoreCase):
             self.assertEqual((done.returncode, done.stdout[:8]), (1, f"shard {down}:"), done.stdout)
             self.succeeds("shards", "move", f"on{up[0]}", "--to", up[1], shard=2)
             self.succeeds("shards", "move", f"on{up[0]}", "--to", up[0], shard=2)
-            self.fails(4, f"needs shard {down}", "--timeout=2", "shards", "move", "on2",
-                       "--to", down, shard=2)
+            self.fails(
+                4,
+                f"needs shard {down}",
+                "--timeout=2",
+                "shards",
+                "move",
+                "on2",
+                "--to",
+                down,
+                shard=2,
+            )
             self.clusters[down - 1].start(WAIT_S)
         self.succeeds("shards", "sync")
         self.succeeds("why")
-        self.assertEqual([self.client.queue(f"on{each}").size().messages for each in (1, 2, 3)],
-                         [3, 5, 3])
+        self.assertEqual(
+            [self.client.queue(f"on{each}").size().messages for each in (1, 2, 3)], [3, 5, 3]
+        )
 
     def test_dead_letters_can_be_moved_while_their_original_queue_is_down(self):
         self.put(2, "old")
@@ -113,16 +123,19 @@ class DownTest(StoreCase):
         address = self.restore(2, path)
         for words in (["kv", "get", "stays"], ["dequeue", "-q", "on2"]):
             self.fails(4, "restored", "--timeout=1", *words, shard=2)
-        self.assertIn("restored from a backup",
-                      launch.mqclient(self.clusters[1].addresses, "why").stdout)
+        self.assertIn(
+            "restored from a backup", launch.mqclient(self.clusters[1].addresses, "why").stdout
+        )
         self.fails(1, "deletes its outdated copy.*--accept-loss", "shards", "sync", address)
         self.fails(4, "restored", "--timeout=1", "kv", "get", "stays", shard=2)
-        self.assertIn("starts empty in 1 slot",
-                      self.succeeds("shards", "sync", address, "--accept-loss"))
+        self.assertIn(
+            "starts empty in 1 slot", self.succeeds("shards", "sync", address, "--accept-loss")
+        )
         client = self.new_client(3)
         self.assertEqual(client.kv_get("stays").text, "kept")
-        self.assertEqual([each.text for each in client.queue("on2").dequeue_many(9)],
-                         ["first", "second"])
+        self.assertEqual(
+            [each.text for each in client.queue("on2").dequeue_many(9)], ["first", "second"]
+        )
         self.assertEqual(client.queue("on3").size().messages, 0)
         client.queue("on3").enqueue("new")
         leased = client.queue("on3").dequeue(lease_s=600)
@@ -156,15 +169,18 @@ class SecretTest(StoreCase):
         secret = "--secret", secret_file()
         self.put(2, "jobs")
         self.client.create_token("gone")
-        url = self.client.token_url("gone").replace(self.clusters[0].addresses[0],
-                                                    self.clusters[1].addresses[0])
+        url = self.client.token_url("gone").replace(
+            self.clusters[0].addresses[0], self.clusters[1].addresses[0]
+        )
         self.clusters[1].kill()
         self.fails(1, "shard 2 was not updated", "token", "revoke", "gone", *secret)
         self.clusters[1].start(WAIT_S)
         with Client(url, WAIT_S) as client:
             client.queue("jobs").enqueue("still allowed")
-        self.assertIn("shard 2: its tokens are out of date",
-                      launch.mqclient(self.clusters[0].addresses, "why", *secret).stdout)
+        self.assertIn(
+            "shard 2: its tokens are out of date",
+            launch.mqclient(self.clusters[0].addresses, "why", *secret).stdout,
+        )
         self.succeeds("shards", "sync", *secret)
         with Client(url, WAIT_S) as client, self.assertRaises(RefusedError) as raised:
             client.queue("jobs").enqueue("refused")
@@ -176,31 +192,52 @@ class LocalStoreTest(unittest.TestCase):
         self.enterContext(forks.none())
 
     def test_a_restart_keeps_the_map_and_the_data(self):
-        port = next(first for first in free_ports(50) if not any(
-            port_is_taken(f"{HOST}:{each}") or not reserve_port(each)
-            for each in range(first + 1, first + 9)))
+        port = next(
+            first
+            for first in free_ports(50)
+            if not any(
+                port_is_taken(f"{HOST}:{each}") or not reserve_port(each)
+                for each in range(first + 1, first + 9)
+            )
+        )
         folder = self.enterContext(tempfile.TemporaryDirectory())
         first, names = SimpleNamespace(addresses=[f"{HOST}:{port}"]), list("abcdefgh")
         seen = []
         for is_new in (True, False):
             began = time.monotonic()
             with subprocess.Popen(
-                    [sys.executable, f"{ROOT}/tools/localcluster.py", "--shards=3", "--no-web",
-                     f"--port={port}", f"--data={folder}"], stdout=subprocess.PIPE,
-                    stderr=subprocess.STDOUT, text=True) as process:
+                [
+                    sys.executable,
+                    f"{ROOT}/tools/localcluster.py",
+                    "--shards=3",
+                    "--no-web",
+                    f"--port={port}",
+                    f"--data={folder}",
+                ],
+                stdout=subprocess.PIPE,
+                stderr=subprocess.STDOUT,
+                text=True,
+            ) as process:
                 try:
                     next(line for line in process.stdout if "raftnet: ready" in line)
-                    timelimits.at_most("raftnet cluster --shards 3 is ready",
-                                       time.monotonic() - began, 15, "s")
+                    timelimits.at_most(
+                        "raftnet cluster --shards 3 is ready", time.monotonic() - began, 15, "s"
+                    )
                     with Client(first.addresses, WAIT_S) as client:
                         if is_new:
-                            self.assertEqual(sorted(row["slots"] for row in shards.table(client)),
-                                             [341, 341, 342])
+                            self.assertEqual(
+                                sorted(row["slots"] for row in shards.table(client)),
+                                [341, 341, 342],
+                            )
                             for name in names:
                                 client.kv_put(name, name)
                             shards.move(client, [b"a", b"b", b"c"], 3)
-                        seen.append((shards.where(client, [b"%d" % n for n in range(5_000)]),
-                                     list(client.kv_list())))
+                        seen.append(
+                            (
+                                shards.where(client, [b"%d" % n for n in range(5_000)]),
+                                list(client.kv_list()),
+                            )
+                        )
                 finally:
                     process.send_signal(signal.SIGTERM)
                     process.communicate(timeout=WAIT_S)
@@ -209,9 +246,20 @@ class LocalStoreTest(unittest.TestCase):
         self.assertEqual(len(seen[0][1]), len(names))
 
     def test_the_benchmark_gives_each_shard_a_load(self):
-        found = json.loads(subprocess.check_output(
-            [sys.executable, f"{ROOT}/tools/bench.py", "--local=1", "--shards=2", "--runs=1",
-             "--seconds=1", "--warmup=0"], timeout=WAIT_S))
+        found = json.loads(
+            subprocess.check_output(
+                [
+                    sys.executable,
+                    f"{ROOT}/tools/bench.py",
+                    "--local=1",
+                    "--shards=2",
+                    "--runs=1",
+                    "--seconds=1",
+                    "--warmup=0",
+                ],
+                timeout=WAIT_S,
+            )
+        )
         for name in ("ops_per_s", "leader_cpu_us_per_op", "cpu_ratios"):
             self.assertEqual([figure > 0 for figure in found[name]], [True, True])
 

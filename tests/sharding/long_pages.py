@@ -1,6 +1,6 @@
 """A move of a backlog that the snapshot of its shard refers to.
 
-    python3 -m unittest tests.sharding.long_pages
+python3 -m unittest tests.sharding.long_pages
 """
 
 import unittest
@@ -23,8 +23,8 @@ class MoveTest(PagedCase):
         source = self.start(self.new_cluster(1))
         self.save("jobs", source)
         source.kill()
-        self.cluster.start(LIMIT_S)     # now it knows the bodies only through its snapshot
-        target, = self.new_cluster(1).start(LIMIT_S).nodes
+        self.cluster.start(LIMIT_S)  # now it knows the bodies only through its snapshot
+        (target,) = self.new_cluster(1).start(LIMIT_S).nodes
         shards.add(self.client, [target.address])
         self.assertEqual(shards.move(self.client, [b"jobs"], 2), [])
         self.assertEqual(shards.where(self.client, [b"jobs"]), [2])
@@ -35,8 +35,11 @@ class MoveTest(PagedCase):
         for node in (source, target):
             node.kill()
             node.start().wait_ready(LIMIT_S)
-        wait_until(lambda: not find_paged(source, *bodies("jobs", BATCH, BATCH + 1)), LIMIT_S,
-                   "the source frees the pages")
+        wait_until(
+            lambda: not find_paged(source, *bodies("jobs", BATCH, BATCH + 1)),
+            LIMIT_S,
+            "the source frees the pages",
+        )
         self.assert_drains("jobs", 0, 2 * BATCH)
         self.assert_drains("ballast", 0, 2 * BATCH)
 

@@ -1,6 +1,6 @@
 """The pauses of moves, and the cost and capacity of shards. `.ci/measure shards` runs this.
 
-    python3 -m unittest tests.sharding.long_speed
+python3 -m unittest tests.sharding.long_speed
 """
 
 import contextlib
@@ -100,8 +100,10 @@ class PauseTest(StoreCase):
 class StoreTest(unittest.TestCase):
     def test_rebalancing_a_million_keys_causes_no_election(self):
         stays = next(key for key in map(str, itertools.count()) if slot_of(key.encode()) == 0)
-        with (clusters_of(3, 3, arguments=()) as clusters,
-              Client(clusters[0].endpoint, WAIT_S) as client):
+        with (
+            clusters_of(3, 3, arguments=()) as clusters,
+            Client(clusters[0].endpoint, WAIT_S) as client,
+        ):
             put_all(client, (f"user:{number}" for number in range(1_000_000)))
             terms, began = self.terms(clusters), time.monotonic()
             with probing(clusters[0], stays) as (prober,):
@@ -112,34 +114,49 @@ class StoreTest(unittest.TestCase):
             self.assertEqual(sum(1 for _ in client.kv_list("user:")), 1_000_000)
 
     def terms(self, clusters):
-        return sum(max(status.term for status in cluster.statuses().values())
-                   for cluster in clusters)
+        return sum(
+            max(status.term for status in cluster.statuses().values()) for cluster in clusters
+        )
 
     def test_memory_adds_up(self):
         one, three = map(self.keys_until_full, (1, 3))
-        timelimits.at_least(f"three shards of 200M accept {three:,} keys, and one {one:,}",
-                            three / one, 2.5, "times")
+        timelimits.at_least(
+            f"three shards of 200M accept {three:,} keys, and one {one:,}",
+            three / one,
+            2.5,
+            "times",
+        )
 
     def keys_until_full(self, count):
         """Return how many keys of 1,000 bytes a store takes until any shard refuses one."""
-        with (clusters_of(count, arguments=("--memory", "200M")) as clusters,
-              Client(clusters[0].endpoint, WAIT_S) as client):
+        with (
+            clusters_of(count, arguments=("--memory", "200M")) as clusters,
+            Client(clusters[0].endpoint, WAIT_S) as client,
+        ):
             if count > 1:
                 form_store(clusters)
             for root in itertools.count():
                 try:
-                    client.execute([{"put": f"user:{root}/{each}", "value": VALUE * 10}
-                                    for each in range(50)])
+                    client.execute(
+                        [{"put": f"user:{root}/{each}", "value": VALUE * 10} for each in range(50)]
+                    )
                 except RefusedError as error:
                     self.assertEqual(error.code, ErrorCode.FULL)
                     return 50 * root
 
     def test_cpu_per_operation(self):
-        found = json.loads(subprocess.check_output(
-            [sys.executable, f"{ROOT}/tools/bench.py", "--local=3", "--shards=3", "--runs=5"]))
-        timelimits.at_most(f"a leader's CPU time per enqueue, {found['leader_cpu_us_per_op']} us, "
-                           f"beside {found['single_leader_cpu_us_per_op']} us",
-                           max(found["cpu_ratios"]), 1.2, "times")
+        found = json.loads(
+            subprocess.check_output(
+                [sys.executable, f"{ROOT}/tools/bench.py", "--local=3", "--shards=3", "--runs=5"]
+            )
+        )
+        timelimits.at_most(
+            f"a leader's CPU time per enqueue, {found['leader_cpu_us_per_op']} us, "
+            f"beside {found['single_leader_cpu_us_per_op']} us",
+            max(found["cpu_ratios"]),
+            1.2,
+            "times",
+        )
 
     def test_cpu_of_a_client(self):
         for title, (plain, sharded) in costs.compare(costs.cpu_s, 10, 200).items():
@@ -155,13 +172,16 @@ class StoreTest(unittest.TestCase):
                 shards.add(client, other.addresses)
                 shards.move(client, [b"another name"], 2)
             for title, count in self.bytecodes(cluster).items():
-                timelimits.at_most(f"the leader's bytecodes, sharded: {title}",
-                                   count / before[title], 1.1, "times")
+                timelimits.at_most(
+                    f"the leader's bytecodes, sharded: {title}", count / before[title], 1.1, "times"
+                )
 
     def bytecodes(self, cluster):
-        return {series.title: max(node["count"]
-                                  for node in countruns._run_series(cluster, series)[0])
-                for series in countruns.SERIES if series.work == "enq"}
+        return {
+            series.title: max(node["count"] for node in countruns._run_series(cluster, series)[0])
+            for series in countruns.SERIES
+            if series.work == "enq"
+        }
 
 
 if __name__ == "__main__":

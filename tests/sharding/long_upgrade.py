@@ -1,6 +1,6 @@
 """A rolling upgrade from 5a991f6 to a sharded store. `.ci/measure releases` runs it.
 
-    python3 -m unittest tests.sharding.long_upgrade
+python3 -m unittest tests.sharding.long_upgrade
 """
 
 import contextlib
@@ -37,11 +37,14 @@ class UpgradeTest(StoreCase):
     @contextlib.contextmanager
     def web(self, root):
         """Run a web process of that program, and yield a function that enqueues with a key."""
+
         def enqueue(key):
-            request = urllib.request.Request(f"http://{web.address}/queues/once", key.encode(),
-                                             {"Idempotency-Key": key})
+            request = urllib.request.Request(
+                f"http://{web.address}/queues/once", key.encode(), {"Idempotency-Key": key}
+            )
             with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(
-                    request, timeout=WAIT_S) as response:
+                request, timeout=WAIT_S
+            ) as response:
                 return response.read()
 
         with launch.Web(self.clusters[0], root=root).start() as web:
@@ -52,13 +55,18 @@ class UpgradeTest(StoreCase):
         with self.web(self.old) as enqueue:
             answer = enqueue("old")
         history, stop = History(), threading.Event()
-        workers = [Worker(number, first.addresses, history, stop, number, rest_s=0.005)
-                   for number in range(4)]
+        workers = [
+            Worker(number, first.addresses, history, stop, number, rest_s=0.005)
+            for number in range(4)
+        ]
 
         def wait_for_load():
             target = len(history.enqueues) + 50
-            wait_until(lambda: stop.is_set() or len(history.enqueues) >= target, WAIT_S,
-                       "the clients get replies")
+            wait_until(
+                lambda: stop.is_set() or len(history.enqueues) >= target,
+                WAIT_S,
+                "the clients get replies",
+            )
 
         with contextlib.ExitStack() as stack:
             for worker in workers:
@@ -69,8 +77,11 @@ class UpgradeTest(StoreCase):
                 self.assertEqual(node.interrupt(WAIT_S), 0)
                 node.start().wait_ready(WAIT_S)
                 wait_for_load()
-            wait_until(lambda: first.leader(WAIT_S).status().state_version == STATE_VERSION,
-                       WAIT_S, "the cluster raises its state version")
+            wait_until(
+                lambda: first.leader(WAIT_S).status().state_version == STATE_VERSION,
+                WAIT_S,
+                "the cluster raises its state version",
+            )
             self.assertEqual(self.succeeds("shards", "add", second.addresses[0]), "2\n")
             with self.web(ROOT) as enqueue:
                 self.assertEqual(enqueue("old"), answer)
@@ -88,11 +99,15 @@ class UpgradeTest(StoreCase):
     def check_the_released_client(self):
         self.succeeds("enqueue", "-q", "stays", "-", given="1\n2\n", root=self.old)
         self.succeeds("kv", "put", "stays", "v", root=self.old)
-        self.assertEqual(self.succeeds("dequeue", "-q", "stays", "-n", 2, root=self.old),
-                         "1\n2\n")
-        for words in (["enqueue", "-q", "moved", "x"], ["dequeue", "-q", "moved"],
-                      ["size", "-q", "moved"], ["kv", "put", "moved", "v"], ["kv", "list"],
-                      ["queues"]):
+        self.assertEqual(self.succeeds("dequeue", "-q", "stays", "-n", 2, root=self.old), "1\n2\n")
+        for words in (
+            ["enqueue", "-q", "moved", "x"],
+            ["dequeue", "-q", "moved"],
+            ["size", "-q", "moved"],
+            ["kv", "put", "moved", "v"],
+            ["kv", "list"],
+            ["queues"],
+        ):
             self.fails(1, "upgrade raftnet on this client", *words, root=self.old)
         self.assertEqual(self.client.queue("moved").size().messages, 0)
 

@@ -11,7 +11,7 @@ import time
 from pathlib import Path
 
 HEALTHY_VARIABLE = "RAFTNET_TESTS_HEALTHY"
-EXIT = "exit"           # the beginning of a message that ends its worker
+EXIT = "exit"  # the beginning of a message that ends its worker
 JOB_S = 2.0
 LEASE_S = 6.0
 

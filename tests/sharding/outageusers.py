@@ -23,8 +23,8 @@ from tests.web.sqs.signing import Peer
 from tools.processes import die_with_parent
 
 SHARDS = (1, 2, 3)
-CALL_S = 15.0           # shorter than an outage, so a call that waits for the wrong shard fails
-BACKLOG = 1_000         # more than a pool finishes
+CALL_S = 15.0  # shorter than an outage, so a call that waits for the wrong shard fails
+BACKLOG = 1_000  # more than a pool finishes
 _PAUSE_S = 4.0
 
 
@@ -35,7 +35,7 @@ class User(LoadThread):
     def __init__(self, program, given, shard, away, loop):
         super().__init__(f"{program.__name__} on shard {shard}")
         self.shard, self.failures = shard, []
-        self.stepped_at = 0.0       # when its newest complete step began
+        self.stepped_at = 0.0  # when its newest complete step began
         self._program, self._given, self._away, self._loop = program, given, away, loop
 
     def work(self):
@@ -43,7 +43,7 @@ class User(LoadThread):
             try:
                 if inspect.iscoroutine(running := self._program(self, self._given)):
                     asyncio.run_coroutine_threadsafe(running, self._loop).result()
-            except Exception:       # noqa: BLE001  # the test reports it
+            except Exception:  # noqa: BLE001  # the test reports it
                 if self.shard not in self._away:
                     self.failures.append(f"{self.name}: {traceback.format_exc()}")
                 self._stop_event.wait(_PAUSE_S)
@@ -88,8 +88,9 @@ async def use_async_client(client, name):
     queue = client.queue(name)
     sent = await queue.enqueue("m")
     (message,) = await queue.lease(600, 9)
-    expect((message.id, await message.ack(), (await queue.size()).messages),
-           (sent, Outcome.DONE, 0))
+    expect(
+        (message.id, await message.ack(), (await queue.size()).messages), (sent, Outcome.DONE, 0)
+    )
 
 
 def use_http(peer, name):
@@ -97,8 +98,10 @@ def use_http(peer, name):
     headers = token | {"Idempotency-Key": uuid.uuid4().hex}
     first, again = (peer.plain("POST", path, "m", **headers) for _ in range(2))
     expect((first.status, again.status, again.body), (201, 201, first.body))
-    taken = [peer.plain("POST", f"{path}/take", **token, **{"Idempotency-Key": uuid.uuid4().hex})
-             for _ in range(2)]
+    taken = [
+        peer.plain("POST", f"{path}/take", **token, **{"Idempotency-Key": uuid.uuid4().hex})
+        for _ in range(2)
+    ]
     expect([(each.status, each.body) for each in taken], [(200, b"m"), (204, b"")])
 
 
@@ -158,8 +161,10 @@ def consume(user, shared):
         for _ in user.steps():
             texts = [uuid.uuid4().hex for _ in range(3)]
             queue.enqueue_batch(texts)
-            expect([(each.text, each.deliveries) for each in itertools.islice(messages, 3)],
-                   [(text, 1) for text in texts])
+            expect(
+                [(each.text, each.deliveries) for each in itertools.islice(messages, 3)],
+                [(text, 1) for text in texts],
+            )
 
 
 async def async_consume(user, shared):
@@ -217,9 +222,18 @@ class Pool:
             case.operator.queue(name).enqueue_many(map(str, range(BACKLOG)))
         with self._output.open("w") as output, self._log.open("w") as log:
             self.process = launch.start(
-                case, [], "work", f"tests.sharding.outagejobs:{function}", "--quiet", *options,
-                *(f"--queue={name}" for name in self.queues.values()), stdout=output, stderr=log,
-                env=os.environ | environment | {"RAFTNET_URL": url}, preexec_fn=die_with_parent)
+                case,
+                [],
+                "work",
+                f"tests.sharding.outagejobs:{function}",
+                "--quiet",
+                *options,
+                *(f"--queue={name}" for name in self.queues.values()),
+                stdout=output,
+                stderr=log,
+                env=os.environ | environment | {"RAFTNET_URL": url},
+                preexec_fn=die_with_parent,
+            )
         self._read_bytes, self._jobs = 0, {shard: [] for shard in SHARDS}
 
     def log(self):
@@ -229,7 +243,7 @@ class Pool:
         """Return the text, process id and time of each job of this shard that has started."""
         assert self.process.poll() in (None, 0), self.log()
         if self._output.stat().st_size > self._read_bytes:
-            for line in self._output.read_bytes()[self._read_bytes:].split(b"\n")[:-1]:
+            for line in self._output.read_bytes()[self._read_bytes :].split(b"\n")[:-1]:
                 queue, *job = json.loads(line)
                 self._jobs[int(queue[len("app")])].append(job)
                 self._read_bytes += len(line) + 1

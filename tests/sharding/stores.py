@@ -10,15 +10,19 @@ from tests.support import launch
 from tests.support.steadyleader import STEADY_LEADER
 from tools.processes import LocalCluster
 
-WAIT_S = 120.0          # only a guard against hanging
+WAIT_S = 120.0  # only a guard against hanging
 
 
 @contextlib.contextmanager
 def clusters_of(count, nodes=1, arguments=STEADY_LEADER, **options):
     """Start separate clusters."""
     with contextlib.ExitStack() as stack:
-        clusters = [stack.enter_context(LocalCluster(nodes, arguments=arguments, status_s=WAIT_S,
-                                                     **options)) for _ in range(count)]
+        clusters = [
+            stack.enter_context(
+                LocalCluster(nodes, arguments=arguments, status_s=WAIT_S, **options)
+            )
+            for _ in range(count)
+        ]
         for node in (node for cluster in clusters for node in cluster.nodes):
             node.start()
         yield [cluster.start(WAIT_S) for cluster in clusters]

@@ -55,8 +55,14 @@ class AcrossAMoveTest(StoreCase):
             self.client.kv_put("b/key", "after")
             gone, listed = watching.take(WAIT_S), watching.take(WAIT_S)
         self.assertEqual((gone.type, listed.text), ("gone", "after"))
-        self.assertEqual([(message.id, int(message.text)) for piece in self.client.queue(
-            "b").dequeue_pieces() for message in piece], list(zip(ids, range(6_000), strict=True)))
+        self.assertEqual(
+            [
+                (message.id, int(message.text))
+                for piece in self.client.queue("b").dequeue_pieces()
+                for message in piece
+            ],
+            list(zip(ids, range(6_000), strict=True)),
+        )
 
     def test_asyncio(self):
         async def run():
@@ -77,6 +83,7 @@ class AcrossAMoveTest(StoreCase):
                 self.assertEqual([event.type for event in events], ["gone", "put"])
                 self.assertEqual((await waiting).text, "3")
                 watching.close()
+
         asyncio.run(run())
 
     @only_thorough
@@ -94,10 +101,13 @@ class AcrossAMoveTest(StoreCase):
     def test_an_interrupted_enqueue_of_lines_is_resumed_at_the_new_owner(self):
         self.put(2, "e")
         lines, (node,) = [f"{number}\n" for number in range(3_000)], self.clusters[1].nodes
-        with subprocess.Popen(launch.command(self.clusters[0].addresses, "--timeout=2", "enqueue",
-                                             "-q", "e", "-"),
-                              stdin=subprocess.PIPE, stdout=subprocess.PIPE,
-                              stderr=subprocess.PIPE, text=True) as process:
+        with subprocess.Popen(
+            launch.command(self.clusters[0].addresses, "--timeout=2", "enqueue", "-q", "e", "-"),
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+            text=True,
+        ) as process:
             process.stdin.write(lines[0])
             process.stdin.flush()
             process.stdout.readline()
@@ -126,15 +136,18 @@ class SeveralShardsTest(StoreCase):
         self.assertEqual((more, [key.decode() for key, *_ in page]), (True, names[5:12]))
         self.assertEqual([name for name, _ in client.queues() if name in names], names)
         leased = [client.queue(name).dequeue(lease_s=600) for name in names]
-        self.assertEqual(self.new_client(2).ack([*leased, leased[0]]),
-                         [Outcome.DONE] * 40 + [Outcome.STALE])
+        self.assertEqual(
+            self.new_client(2).ack([*leased, leased[0]]), [Outcome.DONE] * 40 + [Outcome.STALE]
+        )
 
     def test_what_needs_one_shard_says_how_to_get_it(self):
         first, second = self.names_apart("t")
         steps = [{"enqueue": first, "messages": ["m"]}, {"put": second, "value": "v"}]
-        for call in (lambda: self.client.execute(steps),
-                     lambda: self.client.queue(first).subscribe(second),
-                     lambda: self.client.queue(first).configure(dead_letter=second)):
+        for call in (
+            lambda: self.client.execute(steps),
+            lambda: self.client.queue(first).subscribe(second),
+            lambda: self.client.queue(first).configure(dead_letter=second),
+        ):
             with self.assertRaisesRegex(RefusedError, "is on shard . and .* on shard") as raised:
                 call()
         self.assertEqual(self.client.queue(first).size().messages, 0)
@@ -142,8 +155,15 @@ class SeveralShardsTest(StoreCase):
         self.client.execute(steps)
         self.client.queue(first).configure(dead_letter=second)
         target = self.where(first) % 3 + 1
-        self.fails(1, f"linked.*shards move {first} {second} --to {target}",
-                   "shards", "move", first, "--to", target)
+        self.fails(
+            1,
+            f"linked.*shards move {first} {second} --to {target}",
+            "shards",
+            "move",
+            first,
+            "--to",
+            target,
+        )
 
     def names_apart(self, prefix):
         first, *others = (f"{prefix}{number}" for number in range(20))
@@ -151,8 +171,10 @@ class SeveralShardsTest(StoreCase):
 
     def test_what_is_not_routed(self):
         name = next(name for name in self.names_apart("u") if self.where(name) != 1)
-        for call in (lambda: self.client.kv_get(name, local=self.clusters[0].addresses[0]),
-                     lambda: self.client.watch(prefix="u").take(WAIT_S)):
+        for call in (
+            lambda: self.client.kv_get(name, local=self.clusters[0].addresses[0]),
+            lambda: self.client.watch(prefix="u").take(WAIT_S),
+        ):
             with self.assertRaises(RefusedError) as raised:
                 call()
             self.assertEqual(raised.exception.code, ErrorCode.MOVED)
@@ -172,24 +194,41 @@ class SeveralShardsTest(StoreCase):
 class CommandsTest(StoreCase):
     def test_table_and_why(self):
         rows = json.loads(self.succeeds("shards", "--json", shard=3))["shards"]
-        self.assertEqual([(row["number"], row["addresses"], row["leader"], row["moving"])
-                          for row in rows],
-                         [(number, cluster.addresses, cluster.addresses[0], 0)
-                          for number, cluster in enumerate(self.clusters, 1)])
+        self.assertEqual(
+            [(row["number"], row["addresses"], row["leader"], row["moving"]) for row in rows],
+            [
+                (number, cluster.addresses, cluster.addresses[0], 0)
+                for number, cluster in enumerate(self.clusters, 1)
+            ],
+        )
         self.assertEqual(sum(row["slots"] for row in rows), 1_024)
-        self.assertEqual(re.findall(r"(?m)^shard (\d): all is well", self.succeeds("why")),
-                         list("123"))
+        self.assertEqual(
+            re.findall(r"(?m)^shard (\d): all is well", self.succeeds("why")), list("123")
+        )
 
     def test_refusals(self):
         self.client.queue("large").enqueue_batch([bytes(1_000)] * 10)
-        self.fails(1, "large .* the limit is 2K.*--max-size", "shards", "move", "large",
-                   "--to", self.where("large") % 3 + 1, "--max-size", "2K")
+        self.fails(
+            1,
+            "large .* the limit is 2K.*--max-size",
+            "shards",
+            "move",
+            "large",
+            "--to",
+            self.where("large") % 3 + 1,
+            "--max-size",
+            "2K",
+        )
         self.fails(1, "there is no shard 4", "shards", "move", "x", "--to", 4)
         self.fails(1, "shard 1 cannot be removed", "shards", "remove", 1)
         self.fails(1, "original cluster", "shards", "add", self.clusters[0].addresses[0])
         self.assertEqual(self.succeeds("shards", "add", self.clusters[1].addresses[0]), "2\n")
-        self.assertEqual(launch.mqclient(self.clusters[0].addresses, "shards", "move", "x", "--to",
-                                         0).returncode, 2)
+        self.assertEqual(
+            launch.mqclient(
+                self.clusters[0].addresses, "shards", "move", "x", "--to", 0
+            ).returncode,
+            2,
+        )
         self.fails(2, "255 bytes", "shards", "where", "x" * 256)
 
 

@@ -27,8 +27,11 @@ class FindingsTest(unittest.TestCase):
 
     def why(self):
         status, findings = self.run_json("why")
-        return status, [(each["shard"], each["kind"]) for each in findings
-                        if each["kind"] != "tolerates_nothing"]
+        return status, [
+            (each["shard"], each["kind"])
+            for each in findings
+            if each["kind"] != "tolerates_nothing"
+        ]
 
     def start_web(self, *servers):
         """Return a function that makes a GET request."""
@@ -38,20 +41,28 @@ class FindingsTest(unittest.TestCase):
 
     def check_web(self, get, kinds):
         """The web process shows shard 2, which is listed first."""
-        for query, cluster, kind in (("", self.second, kinds[1]),
-                                     ("?shard=1", self.first, kinds[0])):
+        for query, cluster, kind in (
+            ("", self.second, kinds[1]),
+            ("?shard=1", self.first, kinds[0]),
+        ):
             report = get(f"/status{query}").json
-            self.assertEqual((report["findings"][0]["kind"], report["error"],
-                              [node["address"] for node in report["nodes"]]),
-                             (kind, None, cluster.addresses))
+            self.assertEqual(
+                (
+                    report["findings"][0]["kind"],
+                    report["error"],
+                    [node["address"] for node in report["nodes"]],
+                ),
+                (kind, None, cluster.addresses),
+            )
         self.assertEqual(get("/healthz").status, 200)
         self.assertRegex(get("/metrics").body, b"\nraftnet_clusters [01]\n")
 
     def test_a_list_of_two_shards(self):
         self.assertEqual(self.why(), (0, [(1, "all_well"), (2, "all_well")]))
         status, found = self.run_json("status")
-        self.assertEqual((status, found["error"], [node["shard"] for node in found["nodes"]]),
-                         (0, None, [2, 1]))
+        self.assertEqual(
+            (status, found["error"], [node["shard"] for node in found["nodes"]]), (0, None, [2, 1])
+        )
         self.check_web(self.start_web(*self.both), ["all_well", "all_well"])
 
     def test_a_backlog_of_any_shard_comes_first(self):
@@ -60,8 +71,11 @@ class FindingsTest(unittest.TestCase):
             fill_with_held_calls(client, max_messages=10)
         self.assertEqual(self.why(), (0, [(2, "held_calls"), (1, "all_well"), (2, "all_well")]))
         get = self.start_web(*self.first.addresses)
-        wait_until(lambda: get("/status?shard=2").json["findings"][0]["kind"] == "held_calls",
-                   WAIT_S, "the web process reports the queue")
+        wait_until(
+            lambda: get("/status?shard=2").json["findings"][0]["kind"] == "held_calls",
+            WAIT_S,
+            "the web process reports the queue",
+        )
 
     def test_the_first_listed_shard_is_down_at_the_start(self):
         self.second.kill()
@@ -82,13 +96,14 @@ class FindingsTest(unittest.TestCase):
         self.second.nodes[0].arguments += ["--restore", path]
         self.second.start(WAIT_S)
         get = self.start_web(address)
-        self.assertEqual(get("/status?shard=1").status, 404)    # it may be a copy for a test
+        self.assertEqual(get("/status?shard=1").status, 404)  # it may be a copy for a test
         for kind, status, sample in (("shard_restored", 503, 1), ("all_well", 200, 0)):
             for each in (get, earlier):
                 self.assertEqual(each("/status").json["findings"][0]["kind"], kind)
                 self.assertEqual(each("/healthz").status, status)
-            self.assertIn(b'\nraftnet_shard_restored{shard="2"} %d\n' % sample,
-                          get("/metrics").body)
+            self.assertIn(
+                b'\nraftnet_shard_restored{shard="2"} %d\n' % sample, get("/metrics").body
+            )
             self.assertEqual(launch.mqclient([address], "shards", "sync").returncode, 0)
         self.assertEqual(earlier("/log").status, 200)
 

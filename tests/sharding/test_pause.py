@@ -23,8 +23,10 @@ class PauseTest(SqsCase, StoreCase):
     """Shard 1 has three nodes. `operator` is a blocking client, and `client` an asyncio one."""
 
     def setUp(self):
-        self.clusters = [*self.enterContext(clusters_of(1, 3, arguments=())),
-                         *self.enterContext(clusters_of(1))]
+        self.clusters = [
+            *self.enterContext(clusters_of(1, 3, arguments=())),
+            *self.enterContext(clusters_of(1)),
+        ]
         form_store(self.clusters)
         self.operator = self.new_client()
         self.queue = self.operator.queue("mail")
@@ -50,8 +52,9 @@ class PauseTest(SqsCase, StoreCase):
         self.assertEqual(await self.receive("mail"), [])
         self.succeeds(*WORK)
         found = self.queue.describe()
-        self.assertEqual((found.ready, found.leased, found.settings["paused"]),
-                         (before + 1, 0, True))
+        self.assertEqual(
+            (found.ready, found.leased, found.settings["paused"]), (before + 1, 0, True)
+        )
 
     async def test_it_lasts_through_a_failover_a_restart_and_a_move(self):
         first = self.clusters[0]
@@ -73,8 +76,12 @@ class PauseTest(SqsCase, StoreCase):
         StoreCase.put(self, 2, "mail")
         await self.assert_nothing_is_delivered()
 
-        await asyncio.to_thread(wait_until, lambda: self.queue.describe().waiting, WAIT_S,
-                                "the consumer waits on the new shard")
+        await asyncio.to_thread(
+            wait_until,
+            lambda: self.queue.describe().waiting,
+            WAIT_S,
+            "the consumer waits on the new shard",
+        )
         self.assertFalse(waiter.done())
         await self.client.queue("mail").unpause()
         self.assertEqual((await waiter).text, "first")

@@ -36,9 +36,19 @@ class RestoreTest(unittest.TestCase):
     """Shard 2 was restored. Each view is given by its row for slot 5."""
 
     def plan(self, first, restored, parcel=None):
-        views = {number: View(0, number, 0, 0, number == 2, False,
-                              THREE_SHARDS.with_rows([(5, *row)]), parcel if number == 1 else None)
-                 for number, row in ((1, first), (2, restored))}
+        views = {
+            number: View(
+                0,
+                number,
+                0,
+                0,
+                number == 2,
+                False,
+                THREE_SHARDS.with_rows([(5, *row)]),
+                parcel if number == 1 else None,
+            )
+            for number, row in ((1, first), (2, restored))
+        }
         newest = functools.reduce(ShardMap.merged, (view.map for view in views.values()))
         maps, losses = restoring.plan(views, newest)
         return maps[2].owners[5], maps[2].epochs[5], losses
@@ -47,8 +57,9 @@ class RestoreTest(unittest.TestCase):
         self.assertEqual(self.plan((2, 1), (2, 1)), (2, 3, []))
 
     def test_it_gave_the_slot_away(self):
-        self.assertEqual(self.plan((1, 2), (2, 1)),
-                         (1, 2, ["shard 2 deletes its outdated copy of 1 slot (5)"]))
+        self.assertEqual(
+            self.plan((1, 2), (2, 1)), (1, 2, ["shard 2 deletes its outdated copy of 1 slot (5)"])
+        )
 
     def test_it_received_the_slot(self):
         self.assertEqual(self.plan((2, 1), (1, 0)), (2, 3, ["shard 2 starts empty in 1 slot (5)"]))
@@ -65,19 +76,22 @@ def after(groups, staying, leaving=None, may_move=lambda *_: True):
 
 
 def slots_with(sizes, owner_of=lambda slot: 1):
-    return [Group(1 << slot, owner_of(slot), Load(sizes.get(slot, 0)))
-            for slot in reversed(range(SLOTS))]
+    return [
+        Group(1 << slot, owner_of(slot), Load(sizes.get(slot, 0)))
+        for slot in reversed(range(SLOTS))
+    ]
 
 
 def shares(groups, number):
     """Return a shard's slots, and its percentage of the data."""
     own = [group for group in groups if group.owner == number]
-    return (sum(group.slots.bit_count() for group in own),
-            100 * sum(group.load.size for group in own) / sum(group.load.size for group in groups))
+    return (
+        sum(group.slots.bit_count() for group in own),
+        100 * sum(group.load.size for group in own) / sum(group.load.size for group in groups),
+    )
 
 
 class MovePlanTest(unittest.TestCase):
-
     def test_slots_and_data_are_shared_and_then_nothing_moves(self):
         for seed, (count, shards) in enumerate(((20, 2), (300, 3), (1_024, 2), (100, 5))):
             chance, staying = random.Random(seed), list(range(1, shards + 1))
@@ -104,24 +118,29 @@ class MovePlanTest(unittest.TestCase):
         groups = [Group((1 << 600) - 1, 3, Load(1)), *slots_with({}, lambda slot: 3)[:424]]
         for full, counts in ((0, [424, 600, 0]), (1, [0, 1_024, 0])):
             found = after(groups, [1, 2], 3, lambda _, target, full=full: target != full)
-            self.assertEqual(sorted(shares(found, number)[0] for number in (1, 2, 3)),
-                             sorted(counts))
+            self.assertEqual(
+                sorted(shares(found, number)[0] for number in (1, 2, 3)), sorted(counts)
+            )
 
 
 class MoveRoomTest(unittest.TestCase):
-    space = moveroom.Space(1, 2, 16 * MIB, 50 * MIB, Room(0, 120 * MIB, 30 * MIB),
-                           Totals(9, 9, 9, 9, 9))
+    space = moveroom.Space(
+        1, 2, 16 * MIB, 50 * MIB, Room(0, 120 * MIB, 30 * MIB), Totals(9, 9, 9, 9, 9)
+    )
 
     def text(self, load, count=1):
-        return moveroom.text_of([self.space.problem(Group(1 << slot, 1, load, b"q" * 255))
-                                 for slot in range(count)])
+        return moveroom.text_of(
+            [self.space.problem(Group(1 << slot, 1, load, b"q" * 255)) for slot in range(count)]
+        )
 
     def test_a_higher_max_size_is_advised_only_if_it_helps(self):
         self.assertIn("raise --max-size to 23M", self.text(Load(20 * MIB)))
-        for load, reason in ((Load(51 * MIB), "shard 1 has the memory to pack only 50M"),
-                             (Load(20 * MIB, 61 * MIB), "shard 2 has 120M of free memory"),
-                             (Load(31 * MIB), "shard 2 has the disk space for only 30M"),
-                             (Load(20 * MIB, 0, Totals(schedules=10)), "only 9 more schedules")):
+        for load, reason in (
+            (Load(51 * MIB), "shard 1 has the memory to pack only 50M"),
+            (Load(20 * MIB, 61 * MIB), "shard 2 has 120M of free memory"),
+            (Load(31 * MIB), "shard 2 has the disk space for only 30M"),
+            (Load(20 * MIB, 0, Totals(schedules=10)), "only 9 more schedules"),
+        ):
             self.assertIn(reason, self.text(load))
             self.assertNotIn("--max-size", self.text(load))
 

@@ -20,7 +20,7 @@ from tests.support import forks
 from tests.workers.pools import LIMIT_S, PoolCase
 from tools.processes import LocalCluster
 
-HOUR_S = 3_600.0        # so a request that waits for the wrong shard never ends
+HOUR_S = 3_600.0  # so a request that waits for the wrong shard never ends
 GATED = "tests.sharding.outagejobs:gated"
 
 
@@ -39,8 +39,9 @@ class OutageCase(StoreCase):
         self.client, self.pools = self.new_client(1, HOUR_S), []
         self.put(1, "here")
         self.put(2, "there")
-        self.here, self.there = (self.operator.queue(f"{root}/{self._testMethodName}")
-                                 for root in ("here", "there"))
+        self.here, self.there = (
+            self.operator.queue(f"{root}/{self._testMethodName}") for root in ("here", "there")
+        )
         self.gate = Path(self.enterContext(tempfile.TemporaryDirectory()), "gate")
         self.enterContext(mock.patch.object(stalls, "CHECK_S", 0.02))
 
@@ -54,9 +55,15 @@ class OutageCase(StoreCase):
             node.resume()
 
     def until_drained(self, *queues):
-        self.until(lambda: not any(queue.describe().held_bytes or queue.size().messages
-                                   or queue.describe().leased for queue in queues),
-                   "all jobs are acknowledged")
+        self.until(
+            lambda: (
+                not any(
+                    queue.describe().held_bytes or queue.size().messages or queue.describe().leased
+                    for queue in queues
+                )
+            ),
+            "all jobs are acknowledged",
+        )
 
 
 class PoolTest(OutageCase):
@@ -65,8 +72,11 @@ class PoolTest(OutageCase):
         self.records = self.enterContext(self.assertLogs("raftnet")).records
 
     def start(self, *queues, **options):
-        return self.start_pool(GATED, [queue.name for queue in queues or (self.there, self.here)],
-                               **{"lease_s": 600} | options)
+        return self.start_pool(
+            GATED,
+            [queue.name for queue in queues or (self.there, self.here)],
+            **{"lease_s": 600} | options,
+        )
 
     def hold_job(self, queue):
         """Let a job run until the gate opens."""
@@ -75,8 +85,9 @@ class PoolTest(OutageCase):
 
     def check_ran_once(self, count):
         self.until(lambda: len(self.logged()) >= count, "the jobs are logged")
-        self.assertEqual([(job["attempt"], job["outcome"]) for job in self.logged()],
-                         [(1, "done")] * count)
+        self.assertEqual(
+            [(job["attempt"], job["outcome"]) for job in self.logged()], [(1, "done")] * count
+        )
 
     def test_leases_of_the_other_shard_are_extended(self):
         def expiry():
@@ -125,14 +136,18 @@ class PoolTest(OutageCase):
             queue.enqueue(json={"task": "nap", "args": [0]})
             self.start_pool("tests.workers.shop:app", ["here/shop"])
             self.until_drained(queue)
-        self.until(lambda: self.operator.queue("there/shop").describe().settings[
-            Setting.DELIVERY_LIMIT] == 7, "the settings are applied")
+        self.until(
+            lambda: (
+                self.operator.queue("there/shop").describe().settings[Setting.DELIVERY_LIMIT] == 7
+            ),
+            "the settings are applied",
+        )
 
     def test_a_queue_moves_to_the_shard_that_then_fails(self):
         self.enterContext(mock.patch.object(batching, "_REQUESTS_MAX", 1))
         self.put(1, "there")
         first = [queue.enqueue(str(self.gate)) for queue in (self.there, self.here)]
-        self.start(concurrency=2, burst=True)       # which has no request in flight when it is full
+        self.start(concurrency=2, burst=True)  # which has no request in flight when it is full
         for number in first:
             self.until(Path(f"{self.gate}.started.{number}").exists, "the job runs")
         self.put(2, "there")
@@ -143,21 +158,22 @@ class PoolTest(OutageCase):
         self.check_ran_once(7)
 
     def test_a_stop_returns_the_messages_of_the_other_shard(self):
-        self.here.enqueue_batch([""] * 4)       # prefetching grows with the jobs that are done
+        self.here.enqueue_batch([""] * 4)  # prefetching grows with the jobs that are done
         pool = self.start(prefetch=5, grace_s=HOUR_S)
         self.until_drained(self.here)
         self.hold_job(self.there)
         self.enterContext(mock.patch.object(leasing, "SURPLUS_S", HOUR_S))
         for queue in (self.there, self.here):
             queue.enqueue("")
-            self.until(lambda: not queue.size().messages, "it is prefetched")       # noqa: B023
+            self.until(lambda: not queue.size().messages, "it is prefetched")  # noqa: B023
         with self.away():
             pool.stop()
             self.until(lambda: self.here.size().messages, "the message is returned")
             self.gate.touch()
         pool.ended.result(LIMIT_S)
-        self.assertEqual([queue.dequeue(lease_s=600).deliveries
-                          for queue in (self.here, self.there)], [1, 1])
+        self.assertEqual(
+            [queue.dequeue(lease_s=600).deliveries for queue in (self.here, self.there)], [1, 1]
+        )
         self.check_ran_once(5)
 
     def test_a_new_worker_needs_only_the_shard_that_it_calls(self):
@@ -167,8 +183,9 @@ class PoolTest(OutageCase):
         with self.away(1):
             self.there.enqueue_batch(["there/1", "there/2"])
             self.check_ran_once(3)
-            self.assertEqual(len({self.operator.kv_get(f"there/{number}").text
-                                  for number in range(3)}), 3)
+            self.assertEqual(
+                len({self.operator.kv_get(f"there/{number}").text for number in range(3)}), 3
+            )
 
     def replace_shard(self, number):
         """Run another cluster at the shard's address, as after a restore, until the test ends."""
@@ -181,11 +198,13 @@ class PoolTest(OutageCase):
             client.queue("founded").size()
 
     def test_only_the_replacement_of_all_shards_ends_the_pool(self):
-        self.client.queue(self.here.name).enqueue("")       # so it knows the original shards
+        self.client.queue(self.here.name).enqueue("")  # so it knows the original shards
         self.replace_shard(2)
         pool = self.start()
-        self.until(lambda: any("belongs to cluster" in record.getMessage()
-                               for record in self.records), "the pool meets the other cluster")
+        self.until(
+            lambda: any("belongs to cluster" in record.getMessage() for record in self.records),
+            "the pool meets the other cluster",
+        )
         self.here.enqueue("")
         self.check_ran_once(2)
         pool.stop()
@@ -213,15 +232,18 @@ class UnknownOutcomeTest(OutageCase):
         async def run():
             connection = Cluster(self.client, mock.Mock())
             try:
-                found = await connection.perform(lambda caller: leases.lease(
-                    caller, self.there.name.encode(), 600, 1, 0, None))
+                found = await connection.perform(
+                    lambda caller: leases.lease(caller, self.there.name.encode(), 600, 1, 0, None)
+                )
                 self.put(1, "there")
                 with self.away():
-                    sent = asyncio.create_task(connection.perform(
-                        Combined([leases.ack(found).command])))
+                    sent = asyncio.create_task(
+                        connection.perform(Combined([leases.ack(found).command]))
+                    )
                     await asyncio.sleep(0)
-                    connection._routes.learn(self.operator._perform(
-                        self.operator._router().view(self.operator._nodes)))
+                    connection._routes.learn(
+                        self.operator._perform(self.operator._router().view(self.operator._nodes))
+                    )
                     await asyncio.wait_for(sent, LIMIT_S)
             finally:
                 await connection.close(0.0)
@@ -256,8 +278,10 @@ class ConsumeTest(OutageCase):
 
     def test_async(self):
         async def run():
-            async with (asyncio.timeout(LIMIT_S),
-                        AsyncClient(self.client.endpoint, HOUR_S) as client):
+            async with (
+                asyncio.timeout(LIMIT_S),
+                AsyncClient(self.client.endpoint, HOUR_S) as client,
+            ):
                 lock = client.lock(self.here.name, 600)
                 await lock.acquire()
                 async for message in client.queue(self.there.name).consume(600, wait_s=0):

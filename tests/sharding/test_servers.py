@@ -22,7 +22,7 @@ from tests.support import forks, launch
 from tests.support.secretfiles import secret_file
 from tools.processes import HOST, LocalCluster, free_ports, wait_until
 
-HANG_S = 20.0       # a call that waits for a shard that is away fails after this time
+HANG_S = 20.0  # a call that waits for a shard that is away fails after this time
 
 
 def setUpModule():
@@ -92,11 +92,17 @@ class ThreeShardsTest(Case):
     def test_new_asyncio_clients_do_too(self):
         async def run():
             async with contextlib.AsyncExitStack() as stack:
-                one, two, three = [await stack.enter_async_context(
-                    AsyncClient(self.servers[:2], HANG_S)) for _ in range(3)]
+                one, two, three = [
+                    await stack.enter_async_context(AsyncClient(self.servers[:2], HANG_S))
+                    for _ in range(3)
+                ]
                 watching = stack.enter_context(contextlib.closing(three.watch(queue="3/async")))
-                await asyncio.gather(one.kv_put("2/async", "v"), one.kv_get("3/async"),
-                                     two.queue("3/async").enqueue_many(["a", "b"]), anext(watching))
+                await asyncio.gather(
+                    one.kv_put("2/async", "v"),
+                    one.kv_get("3/async"),
+                    two.queue("3/async").enqueue_many(["a", "b"]),
+                    anext(watching),
+                )
                 self.assertEqual((await three.queue("3/async").size()).messages, 2)
 
         with suspended(self.clusters[0]):
@@ -117,8 +123,9 @@ class ThreeShardsTest(Case):
         client.keep_replies()
         session, sequence, number = client.resume_token.split(":")
         self.assertEqual(shard_of_session(Resumed.from_token(client.resume_token).session_id), 1)
-        other = self.connect(self.servers[1:],
-                             resume=(bytes.fromhex(session), int(sequence), int(number, 16)))
+        other = self.connect(
+            self.servers[1:], resume=(bytes.fromhex(session), int(sequence), int(number, 16))
+        )
         self.assertEqual(other.queue("1/resumed").enqueue("once"), message_id)
 
     def test_commands_for_one_cluster_concern_the_first_address(self):
@@ -162,8 +169,10 @@ class ThreeShardsTest(Case):
 
     def test_receipts_of_healthy_shards_are_settled_at_once(self):
         client, run = self.asynchronous(self.servers[1:])
-        for name, ack in (("blocking", self.connect(self.servers[1:]).ack),
-                          ("asyncio", lambda receipts: run(lambda: client.ack(receipts)))):
+        for name, ack in (
+            ("blocking", self.connect(self.servers[1:]).ack),
+            ("asyncio", lambda receipts: run(lambda: client.ack(receipts))),
+        ):
             receipts = self.leased(name)
             self.client.ack(receipts[4])
             with self.subTest(name), ThreadPoolExecutor() as threads:
@@ -171,24 +180,28 @@ class ThreeShardsTest(Case):
                     acking = threads.submit(ack, receipts)
                     for queue in (self.client.queue(f"{root}/{name}") for root in "23"):
                         wait_until(lambda queue=queue: not queue.describe().leased, HANG_S, "acks")
-                self.assertEqual(acking.result(),
-                                 [Outcome.DONE] * 4 + [Outcome.STALE, Outcome.DONE])
+                self.assertEqual(
+                    acking.result(), [Outcome.DONE] * 4 + [Outcome.STALE, Outcome.DONE]
+                )
 
     def test_an_ack_that_misses_a_shard_says_so(self):
         receipts, client = self.leased("partly"), self.connect(self.servers[1:], 1)
         with killed(self.clusters[0]), self.assertRaisesRegex(NoAnswerError, "some of the rec"):
             client.ack(receipts)
-        self.assertEqual(self.client.ack(receipts),
-                         [Outcome.DONE, Outcome.STALE, Outcome.STALE] * 2)
+        self.assertEqual(
+            self.client.ack(receipts), [Outcome.DONE, Outcome.STALE, Outcome.STALE] * 2
+        )
 
     def test_a_job_does_not_wait_for_the_acks_of_another_shard(self):
         client = self.connect(self.servers[:1])
         client.queue("1/loop").enqueue("m")
-        with (patch.object(consuming, "QUICK_S", WAIT_S),
-              contextlib.closing(iter(client.queue("1/loop").consume(lease_s=600))) as loop):
+        with (
+            patch.object(consuming, "QUICK_S", WAIT_S),
+            contextlib.closing(iter(client.queue("1/loop").consume(lease_s=600))) as loop,
+        ):
             message = next(loop)
             with suspended(self.clusters[0]):
-                with message:       # sends the acknowledgement, and does not wait for it
+                with message:  # sends the acknowledgement, and does not wait for it
                     pass
                 client.kv_put("2/loop", "v")
                 self.assertEqual(client.kv_get("2/loop").text, "v")
@@ -207,8 +220,11 @@ class ThreeShardsTest(Case):
 
     def test_a_listing_names_the_shard_that_it_lacks(self):
         client, run = self.asynchronous(self.servers)
-        with (killed(self.clusters[1]), patch.object(routing, "LISTING_S", 0.3),
-              patch.object(routing, "_LISTING_PART", 1_000)):
+        with (
+            killed(self.clusters[1]),
+            patch.object(routing, "LISTING_S", 0.3),
+            patch.object(routing, "_LISTING_PART", 1_000),
+        ):
             for listing in (self.connect(self.servers, 1_000).queues, lambda: run(client.queues)):
                 with self.assertRaisesRegex(NoAnswerError, "but shard 2 does not answer"):
                     listing()
@@ -241,7 +257,7 @@ class FailoverTest(Case):
             self.assertEqual((each.kv_get("key").text, len(each.members())), ("after", 3))
 
         self.first.kill()
-        leader.start().wait_ready(WAIT_S)       # alone, it cannot apply its log
+        leader.start().wait_ready(WAIT_S)  # alone, it cannot apply its log
         with contextlib.closing(Connection(leader.endpoint, clock() + WAIT_S)) as connection:
             self.assertEqual(connection.sharding, Sharding.UNKNOWN)
 
@@ -282,14 +298,26 @@ class RemovedShardTest(Case):
                 return watching.take(HANG_S).type
 
         async def enqueue():
-            await other.queue("q").size()       # the loop was not running when the shard stopped
+            await other.queue("q").size()  # the loop was not running when the shard stopped
             return await other.queue("q").enqueue("after")
 
         with ThreadPoolExecutor(6) as threads:
-            found = [each.result() for each in list(map(threads.submit, (
-                lambda: clients[0].queue("q").enqueue("after"), lambda: run(enqueue),
-                lambda: clients[1].queue("q").enqueue_many(["after"]),
-                lambda: clients[2].queue("q").peek()[0].text, watch, lambda: job.result(HANG_S))))]
+            found = [
+                each.result()
+                for each in list(
+                    map(
+                        threads.submit,
+                        (
+                            lambda: clients[0].queue("q").enqueue("after"),
+                            lambda: run(enqueue),
+                            lambda: clients[1].queue("q").enqueue_many(["after"]),
+                            lambda: clients[2].queue("q").peek()[0].text,
+                            watch,
+                            lambda: job.result(HANG_S),
+                        ),
+                    )
+                )
+            ]
         self.assertEqual(found[3:], ["before", "size", "done"])
         self.assertEqual(self.operator.queue("q").size().messages, 8)
 
@@ -315,8 +343,10 @@ class RemovedShardTest(Case):
                 enqueued = threads.submit(run, lambda: other.queue("q").enqueue("idle"))
                 idle.queue("q").enqueue("idle")
                 enqueued.result()
-        self.assertEqual([each.text for each in self.operator.queue("q").dequeue_many(9)],
-                         ["before", "before", "idle", "idle"])
+        self.assertEqual(
+            [each.text for each in self.operator.queue("q").dequeue_many(9)],
+            ["before", "before", "idle", "idle"],
+        )
 
 
 class LostShardTest(Case):
@@ -338,8 +368,10 @@ class LostShardTest(Case):
     def test_calls_that_wait_for_a_shard_learn_that_it_was_given_up(self):
         client, (other, run) = self.connect(self.url, WAIT_S), self.asynchronous(self.url)
         with ThreadPoolExecutor(3) as threads:
-            waiting = [threads.submit(client.queue("q/jobs").dequeue, WAIT_S),
-                       threads.submit(run, lambda: other.queue("q/jobs").dequeue(WAIT_S))]
+            waiting = [
+                threads.submit(client.queue("q/jobs").dequeue, WAIT_S),
+                threads.submit(run, lambda: other.queue("q/jobs").dequeue(WAIT_S)),
+            ]
             wait_until(lambda: self.client.queue("q/jobs").describe().waiting == 2, HANG_S, "both")
             self.clusters[1].kill()
             enqueue = threads.submit(client.queue("q/jobs").enqueue, "m")

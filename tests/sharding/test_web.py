@@ -54,8 +54,9 @@ class WebTest(SqsCase):
         self.use_new_process(2)
         again = await self.post("/queues/once", "m", idempotency_key="k")
         self.assertEqual((again.status, again.body), (first.status, first.body))
-        self.assertEqual([each.id for each in await self.client.queue("once").peek(9)],
-                         [int(first.body)])
+        self.assertEqual(
+            [each.id for each in await self.client.queue("once").peek(9)], [int(first.body)]
+        )
 
     async def test_a_reused_idempotency_key_is_refused_after_a_move(self):
         put, enqueue = '[{"put": "own/k", "value": "v"}]', '[{"enqueue": "own", "json": [1]}]'
@@ -69,8 +70,13 @@ class WebTest(SqsCase):
 
     async def test_a_fifo_queue_across_a_move(self):
         async def send(body):
-            return await self.sqs("SendMessage", "o.fifo", MessageBody=body, MessageGroupId="g",
-                                  MessageDeduplicationId=body)
+            return await self.sqs(
+                "SendMessage",
+                "o.fifo",
+                MessageBody=body,
+                MessageGroupId="g",
+                MessageDeduplicationId=body,
+            )
 
         await self.put_on(1, b"o.fifo")
         await self.create("o.fifo", VisibilityTimeout="600")
@@ -79,23 +85,32 @@ class WebTest(SqsCase):
         await self.put_on(2, b"o.fifo")
         self.use_new_process(1)
         self.assertEqual((await send("1"))["MessageId"], first["MessageId"])
-        self.assertEqual(await self.receive("o.fifo"), [])      # its group is still blocked
+        self.assertEqual(await self.receive("o.fifo"), [])  # its group is still blocked
         await self.sqs("DeleteMessage", "o.fifo", ReceiptHandle=message["ReceiptHandle"])
         self.assertEqual([each["Body"] for each in await self.receive("o.fifo")], ["2"])
-        self.assertEqual((await self.sqs("GetQueueAttributes", "o.fifo", AttributeNames=[
-            "VisibilityTimeout"]))["Attributes"], {"VisibilityTimeout": "600"})
+        self.assertEqual(
+            (await self.sqs("GetQueueAttributes", "o.fifo", AttributeNames=["VisibilityTimeout"]))[
+                "Attributes"
+            ],
+            {"VisibilityTimeout": "600"},
+        )
 
     async def test_a_late_receipt_and_a_move_task_after_a_move(self):
         await self.put_on(1, b"slow", b"slow-dead")
         await self.create("slow-dead")
         arn = "arn:aws:sqs:local:000000000000:slow-dead"
-        await self.create("slow", RedrivePolicy=json.dumps({"deadLetterTargetArn": arn,
-                                                            "maxReceiveCount": 1}))
+        await self.create(
+            "slow", RedrivePolicy=json.dumps({"deadLetterTargetArn": arn, "maxReceiveCount": 1})
+        )
         await self.client.queue("slow").enqueue_batch(["late", "failed"])
         late, failed = await self.receive("slow", MaxNumberOfMessages=2)
         for message in (late, failed):
-            await self.sqs("ChangeMessageVisibility", "slow", VisibilityTimeout=0,
-                           ReceiptHandle=message["ReceiptHandle"])
+            await self.sqs(
+                "ChangeMessageVisibility",
+                "slow",
+                VisibilityTimeout=0,
+                ReceiptHandle=message["ReceiptHandle"],
+            )
         await self.put_on(2, b"slow", b"slow-dead")
         self.use_new_process(1)
         await self.sqs("DeleteMessage", "slow", ReceiptHandle=late["ReceiptHandle"])
@@ -109,23 +124,32 @@ class WebTest(SqsCase):
         await self.put_on(1, b"main")
         await self.put_on(2, b"failed")
         await self.create("failed")
-        policy = json.dumps({"deadLetterTargetArn": "arn:aws:sqs:local:000000000000:failed",
-                             "maxReceiveCount": 3})
-        text = await self.refused("InvalidParameterValue", "CreateQueue", QueueName="main",
-                                  Attributes={"RedrivePolicy": policy})
+        policy = json.dumps(
+            {"deadLetterTargetArn": "arn:aws:sqs:local:000000000000:failed", "maxReceiveCount": 3}
+        )
+        text = await self.refused(
+            "InvalidParameterValue",
+            "CreateQueue",
+            QueueName="main",
+            Attributes={"RedrivePolicy": policy},
+        )
         self.assertRegex(text, "raftnet shards move (main failed|failed main) --to")
 
     async def test_the_table_and_the_status_of_each_shard(self):
         rows = (await self.get("/shards", **JSON)).json["shards"]
-        self.assertEqual([row["addresses"] for row in rows],
-                         [cluster.addresses for cluster in self.clusters])
+        self.assertEqual(
+            [row["addresses"] for row in rows], [cluster.addresses for cluster in self.clusters]
+        )
         for query, cluster in (("", 0), ("?shard=1", 0), ("?shard=2", 1)):
             for path in ("/status", "/metrics"):
                 answer = await self.get(path + query, **JSON)
-                self.assertEqual([each.addresses[0].encode() in answer.body
-                                  for each in self.clusters], [cluster == 0, cluster == 1])
-        self.assertEqual([(await self.get(f"/status?shard={text}")).status for text in "3x0"],
-                         [404, 400, 400])
+                self.assertEqual(
+                    [each.addresses[0].encode() in answer.body for each in self.clusters],
+                    [cluster == 0, cluster == 1],
+                )
+        self.assertEqual(
+            [(await self.get(f"/status?shard={text}")).status for text in "3x0"], [404, 400, 400]
+        )
 
 
 if __name__ == "__main__":

@@ -25,14 +25,15 @@ from tests.support.secretfiles import secret_file
 from tests.web.api.asking import lift_time_limits
 from tests.web.sqs.asking import SqsCase
 
-HANG_S = 20.0           # shorter than every time limit of the web process in these tests
+HANG_S = 20.0  # shorter than every time limit of the web process in these tests
 
 
 def setUpModule():
     forks.instead_of_starts()
     IsolationTest.clusters = unittest.enterModuleContext(store_of(2, secret=secret_file()))
     IsolationTest.operator = operator = unittest.enterModuleContext(
-        Client(IsolationTest.clusters[0].endpoint, WAIT_S))
+        Client(IsolationTest.clusters[0].endpoint, WAIT_S)
+    )
     for number in (1, 2):
         shards.move(operator, [b"on%d" % number], number)
 
@@ -52,7 +53,7 @@ class IsolationTest(SqsCase):
         self.own = Service(self.client, shares=Shares(Limits(connections_max=8)))
         self.addAsyncCleanup(self.own.shards.close)
         self.callers = await self.enterAsyncContext(Callers(self.own, Router(ROUTES)))
-        await self.own.observer.look()      # as the dashboard does at the start
+        await self.own.observer.look()  # as the dashboard does at the start
         self.use(self.own)
 
     def use(self, service):
@@ -83,20 +84,24 @@ class IsolationTest(SqsCase):
         async with self.suspended(1):
             for token in (known, new):
                 self.use((await self.callers.check(token)).service)
-                first, again = [await self.post("/queues/on2%2Ft", "m", idempotency_key="k")
-                                for _ in range(2)]
+                first, again = [
+                    await self.post("/queues/on2%2Ft", "m", idempotency_key="k") for _ in range(2)
+                ]
                 self.assertEqual((first.status, again.body), (201, first.body))
                 await self.sqs("SendMessage", "on2/t", MessageBody="m")
                 self.assertEqual(len(await self.receive("on2/t", MaxNumberOfMessages=9)), 2)
             while self.callers.known(dropped):
                 await asyncio.sleep(0.01)
-            self.assertEqual([await self.callers.check(each) for each in (revoked, dropped)],
-                             [None, None])
+            self.assertEqual(
+                [await self.callers.check(each) for each in (revoked, dropped)], [None, None]
+            )
 
     async def test_a_token_that_one_shard_has_missed_works_on_the_other(self):
         self.clusters[1].kill()
-        with (mock.patch("raftnet.client.calls.store.LOOK_S", 0.3),
-              contextlib.suppress(RaftnetError)):
+        with (
+            mock.patch("raftnet.client.calls.store.LOOK_S", 0.3),
+            contextlib.suppress(RaftnetError),
+        ):
             self.operator.create_token("missed")
         self.clusters[1].start(WAIT_S)
         self.addCleanup(shards.sync, self.operator, [], False)
@@ -105,8 +110,10 @@ class IsolationTest(SqsCase):
             while not caller.watch.is_disputed:
                 await asyncio.sleep(0.01)
         self.use(caller.service)
-        self.assertEqual([(await self.post(f"/queues/on{number}%2Fm", "m")).status
-                          for number in (2, 1)], [401, 201])
+        self.assertEqual(
+            [(await self.post(f"/queues/on{number}%2Fm", "m")).status for number in (2, 1)],
+            [401, 201],
+        )
         self.assertTrue(caller.is_valid)
 
     async def test_acknowledgements_and_reads(self):
@@ -138,8 +145,10 @@ class IsolationTest(SqsCase):
             stuck = [asyncio.create_task(self.post("/queues/on2%2Fp", "m")) for _ in range(6)]
             await asyncio.sleep(0)
             self.assertIn("shard 2", (await self.post("/queues/on2%2Fp", "m")).detail)
-            self.assertIn("shard 2", await self.refused("ServiceUnavailable", "SendMessage",
-                                                        "on2/p", MessageBody="m"))
+            self.assertIn(
+                "shard 2",
+                await self.refused("ServiceUnavailable", "SendMessage", "on2/p", MessageBody="m"),
+            )
             self.assertEqual((await self.post("/queues/on1%2Fp", "m")).status, 201)
         self.assertEqual({each.status for each in await asyncio.gather(*stuck)}, {201})
         self.assertEqual((await self.post("/queues/on2%2Fp", "m")).status, 201)
@@ -149,9 +158,13 @@ class IsolationTest(SqsCase):
         async with self.suspended(2):
             stuck = asyncio.create_task(self.post("/queues/on2%2Fk", "m", idempotency_key="1"))
             await asyncio.sleep(0)
-            self.assertEqual([(await self.post(f"/queues/on{number}%2Fk", "m",
-                                               idempotency_key="2")).status for number in (2, 1)],
-                             [503, 201])
+            self.assertEqual(
+                [
+                    (await self.post(f"/queues/on{number}%2Fk", "m", idempotency_key="2")).status
+                    for number in (2, 1)
+                ],
+                [503, 201],
+            )
         self.assertEqual((await stuck).status, 201)
 
 

@@ -8,9 +8,12 @@ import raftnet.celery  # noqa: F401
 from tests.silent.jobs import PREFIX
 
 app = Celery("silent", broker="raftnet://", backend="raftnet://")
-app.conf.update(task_default_queue=os.environ["SILENT_QUEUE"], task_acks_late=True,
-                broker_transport_options={"global_keyprefix": PREFIX},
-                broker_connection_retry_on_startup=True)
+app.conf.update(
+    task_default_queue=os.environ["SILENT_QUEUE"],
+    task_acks_late=True,
+    broker_transport_options={"global_keyprefix": PREFIX},
+    broker_connection_retry_on_startup=True,
+)
 
 
 @app.task

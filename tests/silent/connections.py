@@ -35,16 +35,25 @@ def connections_to(node, pid):
     for path in Path(f"/proc/{pid}/fd").iterdir():
         with contextlib.suppress(FileNotFoundError):
             links.add(os.readlink(path))
-    return {each.local for each in _sockets(pid)
-            if each.remote == node.address and f"socket:[{each.inode}]" in links}
+    return {
+        each.local
+        for each in _sockets(pid)
+        if each.remote == node.address and f"socket:[{each.inode}]" in links
+    }
 
 
 def with_stuck_requests(node):
     """Return the local addresses of this machine's connections, open or closed, that have sent
     bytes to a silent node. A frozen node has not read them; for dropped ones, no ACK has come."""
     # The end of a connection counts as one byte.
-    unread = {each.remote for each in _sockets(node.pid)
-              if each.local == node.address and each.unread_bytes > 1}
-    dropped = {each.local for each in _sockets("thread-self")
-               if each.remote == node.address and each.unacknowledged_bytes > 1}
+    unread = {
+        each.remote
+        for each in _sockets(node.pid)
+        if each.local == node.address and each.unread_bytes > 1
+    }
+    dropped = {
+        each.local
+        for each in _sockets("thread-self")
+        if each.remote == node.address and each.unacknowledged_bytes > 1
+    }
     return unread | dropped

@@ -9,7 +9,7 @@ import socket
 import sys
 import time
 
-_sockets = {}       # the addresses of those that may still be open, by (descriptor, inode)
+_sockets = {}  # the addresses of those that may still be open, by (descriptor, inode)
 
 
 def _is_open(descriptor, inode):

@@ -26,12 +26,12 @@ from tests.support.load import LoadThread
 from tests.support.secretfiles import secret_file
 from tools.processes import own_environment, wait_until
 
-TTL_S = 3               # of every lock and lease
+TTL_S = 3  # of every lock and lease
 SCRAPE_S_MAX = 10
 JOB_DURATIONS_S = (0, 0.3, TTL_S + 1)
 LOCKS = ("blocking lock", "asyncio lock", "command lock")
 QUEUES = ("blocking", "asyncio", "pool")
-_JOBS_PER_FAILOVER = 60         # in each queue; more than a consumer can finish
+_JOBS_PER_FAILOVER = 60  # in each queue; more than a consumer can finish
 _LOOK_S = 0.02
 
 
@@ -129,7 +129,8 @@ class Failovers(unittest.TestCase):
         secret = secret_file() if self.options.secret else None
         start = store_of if self.options.shards > 1 else clusters_of
         self.clusters = self.enterContext(
-            start(self.options.shards, nodes=3, arguments=(), secret=secret))
+            start(self.options.shards, nodes=3, arguments=(), secret=secret)
+        )
         self.home = self.clusters[0]
         self.client = self.enterContext(Client(self.home.endpoint, WAIT_S))
         self.environment = own_environment()
@@ -144,60 +145,91 @@ class Failovers(unittest.TestCase):
         self.jobs = _JOBS_PER_FAILOVER * self.options.times
         for name in QUEUES:
             queue = self.client.queue(name)
-            queue.configure(delivery_limit=1)       # a job that would repeat is a dead letter
-            queue.enqueue_batch([str(self.random.choice(JOB_DURATIONS_S))
-                                 for _ in range(self.jobs)])
+            queue.configure(delivery_limit=1)  # a job that would repeat is a dead letter
+            queue.enqueue_batch(
+                [str(self.random.choice(JOB_DURATIONS_S)) for _ in range(self.jobs)]
+            )
 
     def start_users(self):
         self.log = self.enterContext(Path(self.home.directory, "commands.log").open("ab"))
         self.processes = [
             self.start_command("lock", "command lock", "--ttl", TTL_S, "--", "sleep", 86_400),
-            self.start_command("work", "tests.silent.long_failovers:run_job", "--queue", "pool",
-                               "--processes", 2, "--lease", TTL_S, "--grace", 0)]
+            self.start_command(
+                "work",
+                "tests.silent.long_failovers:run_job",
+                "--queue",
+                "pool",
+                "--processes",
+                2,
+                "--lease",
+                TTL_S,
+                "--grace",
+                0,
+            ),
+        ]
         token = ""
         if self.options.secret:
             token = self.client.create_token("scraper", "read")
         self.scraper = Scraper(self.enterContext(launch.Web(self.home)).start(), token)
         endpoint = self.home.endpoint
-        self.holders = [LockHolder("blocking lock", endpoint),
-                        AsyncLockHolder("asyncio lock", endpoint)]
-        self.threads = [*self.holders, self.scraper, Consumer("blocking", endpoint),
-                        AsyncConsumer("asyncio", endpoint)]
+        self.holders = [
+            LockHolder("blocking lock", endpoint),
+            AsyncLockHolder("asyncio lock", endpoint),
+        ]
+        self.threads = [
+            *self.holders,
+            self.scraper,
+            Consumer("blocking", endpoint),
+            AsyncConsumer("asyncio", endpoint),
+        ]
         for thread in self.threads:
             thread.start()
             self.addCleanup(thread.end)
         wait_until(self.are_all_working, WAIT_S, "all locks are held, and all queues consumed")
 
     def start_command(self, *words):
-        process = launch.start(self, self.home.addresses, *words, env=self.environment,
-                               stdout=self.log, stderr=self.log)
+        process = launch.start(
+            self,
+            self.home.addresses,
+            *words,
+            env=self.environment,
+            stdout=self.log,
+            stderr=self.log,
+        )
         self.addCleanup(process.wait, WAIT_S)
         self.addCleanup(process.terminate)
         return process
 
     def are_all_working(self):
         self.check()
-        return (all(map(self.client.kv_get, LOCKS))
-                and all(self.client.queue(name).describe().leased for name in QUEUES))
+        return all(map(self.client.kv_get, LOCKS)) and all(
+            self.client.queue(name).describe().leased for name in QUEUES
+        )
 
     def check(self):
         self.assertEqual({thread.name: thread.error for thread in self.threads if thread.error}, {})
         for process in self.processes:
             self.assertIsNone(process.poll(), Path(self.log.name).read_text("utf-8")[-2000:])
         for name in QUEUES:
-            self.assertEqual(self.client.queue(f"{name}.dead").size().messages, 0,
-                             f"jobs of the queue {name} have lost their leases")
+            self.assertEqual(
+                self.client.queue(f"{name}.dead").size().messages,
+                0,
+                f"jobs of the queue {name} have lost their leases",
+            )
 
     def fail_over(self, cluster):
         """Freeze the leader for a while, and return how long the election took."""
         leader = cluster.leader(WAIT_S)
         others = [node for node in cluster.nodes if node is not leader]
-        time.sleep(self.random.uniform(1, 1 + TTL_S / 3))      # any phase of the renewals
+        time.sleep(self.random.uniform(1, 1 + TTL_S / 3))  # any phase of the renewals
         leader.suspend()
         try:
             began = time.monotonic()
-            wait_until(lambda: any(node.status().role == "leader" for node in others), WAIT_S,
-                       "a new leader")
+            wait_until(
+                lambda: any(node.status().role == "leader" for node in others),
+                WAIT_S,
+                "a new leader",
+            )
             election_s = time.monotonic() - began
             time.sleep(self.random.uniform(0, TTL_S + 1))
         finally:
@@ -210,7 +242,7 @@ class Failovers(unittest.TestCase):
             election_s = self.fail_over(self.random.choice(self.clusters))
             print(f"failover {number}: a new leader after {election_s:.2f} s", flush=True)
             self.check()
-        time.sleep(TTL_S)       # a lease that is no longer extended expires
+        time.sleep(TTL_S)  # a lease that is no longer extended expires
         self.scraper.end()
         self.check()
         for name in QUEUES:

@@ -15,9 +15,12 @@ RUNS = 7
 NEW_CLIENTS = 200
 CROWD = 100
 CROWD_S = 20
-FIRST_ENQUEUES = {"Client": ways.Blocking, "AsyncClient": ways.Asyncio,
-                  "raftnet enqueue": ways.Enqueue}
-NEW_EACH_CALL = {"Client": "new-blocking", "AsyncClient": "new-asyncio"}    # kinds of producer.py
+FIRST_ENQUEUES = {
+    "Client": ways.Blocking,
+    "AsyncClient": ways.Asyncio,
+    "raftnet enqueue": ways.Enqueue,
+}
+NEW_EACH_CALL = {"Client": "new-blocking", "AsyncClient": "new-asyncio"}  # kinds of producer.py
 
 
 class NewClients(ways.Blocking):
@@ -55,8 +58,12 @@ class SilentNodesTest(unittest.TestCase):
         self.assertCountEqual(scene.take_stored(), scene.marks)
         for name in FIRST_ENQUEUES:
             extra_s = statistics.median(impaired[name]) - statistics.median(healthy[name])
-            at_most(f"{name}: delay of the first enqueue, {silent} of {nodes} nodes {silence}",
-                    extra_s * 1000, limit_ms, "ms")
+            at_most(
+                f"{name}: delay of the first enqueue, {silent} of {nodes} nodes {silence}",
+                extra_s * 1000,
+                limit_ms,
+                "ms",
+            )
 
     def test_one_of_three_is_frozen(self):
         self.check_first_enqueue(FROZEN, 1, 3, 100)
@@ -77,8 +84,12 @@ class SilentNodesTest(unittest.TestCase):
                 for name, kind in NEW_EACH_CALL.items():
                     with NewClients(scene, kind, 0.5) as clients:
                         failed = sum(len(clients.errors(1)) for _ in range(NEW_CLIENTS))
-                    at_most(f"{name}: failures of {NEW_CLIENTS} new clients with timeout_s=0.5, "
-                            f"{row.name}", failed, 0)
+                    at_most(
+                        f"{name}: failures of {NEW_CLIENTS} new clients with timeout_s=0.5, "
+                        f"{row.name}",
+                        failed,
+                        0,
+                    )
 
 
 @only_measured
@@ -90,15 +101,25 @@ class BesideAReleaseTest(unittest.TestCase):
         programs.unpack(programs.VERSION_0_3_0, self.release)
 
     def test_a_healthy_cluster_gets_no_more_connections(self):
-        for row in (Row(FROZEN, LEADER, LIST), Row(FROZEN, FOLLOWER, LIST, True),
-                    Row(FROZEN, FOLLOWER, NAME), Row(FROZEN, LEADER, NAME, True)):
+        for row in (
+            Row(FROZEN, LEADER, LIST),
+            Row(FROZEN, FOLLOWER, LIST, True),
+            Row(FROZEN, FOLLOWER, NAME),
+            Row(FROZEN, LEADER, NAME, True),
+        ):
             with self.subTest(row.name), Scene(row) as scene:
                 for name, way_type in FIRST_ENQUEUES.items():
-                    runs = [[count_dials(way_type, scene, root) for root in (ROOT, self.release)]
-                            for _ in range(RUNS)]
+                    runs = [
+                        [count_dials(way_type, scene, root) for root in (ROOT, self.release)]
+                        for _ in range(RUNS)
+                    ]
                     today, released = map(statistics.median, zip(*runs, strict=True))
-                    at_most(f"{name}: connections to a healthy cluster beside 0.3.0, "
-                            f"{row.name.removeprefix(FROZEN + '_')}", today, released)
+                    at_most(
+                        f"{name}: connections to a healthy cluster beside 0.3.0, "
+                        f"{row.name.removeprefix(FROZEN + '_')}",
+                        today,
+                        released,
+                    )
 
     def test_a_frozen_cluster_gets_no_storm_of_connections(self):
         scene = self.enterContext(Scene(Row(FROZEN, LEADER, LIST)))
@@ -107,8 +128,11 @@ class BesideAReleaseTest(unittest.TestCase):
             old_rate, old_most_open = self.face_frozen_cluster(scene, kind, self.release)
             label = f"{name}: {CROWD} clients of a frozen cluster"
             at_most(f"{label}, dials per client and second (0.3.0: {old_rate:.2f})", rate, 1)
-            at_most(f"{label}, connections open at once (0.3.0: {old_most_open})", most_open,
-                    CROWD * len(scene.servers))
+            at_most(
+                f"{label}, connections open at once (0.3.0: {old_most_open})",
+                most_open,
+                CROWD * len(scene.servers),
+            )
 
     def face_frozen_cluster(self, scene, kind, root):
         """Return the dials per client and second, and the most connections that were open."""

@@ -31,7 +31,7 @@ from tests.silent.scene import (
 from tests.support import timelimits
 
 BURST = 8
-DIALS_MAX = 3           # of one client to the silent node; a busy machine may cause some retries
+DIALS_MAX = 3  # of one client to the silent node; a busy machine may cause some retries
 OLD, NEW = "old", "new"
 IS_MEASURED = timelimits.VARIABLE in os.environ
 
@@ -68,19 +68,32 @@ WAYS = {
     "/metrics": Entry(ways.Metrics, new_s=0.3, old_follower_s=1.3),
     "the dashboard": Entry(ways.Dashboard, new_s=0.3, old_follower_s=1.3),
 }
-ROWS = [Row(silence, role, place, is_secured)
-        for silence, role in itertools.product((FROZEN, DROPPED), (LEADER, FOLLOWER))
-        for place, is_secured in ((LIST, False), (NAME, False), (NAME, True), (MAP, True))]
+ROWS = [
+    Row(silence, role, place, is_secured)
+    for silence, role in itertools.product((FROZEN, DROPPED), (LEADER, FOLLOWER))
+    for place, is_secured in ((LIST, False), (NAME, False), (NAME, True), (MAP, True))
+]
 GATE = {
-    Row(FROZEN, LEADER, LIST): ["Client", "AsyncClient", "raftnet enqueue -", "Celery",
-                                "HTTP", "the dashboard"],
-    Row(DROPPED, LEADER, NAME, True): ["Client with gevent", "AsyncClient on uvloop",
-                                       "raftnet work", "SQS", "/metrics"],
+    Row(FROZEN, LEADER, LIST): [
+        "Client",
+        "AsyncClient",
+        "raftnet enqueue -",
+        "Celery",
+        "HTTP",
+        "the dashboard",
+    ],
+    Row(DROPPED, LEADER, NAME, True): [
+        "Client with gevent",
+        "AsyncClient on uvloop",
+        "raftnet work",
+        "SQS",
+        "/metrics",
+    ],
     Row(FROZEN, FOLLOWER, NAME): ["Client", "AsyncClient", "raftnet enqueue", "raftnet status"],
     Row(DROPPED, FOLLOWER, MAP, True): ["Client", "AsyncClient"],
 }
 
-pauses = defaultdict(list)      # seconds, by way, age of the process and role of the silent node
+pauses = defaultdict(list)  # seconds, by way, age of the process and role of the silent node
 
 
 def later_use_s(way):
@@ -117,8 +130,11 @@ class SilentNodeTest(unittest.TestCase):
         scene.silence()
         # All at once: a process that had to wait would find the silence in the background.
         with ThreadPoolExecutor(len(names)) as threads:
-            uses = {name: threads.submit(later_use_s, old.way) for name, old in before.items()
-                    if old.way.has_old_process}
+            uses = {
+                name: threads.submit(later_use_s, old.way)
+                for name, old in before.items()
+                if old.way.has_old_process
+            }
         for name, use in uses.items():
             with self.subTest(name, process=OLD), before[name].way:
                 pauses[name, OLD, row.role].append(use.result() - before[name].later_s)
@@ -127,7 +143,7 @@ class SilentNodeTest(unittest.TestCase):
             with self.subTest(name, process=NEW), WAYS[name].way(scene) as way:
                 pauses[name, NEW, row.role].append(way.first_use_s() - old.first_s)
                 self.check_new(way)
-        scene.heal()        # a node that thaws reads the requests that it was sent
+        scene.heal()  # a node that thaws reads the requests that it was sent
         self.assertCountEqual(scene.take_stored(), scene.marks)
 
     def check_old(self, old):
@@ -137,9 +153,13 @@ class SilentNodeTest(unittest.TestCase):
             if way.scene.row.role == LEADER:
                 self.assertTrue(old.idle, "the row tests nothing")
             used = old.idle & with_stuck_requests(node)
-            self.assertLessEqual(len(used), 1, f"of {len(old.idle)} idle connections, too many "
-                                               "have sent requests to the silent node")
-            self.check_few_dials(way, way.dials()[old.earlier_dials:])
+            self.assertLessEqual(
+                len(used),
+                1,
+                f"of {len(old.idle)} idle connections, too many "
+                "have sent requests to the silent node",
+            )
+            self.check_few_dials(way, way.dials()[old.earlier_dials :])
 
     def check_new(self, way):
         """Each process dials another node while its first dial to the silent one is still open."""
@@ -153,8 +173,11 @@ class SilentNodeTest(unittest.TestCase):
             later = itertools.dropwhile(lambda dial: dial.address != silent, own)
             second = next((dial for dial in later if dial.address in others), None)
             if second is not None:
-                self.assertIn(silent, second.still_open,
-                              "it dialled another node only after giving up on the silent one")
+                self.assertIn(
+                    silent,
+                    second.still_open,
+                    "it dialled another node only after giving up on the silent one",
+                )
         if way.is_one_client:
             self.check_few_dials(way, dials)
 
@@ -188,6 +211,10 @@ def judged(name, age, role):
     if not seconds:
         return "-"
     median_s = max(0, statistics.median(seconds))
-    timelimits.at_most(f"pause of {name}, {age} process, silent {role}", median_s,
-                       WAYS[name].limit_s(age, role), "s")
+    timelimits.at_most(
+        f"pause of {name}, {age} process, silent {role}",
+        median_s,
+        WAYS[name].limit_s(age, role),
+        "s",
+    )
     return f"{median_s * 1000:,.0f} ({max(0, *seconds) * 1000:,.0f})"

@@ -15,7 +15,7 @@ from concurrent.futures import ThreadPoolExecutor
 import raftnet
 from tests.silent.jobs import EMPTY, MARKS
 
-OVERLAP_S = 0.2         # the calls of a burst wait this long, so that each needs a connection
+OVERLAP_S = 0.2  # the calls of a burst wait this long, so that each needs a connection
 
 
 def report(outcomes):
@@ -43,6 +43,7 @@ def blocking():
         if is_burst:
             client.queue(EMPTY).dequeue(wait_s=OVERLAP_S)
         client.queue(MARKS).enqueue(mark)
+
     serve_in_threads(call)
 
 
@@ -51,11 +52,13 @@ def on_asyncio(run=asyncio.run):
 
     async def call(mark):
         await client.queue(MARKS).enqueue(mark)
+
     run(serve_in_tasks(call))
 
 
 def on_uvloop():
     import uvloop
+
     on_asyncio(uvloop.run)
 
 
@@ -64,6 +67,7 @@ def celery():
 
     def call(mark, _):
         assert note.delay(mark).get() == mark
+
     serve_in_threads(call)
 
 
@@ -71,6 +75,7 @@ def new_blocking(timeout):
     def call(mark, _):
         with raftnet.Client(timeout_s=float(timeout)) as client:
             client.queue(MARKS).enqueue(mark)
+
     serve_in_threads(call)
 
 
@@ -78,11 +83,18 @@ def new_asyncio(timeout):
     async def call(mark):
         async with raftnet.AsyncClient(timeout_s=float(timeout)) as client:
             await client.queue(MARKS).enqueue(mark)
+
     asyncio.run(serve_in_tasks(call))
 
 
-KINDS = {"blocking": blocking, "asyncio": on_asyncio, "uvloop": on_uvloop, "celery": celery,
-         "new-blocking": new_blocking, "new-asyncio": new_asyncio}
+KINDS = {
+    "blocking": blocking,
+    "asyncio": on_asyncio,
+    "uvloop": on_uvloop,
+    "celery": celery,
+    "new-blocking": new_blocking,
+    "new-asyncio": new_asyncio,
+}
 
 if __name__ == "__main__":
     KINDS[sys.argv[1]](*sys.argv[2:])

@@ -19,7 +19,7 @@ from tests.support.steadyleader import STEADY_LEADER
 from tools.network import emulatednetwork
 from tools.processes import HOST_PORT, LocalCluster, own_environment, wait_until
 
-WAIT_S = 120.0          # only a guard against hanging
+WAIT_S = 120.0  # only a guard against hanging
 FROZEN, DROPPED = "frozen", "dropped"
 LEADER, FOLLOWER = "leader", "follower"
 # The first node is first in the clients' list, or among the addresses of one host name, or in the
@@ -34,7 +34,7 @@ class Row(NamedTuple):
     silence: str
     role: str
     place: str
-    is_secured: bool = False    # with a secret, a prefixed token and a second shard
+    is_secured: bool = False  # with a secret, a prefixed token and a second shard
 
     @property
     def name(self):
@@ -54,7 +54,7 @@ class Scene(contextlib.ExitStack):
         super().__init__()
         self.row, self._count = row, nodes
         self.silent = []
-        self.marks = []         # all that `new_marks` has returned
+        self.marks = []  # all that `new_marks` has returned
         self._numbers = itertools.count()
 
     def __enter__(self):
@@ -88,7 +88,7 @@ class Scene(contextlib.ExitStack):
                 self.servers = other_shard.addresses
             self._shop_url = self.operator.create_token("shop", prefix=PREFIX)
             self._monitor_url = self.operator.create_token("monitor", "read")
-        self.launcher = []      # the words before the command of each program
+        self.launcher = []  # the words before the command of each program
         if self.row.place == NAME:
             self._name_nodes()
         self.keep_here(MARKS, EMPTY)
@@ -97,10 +97,16 @@ class Scene(contextlib.ExitStack):
         self.cluster.wait_settled(WAIT_S)
 
     def _start_cluster(self, count, hosts):
-        cluster = self.enter_context(LocalCluster(
-            count, arguments=STEADY_LEADER, hosts=hosts, status_s=WAIT_S,
-            secret=secret_file() if self.row.is_secured else None))
-        cluster.addresses.sort()        # as in the map of shards
+        cluster = self.enter_context(
+            LocalCluster(
+                count,
+                arguments=STEADY_LEADER,
+                hosts=hosts,
+                status_s=WAIT_S,
+                secret=secret_file() if self.row.is_secured else None,
+            )
+        )
+        cluster.addresses.sort()  # as in the map of shards
         cluster.nodes.sort(key=lambda node: node.address)
         return cluster.start(WAIT_S)
 
@@ -109,10 +115,18 @@ class Scene(contextlib.ExitStack):
         lines = [f"{node.host.address} {HOST_NAME}\n" for node in self.cluster.nodes]
         path = self.folder / "hosts"
         path.write_text("".join(["127.0.0.1 localhost\n", *lines]))
-        self.launcher = ["unshare", "--mount", "sh", "-ec",
-                         'mount --bind "$0" /etc/hosts; exec "$@"', str(path)]
-        if shutil.which("unshare") is None or subprocess.run(
-                [*self.launcher, "true"], capture_output=True, check=False).returncode:
+        self.launcher = [
+            "unshare",
+            "--mount",
+            "sh",
+            "-ec",
+            'mount --bind "$0" /etc/hosts; exec "$@"',
+            str(path),
+        ]
+        if (
+            shutil.which("unshare") is None
+            or subprocess.run([*self.launcher, "true"], capture_output=True, check=False).returncode
+        ):
             raise unittest.SkipTest("no mount namespace for a private /etc/hosts")
         self.servers = [f"{HOST_NAME}:{HOST_PORT}"]
 
@@ -132,10 +146,10 @@ class Scene(contextlib.ExitStack):
                 self._network.isolate(node.host)
         self.silent = self.cluster.addresses[:count]
         self.leader = wait_until(self._agreed_leader, WAIT_S, "the other nodes have a leader")
-        self.operator.queue(MARKS).size()       # so that no later call of the operator is delayed
+        self.operator.queue(MARKS).size()  # so that no later call of the operator is delayed
 
     def _agreed_leader(self):
-        leaders = {node.status().leader for node in self.cluster.nodes[len(self.silent):]}
+        leaders = {node.status().leader for node in self.cluster.nodes[len(self.silent) :]}
         if len(leaders) == 1 and leaders.isdisjoint(self.silent):
             return leaders.pop()
         return None

@@ -27,9 +27,9 @@ class Dial(NamedTuple):
     """A line from dialhook.py."""
 
     pid: int
-    at: float               # time.monotonic()
+    at: float  # time.monotonic()
     address: str
-    still_open: list[str]   # the addresses of the process's other dials and connections
+    still_open: list[str]  # the addresses of the process's other dials and connections
 
 
 class Program:
@@ -37,9 +37,15 @@ class Program:
 
     def __init__(self, command, **options):
         self._process = subprocess.Popen(
-            command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
-            text=True, start_new_session=True, preexec_fn=die_with_parent,      # noqa: PLW1509
-            **options)
+            command,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+            start_new_session=True,
+            preexec_fn=die_with_parent,  # noqa: PLW1509
+            **options,
+        )
         self.pid = self._process.pid
         self._output, self._unread = [], queue.SimpleQueue()
         self._reader = threading.Thread(target=self._read, daemon=True)
@@ -77,9 +83,9 @@ class Way(contextlib.ExitStack):
     """Programs that use a scene's cluster; a context manager that kills them. `root` is the folder
     of raftnet. `use(count)` makes that many calls, all at once if it can, and checks them."""
 
-    has_old_process = True      # a process, `program`, outlives a call
-    is_monitor = False          # it asks every node, and stores nothing
-    is_one_client = False       # it is one process with one client
+    has_old_process = True  # a process, `program`, outlives a call
+    is_monitor = False  # it asks every node, and stores nothing
+    is_one_client = False  # it is one process with one client
 
     def __init__(self, scene, root=ROOT):
         super().__init__()
@@ -105,10 +111,16 @@ class Way(contextlib.ExitStack):
 
     def python(self, *words, **variables):
         scene = self.scene
-        variables |= {"SILENT_DIALS": str(self._dials), "PYTHONUNBUFFERED": "1",
-                      "PYTHONPATH": f"{scene.folder}:{self._root}:{ROOT}"}
-        program = Program([*scene.launcher, sys.executable, *words], cwd=scene.folder,
-                          env=scene.environment(self.is_monitor) | variables)
+        variables |= {
+            "SILENT_DIALS": str(self._dials),
+            "PYTHONUNBUFFERED": "1",
+            "PYTHONPATH": f"{scene.folder}:{self._root}:{ROOT}",
+        }
+        program = Program(
+            [*scene.launcher, sys.executable, *words],
+            cwd=scene.folder,
+            env=scene.environment(self.is_monitor) | variables,
+        )
         self.callback(program.kill)
         return program
 
@@ -153,8 +165,20 @@ class Celery(Blocking):
     def start(self):
         name = self.scene.new_name("celery")
         self.scene.keep_here(PREFIX + name)
-        self.python("-m", "celery", "-A", "tests.silent.celeryapp", "worker", "--hostname", name,
-                    "--concurrency", "2", "--without-mingle", SILENT_QUEUE=name, C_FORCE_ROOT="1")
+        self.python(
+            "-m",
+            "celery",
+            "-A",
+            "tests.silent.celeryapp",
+            "worker",
+            "--hostname",
+            name,
+            "--concurrency",
+            "2",
+            "--without-mingle",
+            SILENT_QUEUE=name,
+            C_FORCE_ROOT="1",
+        )
         self.program = self.python(PRODUCER, "celery", SILENT_QUEUE=name)
 
 
@@ -186,7 +210,7 @@ class Status(Way):
 
     def use(self, count):
         words = ["status"]
-        if self.scene.row.place == MAP:     # without addresses, it shows only the listed shard
+        if self.scene.row.place == MAP:  # without addresses, it shows only the listed shard
             words += self.scene.cluster.addresses
         program = self.raftnet(*words)
         program.expect(rf"^{self.scene.leader} +leader ")
@@ -198,8 +222,9 @@ class Pool(Way):
         name = PREFIX + self.scene.new_name("jobs")
         self.scene.keep_here(name)
         self._queue = self.scene.operator.queue(name)
-        self.program = self.raftnet("work", "tests.silent.jobs:store", "-q", name,
-                                    "--processes", "2")
+        self.program = self.raftnet(
+            "work", "tests.silent.jobs:store", "-q", name, "--processes", "2"
+        )
 
     def use(self, count):
         self._queue.enqueue_batch(self.scene.new_marks(count))

@@ -37,11 +37,14 @@ RUN_MS = 8_000
 
 def during(owner, name: str, *patched):
     """Return a patch that applies `patch.object(*patched)` while `owner.name` runs."""
+
     def make(real):
         def broken(*arguments, **options):
             with patch.object(*patched):
                 return real(*arguments, **options)
+
         return broken
+
     return wrapped(owner, name, make)
 
 
@@ -55,6 +58,7 @@ def _frees_the_group(real):
             gate = deliveries._executor.groups_and_jobs
             gate._let_in(name, queue, message.group)
             gate._count(queue.groups, message.group, 1)
+
     return delay
 
 
@@ -64,6 +68,7 @@ def _stays_closed(real):
             groups.count(group, change)
         else:
             real(gate, groups, group, change)
+
     return _count
 
 
@@ -71,13 +76,21 @@ def _stays_closed(real):
 
 
 def _without_free(layout):
-    return SimpleNamespace(pack=lambda *values: layout.pack(*values[:-1], b""), size=layout.size,
-                           unpack=layout.unpack, unpack_from=layout.unpack_from)
+    return SimpleNamespace(
+        pack=lambda *values: layout.pack(*values[:-1], b""),
+        size=layout.size,
+        unpack=layout.unpack,
+        unpack_from=layout.unpack_from,
+    )
 
 
 def _without_pause(layout):
-    return SimpleNamespace(pack=lambda _: layout.pack(0), size=layout.size, unpack=layout.unpack,
-                           unpack_from=layout.unpack_from)
+    return SimpleNamespace(
+        pack=lambda _: layout.pack(0),
+        size=layout.size,
+        unpack=layout.unpack,
+        unpack_from=layout.unpack_from,
+    )
 
 
 def _serves_paused(real):
@@ -86,6 +99,7 @@ def _serves_paused(real):
         queue.settings = settings and settings._replace(paused=0)
         real(limits, name, queue)
         queue.settings = settings
+
     return serve
 
 
@@ -94,14 +108,24 @@ def _serves_paused(real):
 
 _NEVER_UNDONE = SimpleNamespace(
     begin=transactions.begin,
-    end=lambda executor, counters, undo: transactions.end(executor, counters, undo=False))
+    end=lambda executor, counters, undo: transactions.end(executor, counters, undo=False),
+)
 
 
 def _forwarded(real):
     def _copy(self, queues, *rest, **options):
         make = self._executor.queues.make
-        return real(self, [(target, make(target)) for name, queue in queues
-                           for target in queue.subscribers or (name,)], *rest, **options)
+        return real(
+            self,
+            [
+                (target, make(target))
+                for name, queue in queues
+                for target in queue.subscribers or (name,)
+            ],
+            *rest,
+            **options,
+        )
+
     return _copy
 
 
@@ -113,6 +137,7 @@ def _remembers_refused(real):
             for dedup_id in filter(None, what[2]):
                 enqueues._remember(name, queue, dedup_id, executor.next_message_id, 300_000)
         return result
+
     return _enqueue_with
 
 
@@ -125,9 +150,15 @@ def _stale_writes(real):
         if executor.deliveries.held(*receipt) is None:
             for key in [jobs.job_key(name, receipt[0]) for name in executor.queues.by_name]:
                 if executor.kv.find(key, executor.now_ms) is not None:
-                    executor.kv.put(key, jobs.encode_job_value(*outcome), executor.now_ms + 1_000,
-                                    executor.now_ms, executor.journal)
+                    executor.kv.put(
+                        key,
+                        jobs.encode_job_value(*outcome),
+                        executor.now_ms + 1_000,
+                        executor.now_ms,
+                        executor.journal,
+                    )
         return real(operations, receipt, outcome)
+
     return _ack_with
 
 
@@ -137,6 +168,7 @@ def _stays_pending(real):
             message = message.at(message.place, 0)
             message.tags = encode_tags(message.group, 0)
         real(gate, name, queue, message, word, *rest, **named)
+
     return fail
 
 
@@ -145,11 +177,14 @@ def _stays_pending(real):
 
 def _ignoring(*fields):
     """Return a break after which these fields of a TICK always match its schedule."""
+
     def make(real):
         def tick(schedules, tick):
             found = schedules.by_key.get((tick.queue, tick.name), tick)
             return real(schedules, tick._replace(**{name: getattr(found, name) for name in fields}))
+
         return tick
+
     return make
 
 
@@ -159,12 +194,22 @@ def _moves_on(real):
         if status == Status.FULL:
             schedules.set(key, schedules.by_key[key]._replace(next_s=tick.following_s))
         return status
+
     return tick
 
 
 def _jobs(name: str, broken: str, make_patch, profile=CALM, **settings) -> Variant:
-    return Variant(name, broken, lambda: [make_patch()], run_ms=RUN_MS, profile=profile,
-                   limits=settings, workers=4, with_endings=True, with_jobs=True)
+    return Variant(
+        name,
+        broken,
+        lambda: [make_patch()],
+        run_ms=RUN_MS,
+        profile=profile,
+        limits=settings,
+        workers=4,
+        with_endings=True,
+        with_jobs=True,
+    )
 
 
 # fmt: off

@@ -25,6 +25,7 @@ def _cancels_leased(real):
                 operations._executor.deliveries.finish(lease)
                 found[number] = IdOutcome.DONE
         return found
+
     return _cancel
 
 
@@ -33,8 +34,10 @@ def _as_purged(gate, name, queue, message, state, text, is_inside, leave=GroupsA
 
 
 def _skips_the_gate(gate, name, queue, message, join=GroupsAndJobs.join):
-    with patch.object(groupsandjobs, "_limit_of", lambda _: 1_000), patch.object(
-            groupsandjobs.Groups, "first_behind", lambda *_: None):
+    with (
+        patch.object(groupsandjobs, "_limit_of", lambda _: 1_000),
+        patch.object(groupsandjobs.Groups, "first_behind", lambda *_: None),
+    ):
         join(gate, name, queue, message)
 
 
@@ -44,6 +47,7 @@ def _promotes_all(real):
         if IdOutcome.DONE in found.values():
             real(operations, name, queue, [message.id for _, _, message in queue.delayed or ()])
         return found
+
     return _promote
 
 
@@ -51,12 +55,22 @@ def _skips_one(real):
     def _position(found):
         position = real(found)
         return position._replace(place=position.place + 1)
+
     return _position
 
 
 def _variant(name: str, broken: str, make_patch) -> Variant:
-    return Variant(name, broken, lambda: [make_patch()], run_ms=RUN_MS, profile=CALM, workers=4,
-                   with_endings=True, with_jobs=True, with_messages=True)
+    return Variant(
+        name,
+        broken,
+        lambda: [make_patch()],
+        run_ms=RUN_MS,
+        profile=CALM,
+        workers=4,
+        with_endings=True,
+        with_jobs=True,
+        with_messages=True,
+    )
 
 
 # fmt: off

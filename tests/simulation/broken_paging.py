@@ -31,6 +31,7 @@ def _drops_unwritten_pages(real):
         while store._unwritten:
             if (page := store._unwritten.popleft()[0]()) is not None:
                 page.data = None
+
     return _write
 
 
@@ -40,6 +41,7 @@ def _ignores_errors(real):
             return real(store, page)
         except StorageError:
             return bytes(page.ends[-1])
+
     return load
 
 
@@ -48,7 +50,9 @@ def _skips(operation):
         def sync_pages(disk, numbers):
             with patch.object(disk, operation, lambda *_: None):
                 real(disk, numbers)
+
         return sync_pages
+
     return make
 
 
@@ -58,6 +62,7 @@ def _only_fails(real):
             real(disk, numbers)
         except StorageError as error:
             raise StorageError(str(error)) from None
+
     return sync_pages
 
 
@@ -69,6 +74,7 @@ def _ignores_pins(real):
     def _free(files, lives):
         with patch.object(files, "_pins", {}):
             real(files, lives)
+
     return _free
 
 
@@ -76,6 +82,7 @@ def _unsynced(real):
     def write_referring(disk, name, places):
         with patch.object(SnapshotFile, "sync", lambda _: None):
             real(disk, name, places)
+
     return write_referring
 
 
@@ -84,6 +91,7 @@ def _gives_up(real):
         if damaged := real(disk, snapshot):
             raise DamagedError(next(iter(damaged.values())))
         return damaged
+
     return _check_pages
 
 
@@ -91,6 +99,7 @@ def _unverified(real):
     def read_intact(bodies, _):
         with patch.object(pagefiles, "verified", lambda data, *_: data):
             return real(bodies, ())
+
     return read_intact
 
 
@@ -100,13 +109,22 @@ def _silent_while_stalled(real):
 
 def _durable(name: str, broken: str, profile: tuple, make_patch, run_ms: int = RUN_MS) -> Variant:
     """A worker brings the cluster to the state version whose snapshots refer to pages."""
-    return Variant(name, broken, lambda: [make_patch()], run_ms=run_ms, profile=profile,
-                   limits=_SMALL, workers=1, tiny_pages=True)
+    return Variant(
+        name,
+        broken,
+        lambda: [make_patch()],
+        run_ms=run_ms,
+        profile=profile,
+        limits=_SMALL,
+        workers=1,
+        tiny_pages=True,
+    )
 
 
 def _variant(name: str, broken: str, make_patch) -> Variant:
-    return Variant(name, broken, lambda: [make_patch()], run_ms=RUN_MS, profile=CALM,
-                   tiny_pages=True)
+    return Variant(
+        name, broken, lambda: [make_patch()], run_ms=RUN_MS, profile=CALM, tiny_pages=True
+    )
 
 
 # fmt: off

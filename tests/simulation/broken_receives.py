@@ -18,6 +18,7 @@ def _by_id_alone(real):
         if isinstance(found, Message) and found.receipt:
             delivery = found.receipt
         return real(receives, queue, settle, message_id, delivery)
+
     return _settle
 
 
@@ -26,12 +27,29 @@ def _ready_at_once(gate, name, queue, message):
 
 
 def _receives(name: str, broken: str, make_patch) -> Variant:
-    return Variant(name, broken, lambda: [make_patch()], run_ms=RUN_MS, profile=CALM, workers=4,
-                   with_endings=True, with_jobs=True, with_messages=True, with_receives=True)
+    return Variant(
+        name,
+        broken,
+        lambda: [make_patch()],
+        run_ms=RUN_MS,
+        profile=CALM,
+        workers=4,
+        with_endings=True,
+        with_jobs=True,
+        with_messages=True,
+        with_receives=True,
+    )
 
 
 VARIANTS = [
-    _receives("any late receipt counts", "a late receipt is not compared with the last delivery",
-              lambda: wrapped(Receives, "_settle", _by_id_alone)),
-    _receives("a batch returns as ready", "a message that returns from a batch is ready at once",
-              lambda: patch.object(GroupsAndJobs, "rejoin", _ready_at_once))]
+    _receives(
+        "any late receipt counts",
+        "a late receipt is not compared with the last delivery",
+        lambda: wrapped(Receives, "_settle", _by_id_alone),
+    ),
+    _receives(
+        "a batch returns as ready",
+        "a message that returns from a batch is ready at once",
+        lambda: patch.object(GroupsAndJobs, "rejoin", _ready_at_once),
+    ),
+]

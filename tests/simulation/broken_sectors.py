@@ -16,10 +16,23 @@ def _give_up(store, file, error):
 
 
 VARIANTS = [
-    Variant("floor does not follow", "the floor stays where the last election or compaction put it",
-            lambda: [patch.object(Store, "raise_floor", lambda _: None)], profile=_LOST_TAILS),
-    Variant("damage ends a running node", "a node that finds a bad sector gives up its memory",
-            lambda: [patch.object(Store, "mark_damaged", _give_up)], profile=_BAD_SECTORS),
-    Variant("unchanged files not read", "damage stays until something needs the bytes",
-            lambda: [patch.object(Scrub, "tick", lambda _: None)], profile=_BAD_SECTORS,
-            run_ms=4_000)]
+    Variant(
+        "floor does not follow",
+        "the floor stays where the last election or compaction put it",
+        lambda: [patch.object(Store, "raise_floor", lambda _: None)],
+        profile=_LOST_TAILS,
+    ),
+    Variant(
+        "damage ends a running node",
+        "a node that finds a bad sector gives up its memory",
+        lambda: [patch.object(Store, "mark_damaged", _give_up)],
+        profile=_BAD_SECTORS,
+    ),
+    Variant(
+        "unchanged files not read",
+        "damage stays until something needs the bytes",
+        lambda: [patch.object(Scrub, "tick", lambda _: None)],
+        profile=_BAD_SECTORS,
+        run_ms=4_000,
+    ),
+]

@@ -49,9 +49,13 @@ def _drops_early(real):
             if type(request) is Command and request.command[4] == Operation.CHUNK:
                 label, number, _ = moves.decode_chunk(request.command[4:])
                 if number == label.chunks - 1:
-                    yield request._replace(command=moves.encode_drop(label),
-                                           read=lambda *_: None, nodes=router.routes.home)
+                    yield request._replace(
+                        command=moves.encode_drop(label),
+                        read=lambda *_: None,
+                        nodes=router.routes.home,
+                    )
             found = yield request
+
     return deliver
 
 
@@ -64,9 +68,10 @@ def _mixes_sources(real):
     def _chunk(machine, label, number, data):
         incoming = machine.shards.incoming
         if incoming and machine.shards.is_new(label):
-            chunks = incoming.popitem()[1].chunks[:label.chunks - 1]
+            chunks = incoming.popitem()[1].chunks[: label.chunks - 1]
             incoming[label.source] = Parcel(label, chunks)
         return real(machine, label, number, data)
+
     return _chunk
 
 
@@ -74,11 +79,13 @@ def _retries_at_the_owner(real):
     def _send(router, request, subjects, nodes, refusal):
         while True:
             try:
-                return (yield from real(router, request._replace(wait_s=0), subjects, nodes,
-                                        refusal))
+                return (
+                    yield from real(router, request._replace(wait_s=0), subjects, nodes, refusal)
+                )
             except NoAnswerError:
                 refusal = None
                 yield from router.locate(slot_of(subjects[0]), nodes)
+
     return _send
 
 
@@ -86,19 +93,24 @@ def _gives_up_soon(real):
     def at(router, nodes, request, limit_s=None):
         has_names = type(request) is Command and subjects_of(request.command[4:])
         return real(router, nodes, request, 1.0 if has_names else limit_s)
+
     return at
 
 
 def _checks_the_owner_first(real):
     def request(gateway, client, request_id, body, *rest, **options):
         table = gateway._machine.shards
-        moved = (table.number and slot_of_session(body) is None and table.moved_reply(body)
-                 and gateway._machine.kept_reply(*requests.decode_request_head(body)[:2]))
+        moved = (
+            table.number
+            and slot_of_session(body) is None
+            and table.moved_reply(body)
+            and gateway._machine.kept_reply(*requests.decode_request_head(body)[:2])
+        )
         if moved:
-            gateway.answers.append((client, request_id, Kind.REPLY,
-                                    table.moved_reply(body)))
+            gateway.answers.append((client, request_id, Kind.REPLY, table.moved_reply(body)))
             return True
         return real(gateway, client, request_id, body, *rest, **options)
+
     return request
 
 
@@ -110,8 +122,9 @@ def _leaves_versions(real):
     def raise_counters(source, target):
         version = target.executor.kv.version
         real(source, target)
-        if isinstance(target, Machine):     # and not the scratch machine of a PACK
+        if isinstance(target, Machine):  # and not the scratch machine of a PACK
             target.executor.kv.version = version
+
     return raise_counters
 
 
@@ -122,6 +135,7 @@ def _leaves_dedup_ids(real):
             source.executor.dedup_count -= len(queue.dedup or ())
             queue.dedup = None
         real(source, target, contents)
+
     return copy
 
 
@@ -129,6 +143,7 @@ def _ignores_links(real):
     def _add_queue(survey, name, queue):
         real(survey, name, queue)
         survey._links.clear()
+
     return _add_queue
 
 
@@ -136,12 +151,28 @@ def _trusts_the_map(real):
     def _listing(router, question, slots):
         pages = []
         for number in router.routes.map.in_use() if router.routes.map else ():
-            pages.append(((yield router.at(router.routes.nodes_of(number), question._replace(
-                body=requests.encode_read(requests.READ_PARTIAL, question.body[1:]),
-                read=lambda caller, body: question.read(caller, routing.split_part(body)[1])))),
-                None))
-        return (routing.merge(pages, int.from_bytes(question.body[-4:])) if pages
-                else (yield from real(router, question, slots)))
+            pages.append(
+                (
+                    (
+                        yield router.at(
+                            router.routes.nodes_of(number),
+                            question._replace(
+                                body=requests.encode_read(requests.READ_PARTIAL, question.body[1:]),
+                                read=lambda caller, body: question.read(
+                                    caller, routing.split_part(body)[1]
+                                ),
+                            ),
+                        )
+                    ),
+                    None,
+                )
+            )
+        return (
+            routing.merge(pages, int.from_bytes(question.body[-4:]))
+            if pages
+            else (yield from real(router, question, slots))
+        )
+
     return _listing
 
 
@@ -151,15 +182,25 @@ def _takes_any_index(real):
             own = watches._machine.shards.first_index + (asked.from_index & INDEX_MASK)
             asked = asked._replace(from_index=min(own, watches._index))
         return real(watches, client, request_id, asked)
+
     return begin
 
 
 def _takes_over_late(real):
     def take_over(machine, order):
         table = machine.shards
-        return real(machine, order._replace(seen=table.map, rows=tuple(
-            (slot, max(epoch, table.map.epochs[slot] + 1)) for slot, epoch in order.rows
-            if not table.is_here[slot])))
+        return real(
+            machine,
+            order._replace(
+                seen=table.map,
+                rows=tuple(
+                    (slot, max(epoch, table.map.epochs[slot] + 1))
+                    for slot, epoch in order.rows
+                    if not table.is_here[slot]
+                ),
+            ),
+        )
+
     return take_over
 
 
@@ -172,8 +213,16 @@ def _ignores_parcels(real):
 
 
 def _variant(name, broken, *make_patches, loses_shards=False):
-    return Variant(name, broken, lambda: [make() for make in make_patches], nodes=1,
-                   run_ms=15_000, profile=LOSSY, shards=3, loses_shards=loses_shards)
+    return Variant(
+        name,
+        broken,
+        lambda: [make() for make in make_patches],
+        nodes=1,
+        run_ms=15_000,
+        profile=LOSSY,
+        shards=3,
+        loses_shards=loses_shards,
+    )
 
 
 # fmt: off

@@ -20,10 +20,10 @@ DONE, UNKNOWN, LEASED, READY, BEHIND = IdOutcome
 
 
 class MessagesTest(ReferenceTestCase):
-
     def send(self, *messages, **options):
-        self.assertEqual(self.ask_one(jobs.encode_send(jobs.Send(b"q", list(messages), **options))
-                                      )[0], Status.OK)
+        self.assertEqual(
+            self.ask_one(jobs.encode_send(jobs.Send(b"q", list(messages), **options)))[0], Status.OK
+        )
 
     def page(self, **options):
         command = listings.encode_list_messages(Query(b"q", **options))
@@ -42,8 +42,10 @@ class MessagesTest(ReferenceTestCase):
 
     def test_cancel_removes_all_but_leased_messages(self):
         self.fill()
-        self.assertEqual(self.outcomes(encode_cancel_messages(b"q", [1, 2, 4, 3, 5, 5, 99])),
-                         [LEASED, DONE, DONE, DONE, DONE, DONE, UNKNOWN])
+        self.assertEqual(
+            self.outcomes(encode_cancel_messages(b"q", [1, 2, 4, 3, 5, 5, 99])),
+            [LEASED, DONE, DONE, DONE, DONE, DONE, UNKNOWN],
+        )
         self.assertEqual(self.page().counts, Counts(leased=1))
 
     def test_a_cancelled_job_fails_and_its_group_continues(self):
@@ -54,8 +56,10 @@ class MessagesTest(ReferenceTestCase):
 
     def test_promote_ends_delays_and_starts_the_time_to_live(self):
         self.fill()
-        self.assertEqual(self.outcomes(encode_promote(b"q", [5, 1, 2, 3, 4, 5, 99])),
-                         [DONE, LEASED, DONE, READY, BEHIND, DONE, UNKNOWN])
+        self.assertEqual(
+            self.outcomes(encode_promote(b"q", [5, 1, 2, 3, 4, 5, 99])),
+            [DONE, LEASED, DONE, READY, BEHIND, DONE, UNKNOWN],
+        )
         page = self.page(id=5)
         self.assertEqual(page.messages[0].expires_ms, page.now_ms + 700)
         self.assertEqual(self.taken(), [b"3", b"5", b"2", b"4"])
@@ -69,14 +73,21 @@ class MessagesTest(ReferenceTestCase):
     def test_an_aborted_transaction_changes_nothing(self):
         self.fill()
         before = self.page().messages
-        for last, status in ((encode_cancel_messages(b"q", [2, 1]), Status.WRONG_STATE),
-                             (encode_promote(b"q", [4]), Status.WRONG_STATE),
-                             (queuecommands.encode_ack([(9, 9)]), Status.STALE)):
-            _, payload = self.ask_one(commands.encode_execute(
-                [encode_cancel_messages(b"q", [3]), encode_promote(b"q", [5]), last]))
+        for last, status in (
+            (encode_cancel_messages(b"q", [2, 1]), Status.WRONG_STATE),
+            (encode_promote(b"q", [4]), Status.WRONG_STATE),
+            (queuecommands.encode_ack([(9, 9)]), Status.STALE),
+        ):
+            _, payload = self.ask_one(
+                commands.encode_execute(
+                    [encode_cancel_messages(b"q", [3]), encode_promote(b"q", [5]), last]
+                )
+            )
             self.assertEqual(decode_aborted_result(payload)[:2], (2, status))
-            self.assertEqual([(one, one.position) for one in self.page().messages],
-                             [(one, one.position) for one in before])
+            self.assertEqual(
+                [(one, one.position) for one in self.page().messages],
+                [(one, one.position) for one in before],
+            )
             self.assertEqual(self.result(3), jobs.PENDING)
 
     def test_a_message_released_with_a_delay_is_waiting(self):

@@ -18,8 +18,11 @@ class StoreTest(unittest.TestCase):
             SimulatedStore(2, nodes=1, loses_shards=True).run(2_000)
         requests = [call.args[1] for call in send.call_args_list]
         sent = {each.command[OPERATION_AT] for each in requests if hasattr(each, "command")}
-        sent |= {each.body[1 + OPERATION_AT] for each in requests
-                 if getattr(each, "kind", 0) == Kind.READ}
+        sent |= {
+            each.body[1 + OPERATION_AT]
+            for each in requests
+            if getattr(each, "kind", 0) == Kind.READ
+        }
         self.assertEqual(set(SHARD_COMMANDS) - sent, {Operation.TOKEN_COPY})
 
     @only_thorough

@@ -19,8 +19,9 @@ class DataHome(unittest.TestCase):
     def setUp(self):
         self.folder = Path(self.enterContext(tempfile.TemporaryDirectory(" x"))).resolve()
         self.enterContext(contextlib.chdir(self.folder))
-        self.enterContext(mock.patch.dict(os.environ, HOME=str(self.folder / "home"),
-                                          XDG_DATA_HOME="share"))
+        self.enterContext(
+            mock.patch.dict(os.environ, HOME=str(self.folder / "home"), XDG_DATA_HOME="share")
+        )
         self.usual = self.folder / "home/.local/share/raftnet"
         self.relative = self.folder / "share/raftnet"
 
@@ -30,16 +31,20 @@ class DataHome(unittest.TestCase):
 
     def node(self) -> tuple[Path, str]:
         """Return the directory that `raftnet node` chooses, and its stderr."""
-        with (mock.patch.object(nodecommand, "_run") as run,
-              contextlib.redirect_stderr(io.StringIO()) as errors):
+        with (
+            mock.patch.object(nodecommand, "_run") as run,
+            contextlib.redirect_stderr(io.StringIO()) as errors,
+        ):
             nodecommand.main([ADDRESS], installed=True)
         return Path(run.call_args.args[1].data), errors.getvalue()
 
     def cluster(self) -> tuple[Path, str]:
         """Return the folder that `raftnet cluster` chooses, and its stderr."""
-        with (mock.patch.object(processes, "IS_CHECKOUT", False),
-              mock.patch.object(clustercommand.rollingrestart, "ask") as ask,
-              contextlib.redirect_stderr(io.StringIO()) as errors):
+        with (
+            mock.patch.object(processes, "IS_CHECKOUT", False),
+            mock.patch.object(clustercommand.rollingrestart, "ask") as ask,
+            contextlib.redirect_stderr(io.StringIO()) as errors,
+        ):
             clustercommand.main(["restart"])
         return Path(ask.call_args.args[0]).absolute(), errors.getvalue()
 
@@ -67,8 +72,11 @@ class DataHome(unittest.TestCase):
         self.assert_warns(self.node(), self.usual / NAME)
 
     def test_absolute_paths_and_a_tilde_are_used(self):
-        for value, parent in (("", self.usual), (str(self.folder / "share"), self.relative),
-                              ("~/data", self.folder / "home/data/raftnet")):
+        for value, parent in (
+            ("", self.usual),
+            (str(self.folder / "share"), self.relative),
+            ("~/data", self.folder / "home/data/raftnet"),
+        ):
             os.environ["XDG_DATA_HOME"] = value
             self.assertEqual(self.node(), (parent / NAME, ""))
 

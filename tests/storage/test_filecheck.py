@@ -77,8 +77,11 @@ class PresenceCase(unittest.TestCase):
 
 class FreeSpaceTest(PresenceCase):
     def test_a_file_system_without_blocks_has_unknown_space(self):
-        for blocks, available, expected in ((0, 0, (None, None)), (100, 0, (0, 409_600)),
-                                            (100, 3, (12_288, 409_600))):
+        for blocks, available, expected in (
+            (0, 0, (None, None)),
+            (100, 0, (0, 409_600)),
+            (100, 3, (12_288, 409_600)),
+        ):
             found = os.statvfs_result((4096, 4096, blocks, available, available, 0, 0, 0, 0, 255))
             with mock.patch.object(os, "statvfs", return_value=found):
                 self.assertEqual(self.presence.free_and_total_bytes(), expected)
@@ -190,6 +193,7 @@ class OwnChangesTest(PresenceCase):
         def look():
             self.presence.check_contents()
             looked.set()
+
         real = self.store._reset_files
 
         def reset():
@@ -197,6 +201,7 @@ class OwnChangesTest(PresenceCase):
             thread.start()
             self.assertFalse(looked.wait(0.02))
             real()
+
         thread = threading.Thread(target=look)
         with mock.patch.object(self.store, "_reset_files", reset):
             self.store.forget()
@@ -228,10 +233,14 @@ class OwnChangesTest(PresenceCase):
             def call(*arguments):
                 counts[name] += threading.current_thread() is threading.main_thread()
                 return real(*arguments)
+
             return mock.patch.object(os, name, call)
+
         patches = [counted(name, getattr(os, name)) for name in counts]
-        patches += [mock.patch.object(self.disk, name, side_effect=AssertionError)
-                    for name in ("write_at", "sync", "truncate", "rename", "remove")]
+        patches += [
+            mock.patch.object(self.disk, name, side_effect=AssertionError)
+            for name in ("write_at", "sync", "truncate", "rename", "remove")
+        ]
         for patch in patches:
             patch.start()
             self.addCleanup(patch.stop)
@@ -283,6 +292,7 @@ class WorkerTest(PresenceCase):
 
         def check():
             looks.append(go_on.wait(LIMIT_S))
+
         with mock.patch.object(self.presence, "check_contents", check):
             self.worker.look()
             while self.worker._looking:

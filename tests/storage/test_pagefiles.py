@@ -36,15 +36,16 @@ def failure(number):
 
 def writes_at_most(call_bytes, end=sys.maxsize, number=errno.ENOSPC):
     """Patch pwrite to write `call_bytes` per call, and to fail at the offset `end`."""
+
     def pwrite(descriptor, data, offset):
         if offset >= end:
             raise failure(number)
-        return PWRITE(descriptor, data[:min(call_bytes, end - offset)], offset)
+        return PWRITE(descriptor, data[: min(call_bytes, end - offset)], offset)
+
     return mock.patch.object(os, "pwrite", pwrite)
 
 
 class FilesCase(unittest.TestCase):
-
     def setUp(self):
         self.directory = self.enterContext(tempfile.TemporaryDirectory())
         self.start().keep()
@@ -64,7 +65,7 @@ class FilesCase(unittest.TestCase):
 
     def taken_bytes(self):
         with open(self.disk.path("pages-1"), "rb") as file:
-            os.fsync(file.fileno())     # some file systems count blocks only when they are written
+            os.fsync(file.fileno())  # some file systems count blocks only when they are written
             return 512 * os.fstat(file.fileno()).st_blocks
 
     def release_except(self, *indexes):
@@ -99,8 +100,9 @@ class TestWriting(FilesCase):
         self.assertEqual([is_provisional(name) for name in self.names()], [True])
         self.assertFalse(self.files.keep())
         self.files.wait()
-        self.assertEqual((self.files.keep(), self.names(), self.files.missing()),
-                         (True, ["pages-1"], []))
+        self.assertEqual(
+            (self.files.keep(), self.names(), self.files.missing()), (True, ["pages-1"], [])
+        )
         self.assert_hold(extents, [b"piece"])
 
     def test_few_files_hold_a_large_backlog(self):
@@ -143,7 +145,7 @@ class TestFreeing(FilesCase):
         pages = dict(zip("xabc", self.files.write([b"x", b"a", b"b", b"c"]), strict=True))
         del pages["a"]
         with self.files.pinning(10):
-            pages["d"] = self.files.write([b"d"])[0]        # by the thread, just before the fork
+            pages["d"] = self.files.write([b"d"])[0]  # by the thread, just before the fork
         pages["e"], pages["f"] = self.files.write([b"e", b"f"])
         del pages["b"], pages["d"], pages["e"]
         self.assertEqual(readable(), "xbcdf")
@@ -206,8 +208,9 @@ class TestStarting(FilesCase):
     def test_a_missing_file_is_damage(self):
         os.remove(self.disk.path("pages-1"))
         self.assertEqual(self.files.missing(), ["pages-1"])
-        self.assertRaisesRegex(DamagedError, "pages-1: the file is missing",
-                               self.start().adopt, 10, self.places)
+        self.assertRaisesRegex(
+            DamagedError, "pages-1: the file is missing", self.start().adopt, 10, self.places
+        )
 
 
 class TestReceivedFile(FilesCase):
@@ -216,8 +219,10 @@ class TestReceivedFile(FilesCase):
         self.pieces = pieces_of(*[64 * KIB - 5] * 6)
         with open(self.disk.path("received"), "wb") as file:
             file.write(b"".join(b"between" + piece for piece in self.pieces))
-        self.places = [Place(0, 7 + number * (64 * KIB + 2), len(piece), crc32(piece))
-                       for number, piece in enumerate(self.pieces)]
+        self.places = [
+            Place(0, 7 + number * (64 * KIB + 2), len(piece), crc32(piece))
+            for number, piece in enumerate(self.pieces)
+        ]
 
     def test_dead_pages_return_their_space_and_their_unaligned_neighbours_stay(self):
         kept = self.files.take_over("received", 10, self.places)[::3]
@@ -253,8 +258,11 @@ class TestErrors(FilesCase):
     def test_a_failed_write_returns_its_space_and_can_be_repeated(self):
         pieces = pieces_of(5000, 20_000, 20_000)
         first = self.files.write(pieces[:1])
-        for number, kind in ((errno.ENOSPC, DiskFullError), (errno.EDQUOT, DiskFullError),
-                             (errno.EIO, StorageError)):
+        for number, kind in (
+            (errno.ENOSPC, DiskFullError),
+            (errno.EDQUOT, DiskFullError),
+            (errno.EIO, StorageError),
+        ):
             with self.subTest(errno.errorcode[number]):
                 with writes_at_most(KIB, 30_000, number), self.assertRaises(kind) as raised:
                     self.files.write(pieces[1:])
@@ -264,19 +272,27 @@ class TestErrors(FilesCase):
         self.assert_hold(first + self.files.write(pieces[1:]), pieces)
 
     def test_no_descriptor_is_left(self):
-        with (mock.patch.object(os, "open", side_effect=failure(errno.EMFILE)),
-              self.assertRaisesRegex(StorageError, "cannot open: Too many open files$")):
+        with (
+            mock.patch.object(os, "open", side_effect=failure(errno.EMFILE)),
+            self.assertRaisesRegex(StorageError, "cannot open: Too many open files$"),
+        ):
             self.files.write([b"piece"])
         self.assert_hold(self.files.write([b"piece"]), [b"piece"])
 
     def test_a_read_reports_its_error_and_a_prefetch_does_not(self):
         extents = self.files.write([b"piece"])
-        with mock.patch.multiple(os, create=True, pread=mock.Mock(side_effect=failure(errno.EIO)),
-                                 posix_fadvise=mock.Mock(side_effect=failure(errno.EIO))):
+        with mock.patch.multiple(
+            os,
+            create=True,
+            pread=mock.Mock(side_effect=failure(errno.EIO)),
+            posix_fadvise=mock.Mock(side_effect=failure(errno.EIO)),
+        ):
             self.files.prefetch(extents)
             self.assertEqual(self.files.read_part(extents[0], 1, 2), b"")
-            with self.assertRaisesRegex(StorageError, "pages-1: cannot read: Input/output error; "
-                                                      "check the disk, then restart the node"):
+            with self.assertRaisesRegex(
+                StorageError,
+                "pages-1: cannot read: Input/output error; check the disk, then restart the node",
+            ):
                 self.files.read(extents[0])
 
     def test_a_damaged_page_is_refused_and_noted_for_the_next_start(self):
@@ -285,8 +301,9 @@ class TestErrors(FilesCase):
             with self.subTest(damaged), open(self.disk.path("pages-1"), "r+b", 0) as file:
                 file.truncate(file.seek(4 * KIB))
                 file.write(damaged)
-                self.assertRaisesRegex(StorageError, "pages-1: damaged at byte 4096",
-                                       self.files.read, extents[1])
+                self.assertRaisesRegex(
+                    StorageError, "pages-1: damaged at byte 4096", self.files.read, extents[1]
+                )
                 os.remove(self.disk.path(SUSPECT_NAME))
 
 

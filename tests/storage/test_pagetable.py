@@ -34,8 +34,10 @@ class CompleteFormTest(unittest.TestCase):
         for number in (1, 2):
             self.disk.put(f"pages-{number}", chance.randbytes(100))
         rows = (2, 50, 30), (1, 0, 1), (1, 60, 40), (2, 0, 17), (1, 10, 9)
-        self.pages = [self.disk.get(f"pages-{number}")[offset:offset + size]
-                      for number, offset, size in rows]
+        self.pages = [
+            self.disk.get(f"pages-{number}")[offset : offset + size]
+            for number, offset, size in rows
+        ]
         self.places = [Place(*row, crc32(page)) for row, page in zip(rows, self.pages, strict=True)]
         self.file = written(self.disk, "snapshot", PIECES, self.places)
 
@@ -47,19 +49,22 @@ class CompleteFormTest(unittest.TestCase):
 
     def test_every_range_is_that_of_a_file_with_the_pages(self):
         whole = written(self.disk, "whole", [*PIECES, *self.file.page_pieces()])
-        self.assertEqual(list(whole.pieces())[len(PIECES):], [page + b"\0" for page in self.pages])
+        self.assertEqual(list(whole.pieces())[len(PIECES) :], [page + b"\0" for page in self.pages])
         self.assertEqual(self.file.meta, whole.meta)
         data = self.disk.get("whole")
         for offset in range(len(data) + 1):
             for count in (0, 1, 9, 50, len(data)):
-                self.assertEqual(self.file.read(offset, count), data[offset:offset + count])
+                self.assertEqual(self.file.read(offset, count), data[offset : offset + count])
 
     def test_the_complete_form_becomes_the_page_file_of_an_equal_snapshot(self):
         data = self.file.read(0, self.file.meta.size)
         disk = disk_with("pages-7", data)
         whole = SnapshotFile.open(disk, "pages-7")
-        places = [whole.page_place(*block)._replace(file=7) for block in whole.blocks()
-                  if block[2] not in PIECES]
+        places = [
+            whole.page_place(*block)._replace(file=7)
+            for block in whole.blocks()
+            if block[2] not in PIECES
+        ]
         write_referring(disk, "snapshot", places)
         file = SnapshotFile.open(disk, "snapshot")
         self.assertEqual((file.meta, file.pages), (self.file.meta, places))
@@ -85,7 +90,7 @@ class CompleteFormTest(unittest.TestCase):
             list(self.file.page_pieces())
 
     def test_a_page_cannot_imitate_the_footer(self):
-        page = self.disk.get("snapshot")[:-snapshot.END_BYTES]
+        page = self.disk.get("snapshot")[: -snapshot.END_BYTES]
         self.disk.put("pages-3", page)
         file = written(self.disk, "other", PIECES, [Place(3, 0, len(page), crc32(page))])
         received = SnapshotFile.open(disk_with("s", file.read(0, file.meta.size)), "s")

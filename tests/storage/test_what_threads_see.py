@@ -30,9 +30,11 @@ LIMIT_S = 20.0
 @contextlib.contextmanager
 def after_each_write(kind: type, look):
     """`look(object)` is called after each assignment to a field of an object of that class."""
+
     def write(owner, name, value):
         object.__setattr__(owner, name, value)
         look(owner)
+
     with mock.patch.object(kind, "__setattr__", write, create=True):
         yield
 
@@ -46,12 +48,17 @@ class CompactionTest(unittest.TestCase):
         self.store.perform([job(entries(2, 60))])
         self.store.perform([compact_job(self.disk, 50, 1, 40)])
         self.assertTrue(self.store.compacting)
-        self.seen = []      # once it was not under way any more
+        self.seen = []  # once it was not under way any more
 
     def look(self, _):
         if not self.store.compacting:
-            self.seen.append((self.store.log_base_index, self.store.compaction_failed,
-                              self.disk.exists("log.new")))
+            self.seen.append(
+                (
+                    self.store.log_base_index,
+                    self.store.compaction_failed,
+                    self.disk.exists("log.new"),
+                )
+            )
 
     def test_done(self):
         with after_each_write(CurrentFiles, self.look):
@@ -75,6 +82,7 @@ class CompactionTest(unittest.TestCase):
         def abandon(new_log):
             seen.append(self.store.compacting)
             real(new_log)
+
         with mock.patch.object(NewLog, "abandon", abandon):
             self.store._files.abandon("as a test")
         self.assertEqual(seen, [True])
@@ -87,10 +95,12 @@ class CompactionTest(unittest.TestCase):
 
         def look(_):
             if self.store.snapshot is not old and not threads:
-                threads.append(threading.Thread(
-                    target=lambda: taken.extend(self.store.take_replaced())))
+                threads.append(
+                    threading.Thread(target=lambda: taken.extend(self.store.take_replaced()))
+                )
                 threads[0].start()
-                threads[0].join(0.05)       # it may have to wait for a lock
+                threads[0].join(0.05)  # it may have to wait for a lock
+
         with after_each_write(CurrentFiles, look):
             self.store.perform([compact_job(self.disk, 55, 1, 45, 2)])
         threads[0].join(LIMIT_S)
@@ -111,6 +121,7 @@ class LogTest(unittest.TestCase):
                 yield
             log._lock = lock
             sizes.append(log.bytes_from(6))
+
         log._lock = held()
         log.append(entries(6, 6))
         self.assertEqual(sizes, [log.bytes_from(6)])
@@ -125,8 +136,12 @@ class ProgressTest(unittest.TestCase):
         store = founded(disk)
         woken, seen = threading.Event(), []
         self.enterContext(mock.patch("raftnet.storage.worker.FULL_RETRY_S", 0.01))
-        with after_each_write(DiskWorker, lambda worker: seen.append(
-                tuple(getattr(worker, name, None) for name in ("done", "voted", "full")))):
+        with after_each_write(
+            DiskWorker,
+            lambda worker: seen.append(
+                tuple(getattr(worker, name, None) for name in ("done", "voted", "full"))
+            ),
+        ):
             worker = DiskWorker(store, woken.set)
             self.addCleanup(worker.stop, LIMIT_S)
             seen.clear()
@@ -137,8 +152,10 @@ class ProgressTest(unittest.TestCase):
             disk.full = False
             self.assertTrue(woken.wait(LIMIT_S))
             self.assertTrue(worker.stop(LIMIT_S))
-        self.assertEqual([state for state, _ in itertools.groupby(seen)],
-                         [(0, 0, False), (0, 1, True), (1, 1, False)])
+        self.assertEqual(
+            [state for state, _ in itertools.groupby(seen)],
+            [(0, 0, False), (0, 1, True), (1, 1, False)],
+        )
 
     def test_a_failure(self):
         disk = SimulatedDisk()
@@ -160,8 +177,9 @@ class NamesTest(unittest.TestCase):
         woken, writes = threading.Event(), []
         names = Resolver(woken.set, 1, lambda *_, **__: [(2, 1, 6, "", ("127.0.0.9", 0))])
         self.addCleanup(names.close)
-        with after_each_write(LookUp, lambda question: writes.append(
-                bool(getattr(question, "answer", None)))):
+        with after_each_write(
+            LookUp, lambda question: writes.append(bool(getattr(question, "answer", None)))
+        ):
             question = names.look_up("a.example")
             self.assertTrue(woken.wait(LIMIT_S))
         self.assertEqual(writes.count(True), 1)

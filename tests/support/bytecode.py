@@ -20,11 +20,13 @@ def share(folder: str | Path, original: str | Path) -> None:
     if sys.pycache_prefix is None or os.name != "posix":
         return
     for package in _PACKAGES:
-        link, target = (Path(sys.pycache_prefix + os.path.realpath(each), package)
-                        for each in (folder, original))
+        link, target = (
+            Path(sys.pycache_prefix + os.path.realpath(each), package)
+            for each in (folder, original)
+        )
         target.mkdir(parents=True, exist_ok=True)
         link.parent.mkdir(parents=True, exist_ok=True)
-        if link.is_dir() and not link.is_symlink():     # the copy has run already
+        if link.is_dir() and not link.is_symlink():  # the copy has run already
             shutil.rmtree(link)
         link.unlink(missing_ok=True)
         link.symlink_to(target)

@@ -27,7 +27,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import TextIO
 from unittest import mock
 
-VARIABLE = "RAFTNET_TESTS_FORK"     # "0": no forks
+VARIABLE = "RAFTNET_TESTS_FORK"  # "0": no forks
 
 
 def instead_of_starts() -> None:
@@ -52,18 +52,28 @@ class _Popen(subprocess.Popen):
 
             def go_on() -> None:
                 _run(args[1:], prepare, environment, kept)
+
             options["preexec_fn"] = go_on
         super().__init__(args, *rest, **options)
 
 
 def _can_fork(command: Sequence[str]) -> bool:
-    return (not isinstance(command, str) and len(command) > 1 and command[0] == sys.executable
-            and (command[1] in ("-c", "-m") or command[1].endswith(".py"))
-            and threading.active_count() == 1 and os.environ.get(VARIABLE) != "0")
+    return (
+        not isinstance(command, str)
+        and len(command) > 1
+        and command[0] == sys.executable
+        and (command[1] in ("-c", "-m") or command[1].endswith(".py"))
+        and threading.active_count() == 1
+        and os.environ.get(VARIABLE) != "0"
+    )
 
 
-def _run(words: Sequence[str], prepare: Callable[[], None] | None,
-         environment: Mapping[str, str] | None, kept: Sequence[int]) -> None:
+def _run(
+    words: Sequence[str],
+    prepare: Callable[[], None] | None,
+    environment: Mapping[str, str] | None,
+    kept: Sequence[int],
+) -> None:
     """What Python does with that command line, to the end of the process."""
     status = 1
     try:
@@ -92,12 +102,12 @@ def _forget(environment: Mapping[str, str] | None, kept: Sequence[int]) -> None:
         begin = descriptor + 1
     os.closerange(begin, os.sysconf("SC_OPEN_MAX"))
     if tracker := sys.modules.get("multiprocessing.resource_tracker"):
-        tracker._resource_tracker.__init__()        # its pipe has just been closed
-    gc.freeze()             # what the tests hold is never looked at
+        tracker._resource_tracker.__init__()  # its pipe has just been closed
+    gc.freeze()  # what the tests hold is never looked at
     gc.enable()
     warnings.simplefilter("ignore")
     signal.signal(signal.SIGINT, signal.default_int_handler)
-    for number in (signal.SIGPIPE, signal.SIGXFSZ):     # Python ignores them from its start on
+    for number in (signal.SIGPIPE, signal.SIGXFSZ):  # Python ignores them from its start on
         signal.signal(number, signal.SIG_IGN)
     sys.stdin, sys.stdout, sys.stderr = _stream(0, "r"), _stream(1, "w"), _stream(2, "w")
     sys.stderr.reconfigure(errors="backslashreplace", line_buffering=True)
@@ -118,7 +128,7 @@ def _execute(program: str, *arguments: str) -> None:
         if program == "-m":
             runpy.run_module(what, run_name="__main__", alter_sys=True)
         else:
-            exec(what, {"__name__": "__main__"})    # noqa: S102  # as Python itself does
+            exec(what, {"__name__": "__main__"})  # noqa: S102  # as Python itself does
     else:
         sys.argv = [program, *arguments]
         sys.path[0] = os.path.dirname(os.path.realpath(program))

@@ -9,7 +9,7 @@ import dis
 import gc
 import sys
 
-_CALLERS = 3        # a point counts as new if one of this many frames differs
+_CALLERS = 3  # a point counts as new if one of this many frames differs
 _FINALIZERS = "weakref.py", "_weakrefset.py"
 
 
@@ -53,7 +53,8 @@ class Interrupts:
             self.points.add(point)
             self.remain = True
             self.where = f"interrupt at {event} in " + " < ".join(
-                f"{each.f_code.co_qualname}:{each.f_lineno}" for each in frames[:_CALLERS + 2])
+                f"{each.f_code.co_qualname}:{each.f_lineno}" for each in frames[: _CALLERS + 2]
+            )
             raise KeyboardInterrupt
 
 
@@ -67,6 +68,8 @@ def _is_in_product(frames):
     codes = [each.f_code for each in frames]
     if codes[0].co_name == "__exit__" and _opname(frames[0]) == "RESUME":
         return False
-    return (any(each.f_globals.get("__name__", "").startswith("raftnet.") for each in frames)
-            and not any(each.co_name == "__del__" or each.co_filename.endswith(_FINALIZERS)
-                        for each in codes))
+    return any(
+        each.f_globals.get("__name__", "").startswith("raftnet.") for each in frames
+    ) and not any(
+        each.co_name == "__del__" or each.co_filename.endswith(_FINALIZERS) for each in codes
+    )

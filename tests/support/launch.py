@@ -12,29 +12,42 @@ import sys
 from raftnet.localcluster.webprocess import WebProcess
 from tools.processes import ROOT, free_ports, wait_until
 
-WAIT_S = 120.0          # only a guard against hanging
+WAIT_S = 120.0  # only a guard against hanging
 _PIPES = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
 
 
 def command(servers, *words, root=ROOT):
     """Return the command line of mqclient."""
-    return [sys.executable, os.path.join(root, "mqclient.py"),
-            *(["-s", ",".join(servers)] if servers else []),
-            *(word if isinstance(word, bytes) else str(word) for word in words)]
+    return [
+        sys.executable,
+        os.path.join(root, "mqclient.py"),
+        *(["-s", ",".join(servers)] if servers else []),
+        *(word if isinstance(word, bytes) else str(word) for word in words),
+    ]
 
 
 def mqclient(servers, *words, root=ROOT, given="", **options):
     """Run mqclient to its end, and return a CompletedProcess with its output as text. `options`
     are those of subprocess.run."""
-    return subprocess.run(command(servers, *words, root=root), input=given, text=True,
-                          timeout=WAIT_S, check=False, **_PIPES | options)
+    return subprocess.run(
+        command(servers, *words, root=root),
+        input=given,
+        text=True,
+        timeout=WAIT_S,
+        check=False,
+        **_PIPES | options,
+    )
 
 
 def start(case, servers, *words, **options):
     """Start mqclient in the checkout, and return its Popen, which has pipes for its output. It is
     killed and reaped when the test ends. `options` are those of Popen."""
-    process = case.enterContext(subprocess.Popen(
-        command(servers, *words), **{"stdin": subprocess.DEVNULL, "cwd": ROOT} | _PIPES | options))
+    process = case.enterContext(
+        subprocess.Popen(
+            command(servers, *words),
+            **{"stdin": subprocess.DEVNULL, "cwd": ROOT} | _PIPES | options,
+        )
+    )
     case.addCleanup(process.kill)
     return process
 
@@ -60,8 +73,11 @@ class Web(WebProcess):
 
     def start(self):
         super().start()
-        wait_until(lambda: "raftnet web: open " in self.log_text() or not self.running, WAIT_S,
-                   "the web process listens")
+        wait_until(
+            lambda: "raftnet web: open " in self.log_text() or not self.running,
+            WAIT_S,
+            "the web process listens",
+        )
         assert self.running, self.log_text()
         return self
 

@@ -22,7 +22,7 @@ class LoadThread(threading.Thread):
     def run(self) -> None:
         try:
             self.work()
-        except BaseException as error:      # noqa: BLE001  # the test reports it
+        except BaseException as error:  # noqa: BLE001  # the test reports it
             self.error = error
             self._stop_event.set()
 

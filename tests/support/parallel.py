@@ -17,7 +17,7 @@ from typing import NamedTuple, NoReturn
 
 from tests.support import forks
 
-PROCESSES_MAX = 16      # each may start several nodes
+PROCESSES_MAX = 16  # each may start several nodes
 
 
 def cases_of(suite: unittest.TestSuite) -> Iterator[unittest.TestCase]:
@@ -40,7 +40,7 @@ class ParallelSuite(unittest.TestSuite):
         # Many tests wait for nodes, so one process for each core would leave the cores idle.
         processes = min(len(os.sched_getaffinity(0)) + 1, PROCESSES_MAX)
         running: list[_Fork] = []
-        gc.freeze()         # or each full collection would walk all imported modules
+        gc.freeze()  # or each full collection would walk all imported modules
         try:
             while (waiting or running) and not result.shouldStop:
                 while waiting and len(running) < processes:
@@ -50,7 +50,7 @@ class ParallelSuite(unittest.TestSuite):
                         running.remove(fork)
         finally:
             for fork in running:
-                fork.pipe.close()       # it stops after its current test
+                fork.pipe.close()  # it stops after its current test
             for fork in running:
                 fork.reap()
         return result
@@ -89,8 +89,9 @@ class _Call(NamedTuple):
 class _Fork:
     """The process that runs the tests of one file."""
 
-    def __init__(self, tests: list[unittest.TestCase], result: unittest.TestResult,
-                 others: Iterable["_Fork"]) -> None:
+    def __init__(
+        self, tests: list[unittest.TestCase], result: unittest.TestResult, others: Iterable["_Fork"]
+    ) -> None:
         self._tests = tests
         self._result = result
         self.pipe, writing = Pipe(duplex=False)
@@ -132,22 +133,23 @@ class _Fork:
 
 def _run_and_exit(tests: list[unittest.TestCase], sender: "_Sender") -> NoReturn:
     try:
-        atexit._clear()     # those functions belong to the parent
+        atexit._clear()  # those functions belong to the parent
         unittest.TestSuite(tests).run(sender)
         atexit._run_exitfuncs()
         sys.stdout.flush()
         sender.send(None)
-    except BaseException:   # noqa: BLE001  # after Ctrl-C, this shows where a test hangs
+    except BaseException:  # noqa: BLE001  # after Ctrl-C, this shows where a test hangs
         sys.__stderr__.write(traceback.format_exc())
     finally:
-        os._exit(0)         # this process must never return into the suite
+        os._exit(0)  # this process must never return into the suite
 
 
 class _Sender(unittest.TestResult):
     """The result in a fork. It sends a test's calls together, so that reports do not interleave."""
 
-    def __init__(self, tests: list[unittest.TestCase], pipe: Connection,
-                 options: unittest.TestResult) -> None:
+    def __init__(
+        self, tests: list[unittest.TestCase], pipe: Connection, options: unittest.TestResult
+    ) -> None:
         super().__init__()
         self.buffer = options.buffer
         self.tb_locals = options.tb_locals

@@ -15,7 +15,8 @@ _TEST_FILES = "test*.py"
 
 # Async tests run in asyncio's debug mode, which reports each slow step of a busy machine.
 logging.getLogger("asyncio").addFilter(
-    lambda record: record.msg != "Executing %s took %.3f seconds")
+    lambda record: record.msg != "Executing %s took %.3f seconds"
+)
 # Many tests have a client without a cluster. This hides its warning only from stderr.
 logging.lastResort.addFilter(lambda record: not record.getMessage().endswith(CHECK_ADDRESSES))
 
@@ -29,8 +30,10 @@ def load(package: str, loader: unittest.TestLoader, pattern: str | None) -> unit
         return ParallelSuite(tests)
     slow = slow_names()
     short = [test for test in tests if not _is_slow(test, slow)]
-    print(f"Running {len(short)} of {len(tests)} tests. {ALL_VARIABLE}=1 adds the slow ones.",
-          file=sys.stderr)
+    print(
+        f"Running {len(short)} of {len(tests)} tests. {ALL_VARIABLE}=1 adds the slow ones.",
+        file=sys.stderr,
+    )
     return ParallelSuite(short)
 
 

@@ -25,9 +25,9 @@ class SilentNodes:
         self.cluster = FakeCluster()
         test.addCleanup(self.cluster.close)
         self.addresses = [self.cluster.node().address for _ in range(3)]
-        self.unreachable = set()        # by the leader
+        self.unreachable = set()  # by the leader
         self.delays_s = {}
-        self.round_trips_ms = {}        # as the leader measured them
+        self.round_trips_ms = {}  # as the leader measured them
         self.queue_count = 1
         self.statuses_asked = Counter()
         self.scans_asked = Counter()
@@ -55,20 +55,49 @@ class SilentNodes:
         self.on_status(address)
         self._delay(address)
         cluster = self.cluster
-        members = [MemberStatus(number, cluster.name(each), True, each not in self.unreachable, 0,
-                                5, rtt_ms=self.round_trips_ms.get(each, UNKNOWN_AGE))
-                   for number, each in enumerate(self.addresses, 1)]
+        members = [
+            MemberStatus(
+                number,
+                cluster.name(each),
+                True,
+                each not in self.unreachable,
+                0,
+                5,
+                rtt_ms=self.round_trips_ms.get(each, UNKNOWN_AGE),
+            )
+            for number, each in enumerate(self.addresses, 1)
+        ]
         role = "leader" if address == cluster.leader else "follower"
-        return Kind.STATUS_REPLY, encode_status(NodeStatus(
-            cluster.cluster_id, self.addresses.index(address) + 1, 1, role, 3, 0, 0, 0, 0, 0, 7,
-            True, 0, cluster.name(address), cluster.name(cluster.leader), "test", members))
+        return Kind.STATUS_REPLY, encode_status(
+            NodeStatus(
+                cluster.cluster_id,
+                self.addresses.index(address) + 1,
+                1,
+                role,
+                3,
+                0,
+                0,
+                0,
+                0,
+                0,
+                7,
+                True,
+                0,
+                cluster.name(address),
+                cluster.name(cluster.leader),
+                "test",
+                members,
+            )
+        )
 
     def _numbers(self, address, body):
         tables = [Table(NUMBERS, ("value",), [(b"starts", (1,))])]
         if decode_statistics(body).limit:
             self.scans_asked[address] += 1
             self.on_scan(address)
-            tables += [Table(QUEUES, ("ready",), [(b"jobs", (5,))]),
-                       Table(ALL_QUEUES, ("queues", "ready"), [(b"", (self.queue_count, 0))])]
+            tables += [
+                Table(QUEUES, ("ready",), [(b"jobs", (5,))]),
+                Table(ALL_QUEUES, ("queues", "ready"), [(b"", (self.queue_count, 0))]),
+            ]
         self._delay(address)
         return Kind.STATISTICS_REPLY, encode_statistics_reply(Statistics(address, "1", tables))

@@ -24,5 +24,6 @@ HAS_PROC = os.path.isdir("/proc/self/fd")
 needs_proc = unittest.skipUnless(HAS_PROC, "no /proc")
 needs_dev_fd = unittest.skipUnless(os.path.isdir("/dev/fd"), "no /dev/fd")
 needs_second_loopback = unittest.skipUnless(_has_second_loopback(), "cannot listen at 127.0.0.2")
-needs_tcp_counts = unittest.skipUnless(_counts_unacknowledged_bytes(),
-                                       "the system does not report unacknowledged bytes")
+needs_tcp_counts = unittest.skipUnless(
+    _counts_unacknowledged_bytes(), "the system does not report unacknowledged bytes"
+)

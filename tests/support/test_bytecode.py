@@ -36,7 +36,10 @@ class SharingTest(unittest.TestCase):
     def start(self, folder):
         text = subprocess.check_output(
             [sys.executable, "-ES", "-X", f"pycache_prefix={sys.pycache_prefix}", "-c", IMPORT],
-            cwd=self.top / folder, text=True, timeout=60)
+            cwd=self.top / folder,
+            text=True,
+            timeout=60,
+        )
         return text.replace(f"{self.top}/", "").replace("/raftnet/__init__.py", "").splitlines()
 
     def test_copies_and_links_are_not_compiled_again(self):
@@ -50,7 +53,7 @@ class SharingTest(unittest.TestCase):
     def test_a_folder_with_other_source_runs_that_source(self):
         self.write("copy", "another")
         self.start("copy")
-        for _ in range(2):      # it replaces the copy's own bytecode, and then the link
+        for _ in range(2):  # it replaces the copy's own bytecode, and then the link
             bytecode.share(self.top / "copy", self.top / "original")
         self.assertEqual(self.start("copy"), ["compiled copy", "another copy"])
         self.assertEqual(self.start("original"), ["compiled original", "first original"])

@@ -32,11 +32,12 @@ class ForkTest(unittest.TestCase):
         found = []
         for fork in ("1", "0"):
             with mock.patch.dict(os.environ, {forks.VARIABLE: fork}):
-                found.append(subprocess.run([sys.executable, *words], check=False,
-                                            **options))
+                found.append(subprocess.run([sys.executable, *words], check=False, **options))
         fork, started = found
-        self.assertEqual((fork.returncode, fork.stdout, fork.stderr),
-                         (started.returncode, started.stdout, started.stderr))
+        self.assertEqual(
+            (fork.returncode, fork.stdout, fork.stderr),
+            (started.returncode, started.stdout, started.stderr),
+        )
         return fork
 
     def test_words_files_folder_and_environment(self):
@@ -48,12 +49,15 @@ class ForkTest(unittest.TestCase):
         self.assertIn(b"this alone given", done.stdout)
 
     def test_ends(self):
-        for code, status in (("import sys; sys.exit('why')", 1), ("raise SystemExit(7)", 7),
-                             ("raise SystemExit", 0), ("", 0),
-                             ("import os, signal; os.kill(os.getpid(), signal.SIGKILL)",
-                              -signal.SIGKILL),
-                             ("import signal; signal.raise_signal(signal.SIGPIPE)", 0),
-                             ("import signal; signal.raise_signal(signal.SIGXFSZ)", 0)):
+        for code, status in (
+            ("import sys; sys.exit('why')", 1),
+            ("raise SystemExit(7)", 7),
+            ("raise SystemExit", 0),
+            ("", 0),
+            ("import os, signal; os.kill(os.getpid(), signal.SIGKILL)", -signal.SIGKILL),
+            ("import signal; signal.raise_signal(signal.SIGPIPE)", 0),
+            ("import signal; signal.raise_signal(signal.SIGXFSZ)", 0),
+        ):
             with self.subTest(code):
                 self.assertEqual(self.both("-c", code).returncode, status)
 
@@ -65,8 +69,10 @@ class ForkTest(unittest.TestCase):
     def test_a_fork_starts_nothing(self):
         """Modules of the tests are there already."""
         code = "import sys; print('tests.support.test_forks' in sys.modules)"
-        self.assertEqual(subprocess.run([sys.executable, "-c", code], capture_output=True,
-                                        check=True).stdout, b"True\n")
+        self.assertEqual(
+            subprocess.run([sys.executable, "-c", code], capture_output=True, check=True).stdout,
+            b"True\n",
+        )
 
 
 if __name__ == "__main__":

@@ -15,7 +15,7 @@ class Waiting(LoadThread):
 
 class Failing(LoadThread):
     def work(self):
-        raise SystemExit("broken")      # not an Exception, and a plain thread ignores it
+        raise SystemExit("broken")  # not an Exception, and a plain thread ignores it
 
 
 class LoadThreadTest(unittest.TestCase):

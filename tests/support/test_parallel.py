@@ -41,11 +41,16 @@ class ParallelTest(unittest.TestCase):
 
     def test_each_kind_of_outcome(self):
         def files():
-            yield made_file("a", test_success=lambda _: None, test_parts=fail_in_parts,
-                            test_failure=lambda test: test.fail("no"), test_error=lambda _: 1 / 0,
-                            test_skip=lambda test: test.skipTest("no tool"),
-                            test_expected=unittest.expectedFailure(lambda test: test.fail()),
-                            test_unexpected=unittest.expectedFailure(lambda _: None))
+            yield made_file(
+                "a",
+                test_success=lambda _: None,
+                test_parts=fail_in_parts,
+                test_failure=lambda test: test.fail("no"),
+                test_error=lambda _: 1 / 0,
+                test_skip=lambda test: test.skipTest("no tool"),
+                test_expected=unittest.expectedFailure(lambda test: test.fail()),
+                test_unexpected=unittest.expectedFailure(lambda _: None),
+            )
             yield made_file("b", setUpClass=classmethod(lambda _: {}["key"]), test=lambda _: None)
 
         self.run_files(*files())
@@ -55,16 +60,23 @@ class ParallelTest(unittest.TestCase):
         self.assertEqual((self.result.testsRun, len(self.result.unexpectedSuccesses)), (7, 1))
 
     def test_a_process_that_dies_is_an_error_and_the_other_files_run(self):
-        self.run_files(made_file("dying", test_a=lambda _: None, test_b=lambda _: os._exit(0)),
-                       made_file("other", test_a=lambda _: None, test_b=lambda test: test.fail()))
+        self.run_files(
+            made_file("dying", test_a=lambda _: None, test_b=lambda _: os._exit(0)),
+            made_file("other", test_a=lambda _: None, test_b=lambda test: test.fail()),
+        )
         self.assertEqual([str(test) for test, _ in self.result.errors], ["dying"])
         self.assertEqual((self.result.testsRun, len(self.result.failures)), (3, 1))
 
     def test_a_test_is_reported_while_the_next_one_runs(self):
         reported = multiprocessing.get_context("fork").Event()
         self.result.addSuccess = lambda _: reported.set()
-        self.run_files(made_file("a", test_a=lambda _: None,
-                                 test_b=lambda test: test.assertTrue(reported.wait(LIMIT_S))))
+        self.run_files(
+            made_file(
+                "a",
+                test_a=lambda _: None,
+                test_b=lambda test: test.assertTrue(reported.wait(LIMIT_S)),
+            )
+        )
         self.assertEqual((self.result.testsRun, self.result.wasSuccessful()), (2, True))
 
     def test_a_file_runs_on_each_core(self):

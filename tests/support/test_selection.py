@@ -28,8 +28,10 @@ def discovered(switch="", patterns=None):
     """Return the classes that `python3 -m unittest` runs."""
     loader = unittest.TestLoader()
     loader.testNamePatterns = patterns
-    with (mock.patch.dict(os.environ, {selection.ALL_VARIABLE: switch}),
-          contextlib.redirect_stderr(io.StringIO())):
+    with (
+        mock.patch.dict(os.environ, {selection.ALL_VARIABLE: switch}),
+        contextlib.redirect_stderr(io.StringIO()),
+    ):
         return classes_of(loader.discover(str(selection.ROOT)))
 
 

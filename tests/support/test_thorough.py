@@ -20,30 +20,41 @@ BOTH = ["test_it", "test_other"]
 class SelectionTest(unittest.TestCase):
     def selected(self, source, base=""):
         """Return the selected tests of `Case` in a module with this source."""
-        with (tempfile.TemporaryDirectory() as folder, mock.patch.dict(sys.modules),
-              mock.patch.object(sys, "path", [folder, *sys.path])):
+        with (
+            tempfile.TemporaryDirectory() as folder,
+            mock.patch.dict(sys.modules),
+            mock.patch.object(sys, "path", [folder, *sys.path]),
+        ):
             Path(folder, "examplebase.py").write_text(base)
             Path(folder, "example.py").write_text(HEAD + source)
             return thorough._Loader().getTestCaseNames(importlib.import_module("example").Case)
 
     def test_a_test_that_reaches_runs_or_is_marked_is_selected_alone(self):
-        for rest in ("    def test_it(self): runs(1, 2)",
-                     "    async def test_it(self): return lambda: runs(1, 2)",
-                     "    @only_thorough\n    def test_it(self): pass",
-                     "    @unittest.skipUnless(runs(0, 1), '')\n    def test_it(self): pass",
-                     ("    def test_it(self): self.helper()\n    def helper(self): count()\n"
-                      "def count(): return runs(1, 2)")):
+        for rest in (
+            "    def test_it(self): runs(1, 2)",
+            "    async def test_it(self): return lambda: runs(1, 2)",
+            "    @only_thorough\n    def test_it(self): pass",
+            "    @unittest.skipUnless(runs(0, 1), '')\n    def test_it(self): pass",
+            (
+                "    def test_it(self): self.helper()\n    def helper(self): count()\n"
+                "def count(): return runs(1, 2)"
+            ),
+        ):
             with self.subTest(rest):
                 self.assertEqual(self.selected(CASE + rest), ["test_it"])
 
     def test_a_call_that_may_affect_any_test_selects_all(self):
-        for rest in ("SEEDS = runs(1, 2)", "    seeds = runs(1, 2)",
-                     "def count(): return runs(1, 2)\nSEEDS = count()",
-                     "def setUpModule(): runs(1, 2)", "    def setUp(self): runs(1, 2)",
-                     "    def setUpClass(cls): cls.helper()\n    def helper(cls): runs(1, 2)",
-                     "    async def asyncSetUp(self): runs(1, 2)",
-                     "    def __init__(self): runs(1, 2)",
-                     "class Helper:\n    def work(self): runs(1, 2)"):
+        for rest in (
+            "SEEDS = runs(1, 2)",
+            "    seeds = runs(1, 2)",
+            "def count(): return runs(1, 2)\nSEEDS = count()",
+            "def setUpModule(): runs(1, 2)",
+            "    def setUp(self): runs(1, 2)",
+            "    def setUpClass(cls): cls.helper()\n    def helper(cls): runs(1, 2)",
+            "    async def asyncSetUp(self): runs(1, 2)",
+            "    def __init__(self): runs(1, 2)",
+            "class Helper:\n    def work(self): runs(1, 2)",
+        ):
             with self.subTest(rest):
                 self.assertEqual(self.selected(f"{CASE}    def test_it(self): pass\n{rest}"), BOTH)
 

@@ -1,6 +1,6 @@
 """The Django and httpx examples of the manual, with the real libraries, which .ci/run installs.
 
-    python -m tests.systems.long_frameworks
+python -m tests.systems.long_frameworks
 """
 
 import contextlib
@@ -22,7 +22,7 @@ from tools.processes import ROOT, LocalCluster, wait_until
 
 LIMIT_S = 120.0
 WORK = (os.path.join(ROOT, "mqclient.py"), "work")
-JOBS, CONCURRENCY = 200, 20         # httpx keeps at most 20 connections alive
+JOBS, CONCURRENCY = 200, 20  # httpx keeps at most 20 connections alive
 COMMAND = "shop/management/commands/bill.py"
 SETUP = ', setup="django:setup"'
 MODELS = """
@@ -39,9 +39,12 @@ def note():
 
 def example(path):
     """Return the block of the manual whose first line names this file."""
-    (text,) = (block.text for page in ("workers", "django")
-               for block in blocks.read(f"raftnet/docs/{page}.md")
-               if re.match(rf"# {re.escape(path)}[:\n]", block.text))
+    (text,) = (
+        block.text
+        for page in ("workers", "django")
+        for block in blocks.read(f"raftnet/docs/{page}.md")
+        if re.match(rf"# {re.escape(path)}[:\n]", block.text)
+    )
     return text
 
 
@@ -53,8 +56,11 @@ class ProjectCase(unittest.TestCase):
         cls.folder = Path(cls.enterClassContext(tempfile.TemporaryDirectory(prefix="raftnet-")))
         cluster = cls.enterClassContext(LocalCluster(1)).start()
         cls.client = cls.enterClassContext(Client(cluster.addresses))
-        cls.variables = os.environ | {"PYTHONPATH": ROOT, "RAFTNET_SERVERS": cluster.addresses[0],
-                                      "no_proxy": "*"}
+        cls.variables = os.environ | {
+            "PYTHONPATH": ROOT,
+            "RAFTNET_SERVERS": cluster.addresses[0],
+            "no_proxy": "*",
+        }
 
     @classmethod
     def write(cls, path, text):
@@ -64,9 +70,15 @@ class ProjectCase(unittest.TestCase):
     @classmethod
     def python(cls, *arguments, status=0, **variables):
         """Run Python in the project folder, and check its exit status."""
-        ended = subprocess.run([sys.executable, *arguments], cwd=cls.folder, capture_output=True,
-                               env=cls.variables | variables, text=True, timeout=LIMIT_S,
-                               check=False)
+        ended = subprocess.run(
+            [sys.executable, *arguments],
+            cwd=cls.folder,
+            capture_output=True,
+            env=cls.variables | variables,
+            text=True,
+            timeout=LIMIT_S,
+            check=False,
+        )
         if ended.returncode != status:
             raise AssertionError(f"exit status {ended.returncode}, not {status}: {ended.stderr}")
         return ended
@@ -92,8 +104,11 @@ class DjangoTest(ProjectCase):
         cls.python("manage.py", "migrate", "--run-syncdb")
 
     def setUp(self):
-        self.database = self.enterContext(contextlib.closing(
-            sqlite3.connect(self.folder / "db.sqlite3", LIMIT_S, isolation_level=None)))
+        self.database = self.enterContext(
+            contextlib.closing(
+                sqlite3.connect(self.folder / "db.sqlite3", LIMIT_S, isolation_level=None)
+            )
+        )
         self.database.executemany("REPLACE INTO shop_order VALUES (?, 0)", zip(range(1, 6)))
         self.queue = self.client.queue("bills")
         self.queue.dequeue_many(100)
@@ -101,12 +116,24 @@ class DjangoTest(ProjectCase):
             self.queue.enqueue(json={"order": order})
 
     def billed(self):
-        return [order for (order,) in self.database.execute(
-            "SELECT id FROM shop_order WHERE billed ORDER BY id")]
+        return [
+            order
+            for (order,) in self.database.execute(
+                "SELECT id FROM shop_order WHERE billed ORDER BY id"
+            )
+        ]
 
     def work(self, *options, status=0):
-        return self.python(*WORK, "shop.jobs:bill", "-q", "bills", "--burst", *options,
-                           status=status, DJANGO_SETTINGS_MODULE="project.settings")
+        return self.python(
+            *WORK,
+            "shop.jobs:bill",
+            "-q",
+            "bills",
+            "--burst",
+            *options,
+            status=status,
+            DJANGO_SETTINGS_MODULE="project.settings",
+        )
 
     def write_command(self, setup):
         self.assertIn(SETUP, example(COMMAND))
@@ -114,11 +141,15 @@ class DjangoTest(ProjectCase):
 
     def check_command(self, setup):
         self.write_command(setup)
-        with subprocess.Popen([sys.executable, "manage.py", "bill"], cwd=self.folder,
-                              env=self.variables) as pool:
+        with subprocess.Popen(
+            [sys.executable, "manage.py", "bill"], cwd=self.folder, env=self.variables
+        ) as pool:
             try:
-                wait_until(lambda: not self.unfinished(self.queue) or pool.poll() is not None,
-                           LIMIT_S, "the jobs are done")
+                wait_until(
+                    lambda: not self.unfinished(self.queue) or pool.poll() is not None,
+                    LIMIT_S,
+                    "the jobs are done",
+                )
                 pool.terminate()
                 self.assertEqual(pool.wait(LIMIT_S), 0)
             finally:
@@ -126,8 +157,11 @@ class DjangoTest(ProjectCase):
         self.assertEqual(self.billed(), [1, 2, 3, 4])
 
     def check_advice(self, line):
-        self.assertRegex(line, "shop.jobs cannot be imported: .*AppRegistryNotReady: Apps aren't "
-                               'loaded yet.*--setup django:setup or setup="django:setup"')
+        self.assertRegex(
+            line,
+            "shop.jobs cannot be imported: .*AppRegistryNotReady: Apps aren't "
+            'loaded yet.*--setup django:setup or setup="django:setup"',
+        )
         self.assertEqual((self.billed(), self.queue.size().messages), ([], 4))
 
     def test_the_command_line_runs_a_job_that_uses_the_orm(self):
@@ -166,7 +200,7 @@ class Page(BaseHTTPRequestHandler):
     def do_GET(self):
         self.server.requests.append((self.path, self.client_address[1]))
         if self.path == "/hang":
-            self.rfile.read()           # until the client closes the connection
+            self.rfile.read()  # until the client closes the connection
             return
         if self.path.startswith("/together/"):
             self.server.together.wait()
@@ -192,14 +226,26 @@ class HttpxTest(ProjectCase):
         """Fetch each path once, all in one process. Return the dead letters' reasons by path."""
         site = f"http://127.0.0.1:{self.site.server_port}"
         self.queue.enqueue_batch([site + path for path in paths])
-        ended = self.python(*WORK, "crawl:fetch", "-q", self.queue.name, "--processes", "1",
-                            "--burst", "--setup", "starts:note", *options)
+        ended = self.python(
+            *WORK,
+            "crawl:fetch",
+            "-q",
+            self.queue.name,
+            "--processes",
+            "1",
+            "--burst",
+            "--setup",
+            "starts:note",
+            *options,
+        )
         self.assertEqual(ended.stdout, "a process has started\n")
         self.assertCountEqual([path for path, _ in self.site.requests], paths)
         self.assertEqual(self.unfinished(self.queue), 0)
         _, dead = self.client.queue(f"{self.queue.name}.dead").inspect(JOBS)
-        return {each.message.decode().removeprefix(site): each.history[-1].text.decode()
-                for each in dead}
+        return {
+            each.message.decode().removeprefix(site): each.history[-1].text.decode()
+            for each in dead
+        }
 
     def test_jobs_overlap_and_reuse_connections(self):
         # The server answers only when as many requests are waiting as the process may run.

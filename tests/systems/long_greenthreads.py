@@ -20,8 +20,10 @@ from tests.support.secretfiles import secret_file
 from tools.processes import ROOT, LocalCluster, wait_until
 
 THREADS, EACH = 20, 50
-PATCHES = {"gevent": "from gevent import monkey; monkey.patch_all()",
-           "eventlet": "import eventlet; eventlet.monkey_patch()"}
+PATCHES = {
+    "gevent": "from gevent import monkey; monkey.patch_all()",
+    "eventlet": "import eventlet; eventlet.monkey_patch()",
+}
 IMPORT = "from raftnet.client import Client"
 PROGRAM = f"""
 import os, signal, socket, sys
@@ -98,15 +100,23 @@ class GreenThreadsTest(unittest.TestCase):
             program = "\n".join((*first_lines, PROGRAM))
             ended = subprocess.run(
                 [sys.executable, "-c", program, ",".join(servers), str(leader.pid)],
-                capture_output=True, text=True, timeout=300, check=False,
-                env=os.environ | {"RAFTNET_SECRET_FILE": secret or ""})
+                capture_output=True,
+                text=True,
+                timeout=300,
+                check=False,
+                env=os.environ | {"RAFTNET_SECRET_FILE": secret or ""},
+            )
             self.assertEqual(ended.returncode, 0, ended.stderr)
             self.assertNotIn("Traceback", ended.stderr)
             self.assertNotEqual(cluster.leader().address, leader.address)
             with Client(servers, secret=secret) as client:
                 found = [message.text for message in client.queue("jobs").dequeue_many(10_000)]
-        self.assertEqual(collections.Counter(found), collections.Counter(
-            f"{number}.{count}" for number in range(THREADS) for count in range(EACH)))
+        self.assertEqual(
+            collections.Counter(found),
+            collections.Counter(
+                f"{number}.{count}" for number in range(THREADS) for count in range(EACH)
+            ),
+        )
 
     def test_gevent(self):
         self.check(PATCHES["gevent"], IMPORT)
@@ -126,9 +136,15 @@ class GreenThreadsTest(unittest.TestCase):
             for name, patch in PATCHES.items():
                 jobs.enqueue(name)
                 program = f"{patch}\n{IMPORT}\n{FORKING}"
-                with self.subTest(name), subprocess.Popen(
+                with (
+                    self.subTest(name),
+                    subprocess.Popen(
                         [sys.executable, "-W", "ignore", "-c", program, cluster.addresses[0]],
-                        stdin=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as owner:
+                        stdin=subprocess.PIPE,
+                        stderr=subprocess.PIPE,
+                        text=True,
+                    ) as owner,
+                ):
                     self.assertEqual(owner.wait(120), 0)
                     with client.lock("report", wait_s=30):
                         self.assertEqual(jobs.dequeue(wait_s=30).text, name)
@@ -159,11 +175,17 @@ class GreenPoolTest(unittest.TestCase):
         done = self.client.queue("done")
         done.dequeue_many(100)
         self.client.queue("default").enqueue_batch(["a", "b", "c"])
-        with subprocess.Popen([sys.executable, *arguments], cwd=folder, env=os.environ | {
-                "PYTHONPATH": ROOT, "RAFTNET_SERVERS": self.cluster.addresses[0]}) as pool:
+        with subprocess.Popen(
+            [sys.executable, *arguments],
+            cwd=folder,
+            env=os.environ | {"PYTHONPATH": ROOT, "RAFTNET_SERVERS": self.cluster.addresses[0]},
+        ) as pool:
             try:
-                wait_until(lambda: done.size().messages >= 3 or pool.poll() is not None, 60,
-                           "the jobs are done")
+                wait_until(
+                    lambda: done.size().messages >= 3 or pool.poll() is not None,
+                    60,
+                    "the jobs are done",
+                )
                 pool.terminate()
                 self.assertEqual(pool.wait(60), 0)
             finally:
@@ -174,17 +196,37 @@ class GreenPoolTest(unittest.TestCase):
         self.check("-W", "ignore", "jobs.py", "{}")
 
     def test_the_command_line_runs_the_jobs_and_stops_in_order(self):
-        self.check("-W", "ignore", os.path.join(ROOT, "mqclient.py"), "work", "jobs:{}", "--quiet",
-                   "--processes", "2")
+        self.check(
+            "-W",
+            "ignore",
+            os.path.join(ROOT, "mqclient.py"),
+            "work",
+            "jobs:{}",
+            "--quiet",
+            "--processes",
+            "2",
+        )
 
     def test_preloading_is_refused(self):
         for patch in PATCHES.values():
             folder = Path(self.enterContext(tempfile.TemporaryDirectory(prefix="raftnet-")))
             (folder / "jobs.py").write_text(patch + JOBS, "utf-8")
             ended = subprocess.run(
-                [sys.executable, os.path.join(ROOT, "mqclient.py"), "work", "jobs:plain",
-                 "--preload", "-s", self.cluster.addresses[0]],
-                cwd=folder, capture_output=True, text=True, timeout=120, check=False)
+                [
+                    sys.executable,
+                    os.path.join(ROOT, "mqclient.py"),
+                    "work",
+                    "jobs:plain",
+                    "--preload",
+                    "-s",
+                    self.cluster.addresses[0],
+                ],
+                cwd=folder,
+                capture_output=True,
+                text=True,
+                timeout=120,
+                check=False,
+            )
             self.assertEqual(ended.returncode, 2)
             self.assertRegex(ended.stderr, "gevent or eventlet.*omit --preload")
 

@@ -51,8 +51,15 @@ def try_out(way: str, folder: str) -> str:
     surroundings = {**os.environ, "HOME": home, "XDG_DATA_HOME": ""}
 
     def run(*words: str) -> str:
-        return subprocess.run([program, *words], cwd=home, env=surroundings, check=True,
-                              capture_output=True, text=True, timeout=LIMIT_S).stdout.strip()
+        return subprocess.run(
+            [program, *words],
+            cwd=home,
+            env=surroundings,
+            check=True,
+            capture_output=True,
+            text=True,
+            timeout=LIMIT_S,
+        ).stdout.strip()
 
     port, (web_port,) = free_row_of_ports(), free_ports(1)
     servers = ",".join(f"{HOST}:{port + place}" for place in range(3))
@@ -82,15 +89,20 @@ def install(python: str, way: str, folder: str) -> None:
     what = {"folder": ".", "git": f"git+file://{ROOT}"}.get(way)
     if what is None:
         pip(python, "wheel", "--no-deps", "--wheel-dir", folder, ".")
-        what = next(os.path.join(folder, name) for name in os.listdir(folder)
-                    if name.endswith(".whl"))
+        what = next(
+            os.path.join(folder, name) for name in os.listdir(folder) if name.endswith(".whl")
+        )
     pip(python, "install", what)
 
 
 def pip(python: str, *words: str) -> None:
     """Run it in the checkout."""
-    subprocess.run([python, "-m", "pip", "--quiet", "--disable-pip-version-check", *words],
-                   cwd=ROOT, check=True, timeout=LIMIT_S)
+    subprocess.run(
+        [python, "-m", "pip", "--quiet", "--disable-pip-version-check", *words],
+        cwd=ROOT,
+        check=True,
+        timeout=LIMIT_S,
+    )
 
 
 def free_row_of_ports() -> int:
@@ -106,19 +118,27 @@ def free_row_of_ports() -> int:
 
 
 @contextlib.contextmanager
-def cluster(program: str, port: int, web_port: int, home: str,
-            surroundings: dict[str, str]) -> Iterator[None]:
+def cluster(
+    program: str, port: int, web_port: int, home: str, surroundings: dict[str, str]
+) -> Iterator[None]:
     """`raftnet cluster`, until the end of the block."""
     path = os.path.join(home, "terminal")
     with open(path, "w", encoding="utf-8") as terminal:
         process = subprocess.Popen(
-            [program, "cluster", "--port", str(port), "--web-port", str(web_port)], cwd=home,
-            env=surroundings, stdout=terminal, stderr=terminal)
+            [program, "cluster", "--port", str(port), "--web-port", str(web_port)],
+            cwd=home,
+            env=surroundings,
+            stdout=terminal,
+            stderr=terminal,
+        )
     try:
         with open(path, encoding="utf-8") as shown:
             text = []
-            wait_until(lambda: text.append(shown.read()) or "raftnet: ready" in "".join(text),
-                       READY_S, "a leader")
+            wait_until(
+                lambda: text.append(shown.read()) or "raftnet: ready" in "".join(text),
+                READY_S,
+                "a leader",
+            )
         yield
     finally:
         process.send_signal(signal.SIGINT)

@@ -53,25 +53,44 @@ class PreloadingTest(ProjectCase):
             urls.append(f"postgresql+{driver}://{postgres.USER}@/postgres?host={self.host}")
 
         def log_with(remedy):
-            return self.python(*WORK, "engines:query", "-q", "empty", "--preload", "--processes=1",
-                               "--burst", URLS=" ".join(urls), REMEDY=remedy).stderr
+            return self.python(
+                *WORK,
+                "engines:query",
+                "-q",
+                "empty",
+                "--preload",
+                "--processes=1",
+                "--burst",
+                URLS=" ".join(urls),
+                REMEDY=remedy,
+            ).stderr
 
         self.assertRegex(log_with(""), r"share the file '.*/shop.db', the connection to '.*PGSQL")
         self.assertNotIn("WARNING", log_with("dispose"))
 
     def test_each_worker_has_its_own_connections_and_random_numbers(self):
         host = self.host
-        database = {"ENGINE": "django.db.backends.postgresql", "NAME": "postgres",
-                    "USER": postgres.USER, "HOST": host}
+        database = {
+            "ENGINE": "django.db.backends.postgresql",
+            "NAME": "postgres",
+            "USER": postgres.USER,
+            "HOST": host,
+        }
         databases = {"default": database, "pooled": database | {"OPTIONS": {"pool": True}}}
         self.write("settings.py", f"DATABASES = {databases}")
         self.write("database.py", example("database.py"))
         self.write("shop.py", SHOP)
         jobs = [self.client.queue("default").submit("") for _ in range(JOBS)]
         ended = self.python(
-            *WORK, "shop:sample", "--setup=django:setup", "--preload", "--max-jobs=1", "--burst",
+            *WORK,
+            "shop:sample",
+            "--setup=django:setup",
+            "--preload",
+            "--max-jobs=1",
+            "--burst",
             DJANGO_SETTINGS_MODULE="settings",
-            DATABASE_URL=f"postgresql+psycopg://{postgres.USER}@/postgres?host={host}")
+            DATABASE_URL=f"postgresql+psycopg://{postgres.USER}@/postgres?host={host}",
+        )
         self.assertNotIn("WARNING", ended.stderr)
         results = [job.result(0) for job in jobs]
         for name in "numpy", "default", "pooled", "sqlalchemy":

@@ -16,19 +16,36 @@ class WagtailTest(ProjectCase):
     def test_an_editors_session(self):
         host, restart = self.enterContext(postgres.running())
         self.python("-m", "wagtail.bin.wagtail", "start", "project", ".")
-        (manual,) = (block.text for block in blocks.read("raftnet/docs/django.md")
-                     if block.text.startswith("# project/settings.py"))
-        database = {"ENGINE": "django.db.backends.postgresql", "NAME": "postgres", "USER": "site",
-                    "HOST": host, **dict(self.DATABASE)}
+        (manual,) = (
+            block.text
+            for block in blocks.read("raftnet/docs/django.md")
+            if block.text.startswith("# project/settings.py")
+        )
+        database = {
+            "ENGINE": "django.db.backends.postgresql",
+            "NAME": "postgres",
+            "USER": "site",
+            "HOST": host,
+            **dict(self.DATABASE),
+        }
         with open(self.folder / "project/settings/base.py", "a", encoding="utf-8") as settings:
-            print(f"DATABASES['default'] = {database}", manual,
-                  "INSTALLED_APPS += ['django.contrib.postgres']", sep="\n", file=settings)
+            print(
+                f"DATABASES['default'] = {database}",
+                manual,
+                "INSTALLED_APPS += ['django.contrib.postgres']",
+                sep="\n",
+                file=settings,
+            )
         self.python("manage.py", "migrate")
         with open(self.folder / "pool.log", "w", encoding="utf-8") as log:
-            pool = self.enterContext(subprocess.Popen(
-                [sys.executable, *WORK, "raftnet.tasks.django:app", "--processes", "2"], stderr=log,
-                cwd=self.folder,
-                env=self.variables | {"DJANGO_SETTINGS_MODULE": "project.settings.dev"}))
+            pool = self.enterContext(
+                subprocess.Popen(
+                    [sys.executable, *WORK, "raftnet.tasks.django:app", "--processes", "2"],
+                    stderr=log,
+                    cwd=self.folder,
+                    env=self.variables | {"DJANGO_SETTINGS_MODULE": "project.settings.dev"},
+                )
+            )
         self.addCleanup(pool.terminate)
         self.python("manage.py", "shell", "-c", SESSION, RESTART_DATABASE=restart)
         pool.terminate()

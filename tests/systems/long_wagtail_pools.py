@@ -60,24 +60,47 @@ class WagtailPoolsTest(ProjectCase):
         super().setUpClass()
         cluster = cls.enterClassContext(LocalCluster(3)).start()
         cls.python("-m", "wagtail.bin.wagtail", "start", "project", ".")
-        for name, text in {"settings": SETTINGS, "home/tasks": TASKS, "with_celery": CELERY,
-                           "with_rq": RQ, "with_raftnet": RAFTNET}.items():
+        for name, text in {
+            "settings": SETTINGS,
+            "home/tasks": TASKS,
+            "with_celery": CELERY,
+            "with_rq": RQ,
+            "with_raftnet": RAFTNET,
+        }.items():
             cls.write(f"{name}.py", text)
         cls.python("manage.py", "migrate")
         (port,) = free_ports(1)
-        cls.enterClassContext(cls.running("redis-server", "--bind", HOST, "--port", str(port),
-                                          "--appendonly", "yes", "--appendfsync", "always"))
+        cls.enterClassContext(
+            cls.running(
+                "redis-server",
+                "--bind",
+                HOST,
+                "--port",
+                str(port),
+                "--appendonly",
+                "yes",
+                "--appendfsync",
+                "always",
+            )
+        )
         wait_until(lambda: port_is_taken(f"{HOST}:{port}"), LIMIT_S, "Redis listens")
-        cls.variables |= {"DJANGO_SETTINGS_MODULE": "settings", "C_FORCE_ROOT": "1",
-                          "REDIS_URL": f"redis://{HOST}:{port}", "PYTHONDONTWRITEBYTECODE": "",
-                          "RAFTNET_SERVERS": ",".join(cluster.addresses)}
+        cls.variables |= {
+            "DJANGO_SETTINGS_MODULE": "settings",
+            "C_FORCE_ROOT": "1",
+            "REDIS_URL": f"redis://{HOST}:{port}",
+            "PYTHONDONTWRITEBYTECODE": "",
+            "RAFTNET_SERVERS": ",".join(cluster.addresses),
+        }
 
     @classmethod
     @contextlib.contextmanager
     def running(cls, *command):
-        with (open(cls.folder / "log", "wb") as log,
-              subprocess.Popen(command, cwd=cls.folder, env=cls.variables, stdout=log,
-                               stderr=log) as process):
+        with (
+            open(cls.folder / "log", "wb") as log,
+            subprocess.Popen(
+                command, cwd=cls.folder, env=cls.variables, stdout=log, stderr=log
+            ) as process,
+        ):
             try:
                 yield process
             finally:
@@ -89,8 +112,11 @@ class WagtailPoolsTest(ProjectCase):
 
     def until_done(self, count):
         """Return the status of the tally, which has one byte for each job."""
-        wait_until(lambda: (self.folder / "tally").stat().st_size >= count, LIMIT_S,
-                   f"{count} jobs are done")
+        wait_until(
+            lambda: (self.folder / "tally").stat().st_size >= count,
+            LIMIT_S,
+            f"{count} jobs are done",
+        )
         return (self.folder / "tally").stat()
 
     def usage(self, system, ready_text, *words):
@@ -109,23 +135,50 @@ class WagtailPoolsTest(ProjectCase):
         return {"jobs_per_s": (last.st_size - first.st_size) / (last.st_mtime - first.st_mtime)}
 
     def test_eight_workers(self):
-        runs = [{"default": self.usage("raftnet", "started 8", *POOL, "--processes=8"),
-                 "preload": self.usage("raftnet", "started 8", *POOL, "--processes=8", "--preload"),
-                 "celery": self.usage("celery", " ready.", "-m", "celery", "-A", "with_celery",
-                                      "worker", "-c", "8", "-l", "info")} for _ in range(RUNS)]
+        runs = [
+            {
+                "default": self.usage("raftnet", "started 8", *POOL, "--processes=8"),
+                "preload": self.usage("raftnet", "started 8", *POOL, "--processes=8", "--preload"),
+                "celery": self.usage(
+                    "celery",
+                    " ready.",
+                    "-m",
+                    "celery",
+                    "-A",
+                    "with_celery",
+                    "worker",
+                    "-c",
+                    "8",
+                    "-l",
+                    "info",
+                ),
+            }
+            for _ in range(RUNS)
+        ]
         print_medians(runs)
-        for figure, other, limit in (("mib", "default", 1 / 2), ("mib", "celery", 1),
-                                     ("start_cpu_s", "default", 1 / 3)):
-            timelimits.at_most(f"{figure} with --preload, relative to {other}",
-                               median_ratio(runs, figure, other), limit)
+        for figure, other, limit in (
+            ("mib", "default", 1 / 2),
+            ("mib", "celery", 1),
+            ("start_cpu_s", "default", 1 / 3),
+        ):
+            timelimits.at_most(
+                f"{figure} with --preload, relative to {other}",
+                median_ratio(runs, figure, other),
+                limit,
+            )
 
     def test_a_new_process_for_each_job(self):
         options = "--processes=1", "--preload", "--max-jobs=1"
-        runs = [{"preload": self.rate("raftnet", *POOL, *options),
-                 "rq": self.rate("rq", "with_rq.py")} for _ in range(RATE_RUNS)]
+        runs = [
+            {"preload": self.rate("raftnet", *POOL, *options), "rq": self.rate("rq", "with_rq.py")}
+            for _ in range(RATE_RUNS)
+        ]
         print_medians(runs)
-        timelimits.at_least("jobs per second with --preload --max-jobs 1, relative to RQ",
-                            median_ratio(runs, "jobs_per_s", "rq"), 1)
+        timelimits.at_least(
+            "jobs per second with --preload --max-jobs 1, relative to RQ",
+            median_ratio(runs, "jobs_per_s", "rq"),
+            1,
+        )
 
 
 def median_ratio(runs, figure, other):
@@ -134,5 +187,10 @@ def median_ratio(runs, figure, other):
 
 def print_medians(runs):
     for system, figures in runs[0].items():
-        print(system, {name: round(statistics.median(run[system][name] for run in runs), 2)
-                       for name in figures})
+        print(
+            system,
+            {
+                name: round(statistics.median(run[system][name] for run in runs), 2)
+                for name in figures
+            },
+        )

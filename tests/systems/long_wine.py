@@ -97,12 +97,16 @@ class WineTest(unittest.TestCase):
         (cls.folder / "shop.py").write_text(SHOP, "utf-8")
         cls.python = Path(os.environ["WINDOWS_PYTHON"])
         cls.variables = os.environ | {
-            "WINEPREFIX": str(cls.folder / "wine"), "WINEDEBUG": "-all", "PYTHONPATH": f"Z:{ROOT}",
+            "WINEPREFIX": str(cls.folder / "wine"),
+            "WINEDEBUG": "-all",
+            "PYTHONPATH": f"Z:{ROOT}",
             "WINEPATH": f"Z:{cls.python.parent};Z:{cls.python.parent}/Library/bin",
-            "WINEDLLOVERRIDES": "mscoree,mshtml,winemenubuilder.exe="}      # download nothing
+            "WINEDLLOVERRIDES": "mscoree,mshtml,winemenubuilder.exe=",
+        }  # download nothing
         for option in ("--wait", "--kill"):
-            cls.addClassCleanup(subprocess.run, ["wineserver", option], env=cls.variables,
-                                check=False)
+            cls.addClassCleanup(
+                subprocess.run, ["wineserver", option], env=cls.variables, check=False
+            )
         cls.call("-m", "raftnet", "secret", "new", "cluster.secret")
         (cls.folder / "cluster.secret").chmod(0o600)
         cluster = cls.enterClassContext(LocalCluster(1, secret=str(cls.folder / "cluster.secret")))
@@ -111,8 +115,15 @@ class WineTest(unittest.TestCase):
 
     @classmethod
     def call(cls, *words, python=None, given=b""):
-        done = subprocess.run(["wine", python or cls.python, *words], cwd=cls.folder, input=given,
-                              env=cls.variables, capture_output=True, timeout=LIMIT_S, check=False)
+        done = subprocess.run(
+            ["wine", python or cls.python, *words],
+            cwd=cls.folder,
+            input=given,
+            env=cls.variables,
+            capture_output=True,
+            timeout=LIMIT_S,
+            check=False,
+        )
         assert done.returncode == 0, done.stderr.decode()
         return done.stdout.decode().split()
 
@@ -126,16 +137,21 @@ class WineTest(unittest.TestCase):
         self.assertEqual(self.call("-c", SILENT), ["passed"])
 
     def test_the_command_line(self):
-        self.call("-m", "raftnet", "enqueue", "-q", "shop/lines", "-",
-                  given="one\r\nKäse\r\n".encode())
+        self.call(
+            "-m", "raftnet", "enqueue", "-q", "shop/lines", "-", given="one\r\nKäse\r\n".encode()
+        )
         self.assertEqual(self.client.queue("shop/lines").dequeue().data, b"one")
         self.assertEqual(self.call("-m", "raftnet", "dequeue", "-q", "shop/lines"), ["Käse"])
 
     def test_openssl_reads_a_secret_that_notepad_saved(self):
-        (self.folder / "saved").write_text((self.folder / "cluster.secret").read_text(), "utf-16",
-                                           newline="\r\n")
-        self.call("-c", "from raftnet.security import secret, tls; "
-                  "tls.Certificates([secret.read_secret('saved')])")
+        (self.folder / "saved").write_text(
+            (self.folder / "cluster.secret").read_text(), "utf-16", newline="\r\n"
+        )
+        self.call(
+            "-c",
+            "from raftnet.security import secret, tls; "
+            "tls.Certificates([secret.read_secret('saved')])",
+        )
 
     def test_app_testing(self):
         self.assertEqual(self.call("-c", TESTING), ["12", "1"])
@@ -144,8 +160,10 @@ class WineTest(unittest.TestCase):
         self.assertEqual(self.call("-c", PATH), ["photos/cat.png"])
 
     def check_pool(self, python):
-        total, crash, hang = map(self.client.queue("shop").submit, (
-            '{"task": "total", "args": ["0s"]}', '{"task": "crash"}', '{"task": "hang"}'))
+        total, crash, hang = map(
+            self.client.queue("shop").submit,
+            ('{"task": "total", "args": ["0s"]}', '{"task": "crash"}', '{"task": "hang"}'),
+        )
         self.call("-m", "raftnet", "work", "shop:app", "--processes", "2", "--burst", python=python)
         self.assertEqual((total.result(0), crash.result(0)), (12, ["win32", python != self.python]))
         self.assertRaisesRegex(JobError, "time limit", hang.result, 0)

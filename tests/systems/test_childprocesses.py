@@ -43,8 +43,9 @@ class Children(unittest.TestCase):
 
     def setUp(self):
         self.folder = Path(self.enterContext(tempfile.TemporaryDirectory()))
-        self.environment = {name: value for name, value in os.environ.items()
-                            if name != "PYTHONPATH"}
+        self.environment = {
+            name: value for name, value in os.environ.items() if name != "PYTHONPATH"
+        }
         base = self.folder / "venv"
         venv.create(base, symlinks=True)
         self.python = str(base / "bin" / "python")
@@ -53,9 +54,16 @@ class Children(unittest.TestCase):
             add_impostors(place, "raftnet", "asyncio", "dataclasses")
 
     def output(self, command: list[str], environment: dict[str, str] | None = None) -> str:
-        done = subprocess.run(command, env=environment or self.environment, cwd=self.folder,
-                              stdin=subprocess.DEVNULL, capture_output=True, text=True,
-                              timeout=LIMIT_S, check=False)
+        done = subprocess.run(
+            command,
+            env=environment or self.environment,
+            cwd=self.folder,
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            text=True,
+            timeout=LIMIT_S,
+            check=False,
+        )
         self.assertEqual((done.returncode, done.stderr), (0, ""))
         return done.stdout
 
@@ -73,8 +81,10 @@ class Children(unittest.TestCase):
     def test_scripts_of_a_checkout_with_a_safe_path(self):
         for script in ("node.py", "mqclient.py"):
             with self.subTest(script):
-                text = self.output([self.python, os.path.join(ROOT, script), "--version"],
-                                   self.environment | {"PYTHONSAFEPATH": "1"})
+                text = self.output(
+                    [self.python, os.path.join(ROOT, script), "--version"],
+                    self.environment | {"PYTHONSAFEPATH": "1"},
+                )
                 self.assertRegex(text, r"^raftnet \d")
 
 

@@ -9,8 +9,12 @@ from pathlib import Path
 
 from tools.processes import ROOT
 
-TOOLS = [f"tools/{name}" for row in Path(ROOT, "tools", "README.md").read_text().splitlines()
-         if row.startswith("| `") for name in re.findall(r"`(\w+\.py)`", row.split("|")[1])]
+TOOLS = [
+    f"tools/{name}"
+    for row in Path(ROOT, "tools", "README.md").read_text().splitlines()
+    if row.startswith("| `")
+    for name in re.findall(r"`(\w+\.py)`", row.split("|")[1])
+]
 SCRIPTS = ["node.py", "mqclient.py", *TOOLS]
 # Standard modules may look at the version themselves, so it changes when raftnet is imported.
 OLD_PYTHON = """
@@ -25,17 +29,29 @@ sys.argv.append("--help")
 
 
 def run(code: str) -> subprocess.CompletedProcess:
-    return subprocess.run([sys.executable, "-S", "-c", OLD_PYTHON + code], cwd=ROOT, timeout=120,
-                          stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False)
+    return subprocess.run(
+        [sys.executable, "-S", "-c", OLD_PYTHON + code],
+        cwd=ROOT,
+        timeout=120,
+        stdin=subprocess.DEVNULL,
+        capture_output=True,
+        text=True,
+        check=False,
+    )
 
 
 class OldPython(unittest.TestCase):
     def test_every_entry_point_prints_one_line(self):
         self.assertIn("tools/localcluster.py", SCRIPTS)
-        for code in ("import raftnet", "from raftnet.client import Client",
-                     *(f"runpy.run_module({name!r}, run_name='__main__')"
-                       for name in ("raftnet", "raftnet.zatt.zattd")),
-                     *(f"runpy.run_path({name!r}, run_name='__main__')" for name in SCRIPTS)):
+        for code in (
+            "import raftnet",
+            "from raftnet.client import Client",
+            *(
+                f"runpy.run_module({name!r}, run_name='__main__')"
+                for name in ("raftnet", "raftnet.zatt.zattd")
+            ),
+            *(f"runpy.run_path({name!r}, run_name='__main__')" for name in SCRIPTS),
+        ):
             with self.subTest(code):
                 done = run(code)
                 self.assertEqual(done.returncode, 1)

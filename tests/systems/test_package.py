@@ -19,8 +19,15 @@ print(resize.enqueue().id)"""
 
 
 def run(*words, **variables):
-    return subprocess.run([sys.executable, *words], cwd=ROOT, env=os.environ | variables,
-                          capture_output=True, text=True, timeout=60, check=False)
+    return subprocess.run(
+        [sys.executable, *words],
+        cwd=ROOT,
+        env=os.environ | variables,
+        capture_output=True,
+        text=True,
+        timeout=60,
+        check=False,
+    )
 
 
 class PackageTest(unittest.TestCase):
@@ -40,12 +47,16 @@ class PackageTest(unittest.TestCase):
 
     def test_addresses_are_advised_only_if_none_were_given(self):
         address, size = unused_address(), ("size", "--timeout", "1")
-        for done in (run("mqclient.py", "-s", address, *size),
-                     run("mqclient.py", *size, RAFTNET_SERVERS=address)):
+        for done in (
+            run("mqclient.py", "-s", address, *size),
+            run("mqclient.py", *size, RAFTNET_SERVERS=address),
+        ):
             self.assertRegex(done.stderr, "no node is reachable.*; check the addresses")
             self.assertNotIn(" -s", done.stderr)
-        by_default = (f"import raftnet.client.core.endpoint as e; e.SERVERS_DEFAULT = {address!r}; "
-                      "import runpy; runpy.run_path('mqclient.py', run_name='__main__')")
+        by_default = (
+            f"import raftnet.client.core.endpoint as e; e.SERVERS_DEFAULT = {address!r}; "
+            "import runpy; runpy.run_path('mqclient.py', run_name='__main__')"
+        )
         self.assertRegex(run("-c", by_default, *size).stderr, "start a local cluster.* with -s\n")
 
 

@@ -28,7 +28,7 @@ from tools.processes import NODE_PROGRAM, LocalCluster, NodeProcess
 setUpModule = forks.instead_of_starts
 
 LIMIT_S = 120
-FULL_SYNC = 51              # F_FULLFSYNC of macOS
+FULL_SYNC = 51  # F_FULLFSYNC of macOS
 UNKNOWN = (errno.EINVAL, errno.ENOTSUP, errno.ENOTTY)
 
 # A node where the kernel takes no option of a socket, and the file system syncs no directory.
@@ -51,12 +51,15 @@ def raising(code: int):
 
 class Nodes(unittest.TestCase):
     def test_three_founders_meet(self):
-        command = property(lambda node: [sys.executable, "-c", _NODE, NODE_PROGRAM,
-                                         *node.arguments])
+        command = property(
+            lambda node: [sys.executable, "-c", _NODE, NODE_PROGRAM, *node.arguments]
+        )
         with mock.patch.object(NodeProcess, "command", command), LocalCluster(3) as cluster:
             cluster.start()
-            with (mock.patch.object(socket.socket, "setsockopt", raising(errno.ENOPROTOOPT)),
-                  Client(cluster.addresses, timeout_s=LIMIT_S) as client):
+            with (
+                mock.patch.object(socket.socket, "setsockopt", raising(errno.ENOPROTOOPT)),
+                Client(cluster.addresses, timeout_s=LIMIT_S) as client,
+            ):
                 client.queue().enqueue("hello")
                 self.assertEqual(client.queue().dequeue().text, "hello")
 
@@ -81,7 +84,7 @@ class Accepting(AcceptingCase):
         self.scan(setsockopt=refuse)
         refuse.assert_called()
         with mock.patch.object(socket.socket, "setsockopt", refuse):
-            for connection in self.accepting._open:     # as for a peer that has greeted
+            for connection in self.accepting._open:  # as for a peer that has greeted
                 sockets.bear_silence(connection.sock, 1_000)
 
     def test_no_address_is_given(self):
@@ -91,19 +94,28 @@ class Accepting(AcceptingCase):
         def without_address(listener):
             accepted.append(accept(listener)[0])
             return accepted[-1], None
+
         self.scan(accept=without_address)
         self.assertEqual([sock.fileno() for sock in accepted], [-1], "it is closed")
 
 
 class KeepAlive(unittest.TestCase):
     def test_the_idle_time_has_another_name(self):
-        names = SimpleNamespace(SOL_SOCKET=1, IPPROTO_TCP=6, SO_KEEPALIVE=9, TCP_KEEPALIVE=16,
-                                TCP_KEEPINTVL=257, TCP_KEEPCNT=258)
+        names = SimpleNamespace(
+            SOL_SOCKET=1,
+            IPPROTO_TCP=6,
+            SO_KEEPALIVE=9,
+            TCP_KEEPALIVE=16,
+            TCP_KEEPINTVL=257,
+            TCP_KEEPCNT=258,
+        )
         sock = mock.Mock()
         with mock.patch.object(sockets, "socket", names):
             sockets.bear_silence(sock, 15_000)
-        self.assertEqual([call.args for call in sock.setsockopt.call_args_list],
-                         [(1, 9, 1), (6, 16, 5), (6, 257, 1), (6, 258, 10)])
+        self.assertEqual(
+            [call.args for call in sock.setsockopt.call_args_list],
+            [(1, 9, 1), (6, 16, 5), (6, 257, 1), (6, 258, 10)],
+        )
 
 
 class Terminals(unittest.TestCase):
@@ -124,14 +136,17 @@ class Terminals(unittest.TestCase):
 
     def test_output_waits_for_room(self):
         os.set_blocking(self.writer, False)
-        line, wait = bytes(300_000), select.select      # more than a pipe holds
+        line, wait = bytes(300_000), select.select  # more than a pipe holds
         read = []
 
         def make_room(*files):
             read.append(os.read(self.reader, 1_000_000))
             return wait(*files)
-        with (open(self.writer, "wb", buffering=0) as file,
-              mock.patch.object(select, "select", make_room)):
+
+        with (
+            open(self.writer, "wb", buffering=0) as file,
+            mock.patch.object(select, "select", make_room),
+        ):
             Output(file, sys.stderr).line(line)
         read.append(os.read(self.reader, 1_000_000))
         self.assertEqual(b"".join(read), line + b"\n")
@@ -162,12 +177,16 @@ class Syncing(unittest.TestCase):
     def test_macos_syncs_the_drive_too(self):
         full_sync = mock.Mock()
         plain = self.macos(full_sync)
-        for act, files in ((lambda: self.disk.sync(self.handle), 1),
-                           (self.disk.sync_directory, 1), (self.save, 2)):
+        for act, files in (
+            (lambda: self.disk.sync(self.handle), 1),
+            (self.disk.sync_directory, 1),
+            (self.save, 2),
+        ):
             full_sync.reset_mock()
             act()
-            self.assertEqual([call.args[1] for call in full_sync.call_args_list],
-                             [FULL_SYNC] * files)
+            self.assertEqual(
+                [call.args[1] for call in full_sync.call_args_list], [FULL_SYNC] * files
+            )
         plain.assert_not_called()
 
     def test_where_that_is_unknown_a_plain_sync_does(self):
@@ -189,10 +208,12 @@ class Syncing(unittest.TestCase):
     def test_a_directory_that_cannot_be_synced(self):
         fsync = os.fsync
         for code in (errno.EINVAL, errno.ENOTSUP, errno.ENOENT):
+
             def refuse(handle: int, code: int = code) -> None:
                 if stat.S_ISDIR(os.fstat(handle).st_mode):
                     raise OSError(code, os.strerror(code))
                 fsync(handle)
+
             with self.subTest(errno.errorcode[code]), mock.patch.object(os, "fsync", refuse):
                 Disk(self.disk.path(f"deeper-{code}/still")).create_directory()
                 self.disk.sync_directory()
@@ -202,8 +223,10 @@ class Syncing(unittest.TestCase):
 
     def test_a_file_that_cannot_be_synced_is_final(self):
         for code in UNKNOWN:
-            with (mock.patch.object(os, "fdatasync", raising(code)),
-                  mock.patch.object(os, "fsync", raising(code))):
+            with (
+                mock.patch.object(os, "fdatasync", raising(code)),
+                mock.patch.object(os, "fsync", raising(code)),
+            ):
                 with self.assertRaisesRegex(StorageError, "file: cannot sync"):
                     self.disk.sync(self.handle)
                 with self.assertRaises(StorageError):

@@ -37,9 +37,13 @@ with Client(["{server}"]) as client:
 
 def start(*words: str) -> subprocess.Popen:
     """A program there."""
-    return subprocess.Popen([sys.executable, *([] if words[0] == "-c" else [WINDOWS]), *words],
-                            stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE,
-                            cwd=ROOT)
+    return subprocess.Popen(
+        [sys.executable, *([] if words[0] == "-c" else [WINDOWS]), *words],
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        cwd=ROOT,
+    )
 
 
 def run(*words: str, given: bytes = b"") -> tuple[int, bytes, bytes]:
@@ -101,8 +105,9 @@ class WithACluster(unittest.TestCase):
         self.assertEqual(self.ask("dequeue", "-q", "first", "-n", "2"), b"hello\nworld\n")
         wanted = {"do": [{"enqueue": "first", "messages": ["x"]}, {"put": "k", "value": "v"}]}
         self.assertIn(b"version", self.ask("execute", "-", given=json.dumps(wanted).encode()))
-        self.assertEqual(self.ask("watch", "key", "k", "--count", "1").split(b"\t")[1:3],
-                         [b"put", b"k"])
+        self.assertEqual(
+            self.ask("watch", "key", "k", "--count", "1").split(b"\t")[1:3], [b"put", b"k"]
+        )
         self.assertIn(b"leader", self.ask("status"))
         self.assertEqual(self.ask("dequeue", "-q", "first", "--wait", "2"), b"x\n")
         # so long that the node is asked for a sign of life
@@ -123,16 +128,20 @@ class WithACluster(unittest.TestCase):
         self.assertEqual((process.returncode, errors, len(output.split())), (0, b"", 1))
         with Client([self.server]) as client:
             messages = client.queue("lines").dequeue_many(9)
-        self.assertEqual([message.data for message in messages],
-                         [b"one", b"two", b"three", b"last"])
+        self.assertEqual(
+            [message.data for message in messages], [b"one", b"two", b"three", b"last"]
+        )
 
     def test_many_lines_of_stdin(self):
         ids = self.ask("enqueue", "-q", "many", "-", given=b"x\r\n" * 5_000)
         self.assertEqual(len(ids.split()), 5_000)
 
     def test_a_loop_that_is_stopped_and_the_prompt(self):
-        status, output, errors = run("-c", _PROMPT.format(server=self.server),
-                                     given=b"enqueue -q prompt hello\ndequeue -q prompt\nexit\n")
+        status, output, errors = run(
+            "-c",
+            _PROMPT.format(server=self.server),
+            given=b"enqueue -q prompt hello\ndequeue -q prompt\nexit\n",
+        )
         self.assertEqual((status, errors), (0, b""))
         self.assertIn(b"hello\n", output)
 

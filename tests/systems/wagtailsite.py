@@ -19,8 +19,9 @@ PAGES, LIMIT_S = 15, 300
 class Session(unittest.TestCase):
     def post(self, path, title=None, publishes=True):
         form = {"title": title, "slug": title} if title else {}
-        response = self.web.post(f"/admin/{path}",
-                                 form | ({"action-publish": "1"} if publishes else {}))
+        response = self.web.post(
+            f"/admin/{path}", form | ({"action-publish": "1"} if publishes else {})
+        )
         self.assertEqual(response.status_code, 302, path)
 
     def create(self, title, publishes=True):
@@ -34,20 +35,25 @@ class Session(unittest.TestCase):
 
         wait_until(is_empty, LIMIT_S, "the tasks are done")
         self.assertEqual(app.client.queue("default.dead").inspect(100)[1], [])
-        self.assertEqual([page.title for title in titles
-                          for page in Page.objects.live().search(title)], titles)
+        self.assertEqual(
+            [page.title for title in titles for page in Page.objects.live().search(title)], titles
+        )
 
     def runTest(self):
         self.web = Client()
         self.web.force_login(User.objects.create_superuser("editor"))
-        first, renamed, drafts, later = ([f"{word}{number}" for number in range(PAGES)]
-                                         for word in ("apple", "pear", "plum", "fig"))
+        first, renamed, drafts, later = (
+            [f"{word}{number}" for number in range(PAGES)]
+            for word in ("apple", "pear", "plum", "fig")
+        )
         ids = list(map(self.create, first))
         self.check(first)
         for id, title in zip(ids, renamed):
             self.post(f"pages/{id}/edit/", title)
-        self.post("bulk/wagtailcore/page/publish/?"
-                  + "&".join(f"id={self.create(title, False)}" for title in drafts))
+        self.post(
+            "bulk/wagtailcore/page/publish/?"
+            + "&".join(f"id={self.create(title, False)}" for title in drafts)
+        )
         self.check(renamed + drafts)
         self.assertEqual(list(Page.objects.search(first[0])), [])
 

@@ -21,9 +21,20 @@ import subprocess
 import sys
 import time
 
-KEPT = (shutil, subprocess)     # imported before: they have other means there
-MODULES = ("fcntl", "resource", "termios", "tty", "pty", "readline", "pwd", "grp", "syslog",
-           "posix", "curses")
+KEPT = (shutil, subprocess)  # imported before: they have other means there
+MODULES = (
+    "fcntl",
+    "resource",
+    "termios",
+    "tty",
+    "pty",
+    "readline",
+    "pwd",
+    "grp",
+    "syslog",
+    "posix",
+    "curses",
+)
 NAMES = {
     os: """fork forkpty register_at_fork getuid geteuid getgid getegid getpgid getpgrp getsid setsid
         killpg chown fchown lchown fchmod fchdir pread pwrite preadv pwritev fdatasync sync mkfifo
@@ -39,7 +50,7 @@ NAMES = {
         TCP_QUICKACK TCP_CORK TCP_INFO SCM_RIGHTS CMSG_LEN""",
     time: "clock_gettime clock_gettime_ns clock_settime CLOCK_BOOTTIME CLOCK_MONOTONIC tzset",
 }
-BINARY = 0x8000             # O_BINARY
+BINARY = 0x8000  # O_BINARY
 
 
 def _is_open(path: str) -> bool:
@@ -54,7 +65,7 @@ def _is_open(path: str) -> bool:
                 if os.path.samestat(os.stat(f"/proc/{process}/fd/{handle}"), wanted):
                     return True
         except OSError:
-            continue                # it has ended, or closed that one
+            continue  # it has ended, or closed that one
     return False
 
 
@@ -64,8 +75,12 @@ def _keep_open_files() -> None:
     def refuse_open(*paths: str) -> None:
         for path in paths:
             if _is_open(path):
-                raise PermissionError(errno.EACCES, "the process cannot access the file because it "
-                                      "is being used by another process", path)
+                raise PermissionError(
+                    errno.EACCES,
+                    "the process cannot access the file because it "
+                    "is being used by another process",
+                    path,
+                )
 
     def remove(path: str) -> None:
         refuse_open(path)
@@ -79,6 +94,7 @@ def _keep_open_files() -> None:
         if os.path.lexists(new):
             raise FileExistsError(errno.EEXIST, "it exists", new)
         move_over(old, new)
+
     os.unlink = os.remove = remove
     os.replace, os.rename = move_over, move
 
@@ -91,6 +107,7 @@ def _open_binary_files_only() -> None:
             raise PermissionError(errno.EACCES, "Permission denied", path)
         assert flags & BINARY, f"{path} is opened as text"
         return open_(path, flags & ~BINARY, mode)
+
     os.open, os.O_BINARY = open_file, BINARY
 
 
@@ -104,9 +121,11 @@ def _select_sockets_only() -> None:
         for file in files:
             descriptor = file if isinstance(file, int) else file.fileno()
             if not stat.S_ISSOCK(os.fstat(descriptor).st_mode):
-                raise OSError(errno.ENOTSOCK, "an operation was attempted on something that is not "
-                              "a socket")
+                raise OSError(
+                    errno.ENOTSOCK, "an operation was attempted on something that is not a socket"
+                )
         return select_(readers, writers, others, timeout)
+
     # What a class may have as an attribute without getting itself as an argument, as with C's.
     select.select = functools.partial(select_sockets)
 
@@ -120,15 +139,15 @@ def _socketpair() -> tuple[socket.socket, socket.socket]:
 
 def become_windows() -> None:
     """From now on, for whatever is imported next."""
-    del sys.modules["selectors"]        # of subprocess; it looks for poll() when it is imported
+    del sys.modules["selectors"]  # of subprocess; it looks for poll() when it is imported
     for name in MODULES:
-        sys.modules[name] = None        # importing it is a ModuleNotFoundError
+        sys.modules[name] = None  # importing it is a ModuleNotFoundError
     for module, names in NAMES.items():
         for name in names.split():
             if hasattr(module, name):
                 delattr(module, name)
     for name in ("sendmsg", "recvmsg", "recvmsg_into"):
-        setattr(socket.socket, name, property())        # an AttributeError
+        setattr(socket.socket, name, property())  # an AttributeError
     socket.socketpair = _socketpair
     os.linesep = "\r\n"
     _keep_open_files()

@@ -15,17 +15,20 @@ from raftnet.client import Client, Queue
 from tests.tasks.crashtasks import chance, folder, record
 from tests.tasks.generated.onnodes import root_of
 
-BREAK = "RAFTNET_CRASH_BREAK"       # an environment variable
-OVER = "over"                       # a file that ends all stalls
-AIMS = list(itertools.product(("put", "release", "enqueue", "promote", "ack"),
-                              ("before", "after"), ("kill", "stall")))
-OVERTAKEN = "put", "before", "stall"    # lasts until another worker has stored the job's first step
-_FURTHER_SHARE = 0.005                  # of all points around requests
-_GENERATED_SHARE = 0.02                 # generated workflows have no aimed fault
+BREAK = "RAFTNET_CRASH_BREAK"  # an environment variable
+OVER = "over"  # a file that ends all stalls
+AIMS = list(
+    itertools.product(
+        ("put", "release", "enqueue", "promote", "ack"), ("before", "after"), ("kill", "stall")
+    )
+)
+OVERTAKEN = "put", "before", "stall"  # lasts until another worker has stored the job's first step
+_FURTHER_SHARE = 0.005  # of all points around requests
+_GENERATED_SHARE = 0.02  # generated workflows have no aimed fault
 
 _execute, _promote = Client.execute, Queue.promote
-_job = threading.local()        # the message of this thread's last transaction
-_one_fault = threading.Lock()   # a kill must not end the stall of another thread
+_job = threading.local()  # the message of this thread's last transaction
+_one_fault = threading.Lock()  # a kill must not end the stall of another thread
 
 
 def aim_of(number):
@@ -48,7 +51,8 @@ def _point(verbs, side):
         _inject(message, path, aim)
     further = chance(path, name, side)
     if not os.environ[BREAK] and further.random() < (
-            _GENERATED_SHARE if root_of(path) else _FURTHER_SHARE):
+        _GENERATED_SHARE if root_of(path) else _FURTHER_SHARE
+    ):
         _inject(message, path, (f"({name})", side, further.choice(("kill", "stall"))))
 
 
@@ -106,9 +110,11 @@ def _children_unrecorded(client, operations, when):
 
 
 # By name: the break, and the text of a problem that the test must then report.
-BREAKS = {"lease": (_without_lease, "has several results"),
-          "then": (_follow_ups_first, "was enqueued 2 times"),
-          "gather": (_children_unrecorded, "a message is left")}
+BREAKS = {
+    "lease": (_without_lease, "has several results"),
+    "then": (_follow_ups_first, "was enqueued 2 times"),
+    "gather": (_children_unrecorded, "a message is left"),
+}
 
 
 def install():

@@ -15,7 +15,7 @@ from pathlib import Path
 from raftnet.tasks import App, agather, asleep, astep, gather, sleep, step, then
 from raftnet.tasks.steps import running
 
-FOLDER, SEED = "RAFTNET_CRASH_FOLDER", "RAFTNET_CRASH_SEED"     # environment variables
+FOLDER, SEED = "RAFTNET_CRASH_FOLDER", "RAFTNET_CRASH_SEED"  # environment variables
 SLEEP_S = 0.2
 
 app = App("shop")
@@ -34,8 +34,13 @@ def chance(*subject):
 
 def record(event, message, **fields):
     """Append a line to the journal. It is one write, so a kill cannot cut it."""
-    line = {"event": event, "path": message.json()["args"][0], "id": message.id,
-            "delivery": message.delivery, **fields}
+    line = {
+        "event": event,
+        "path": message.json()["args"][0],
+        "id": message.id,
+        "delivery": message.delivery,
+        **fields,
+    }
     with (folder() / "journal").open("ab", buffering=0) as journal:
         journal.write(json.dumps(line).encode() + b"\n")
 
@@ -107,8 +112,9 @@ async def async_flow(path: str) -> dict:
     first = await _async_step("first")
     await asleep("nap", SLEEP_S)
     record("awake", running().message, after_s=time.time() - first[1])
-    parts, last = await asyncio.gather(agather("parts", map(call_of, children_of(path))),
-                                       _async_step("last"))
+    parts, last = await asyncio.gather(
+        agather("parts", map(call_of, children_of(path))), _async_step("last")
+    )
     return _end(path, first, last, parts)
 
 
@@ -121,8 +127,11 @@ def leaf(path: str) -> dict:
 @app.task(queue="shop/parts")
 async def async_leaf(path: str) -> dict:
     _begin()
-    return {"path": path, "tokens": [(await _async_step(name))[0] for name in steps_of(path)],
-            "parts": []}
+    return {
+        "path": path,
+        "tokens": [(await _async_step(name))[0] for name in steps_of(path)],
+        "parts": [],
+    }
 
 
 @app.task(queue="shop/notes", keep=0)

@@ -33,8 +33,11 @@ def _check_job(events, path, found):
             found.append(f"the follow-up of {path} has a wrong argument")
         if any(line["after_s"] < SLEEP_S - _ROUNDING_S for line in events["awake", path, None]):
             found.append(f"job {path} has not slept long enough")
-    return {"path": path, "tokens": tokens,
-            "parts": [_check_job(events, child, found) for child in children_of(path)]}
+    return {
+        "path": path,
+        "tokens": tokens,
+        "parts": [_check_job(events, child, found) for child in children_of(path)],
+    }
 
 
 def _check_once(events, path, found):

@@ -11,7 +11,7 @@ from raftnet import Cancelled, SoftTimeLimit
 from raftnet.client.workers import callbacks
 from tests.tasks.databasetasks import app, import_row, mail
 
-callbacks._PATIENCE_S = 600     # so that no result depends on the speed of the machine
+callbacks._PATIENCE_S = 600  # so that no result depends on the speed of the machine
 
 
 def _row_names(number):
@@ -67,10 +67,12 @@ def _create_orders(number, around_each):
             Order.objects.create(name=name)
 
 
-_IMPORTS = {"create": lambda number: Batch.objects.create(name=number),
-            "manager": Row.objects.load,
-            "post_save": lambda number: _create_orders(number, transaction.atomic),
-            "post_save-autocommit": lambda number: _create_orders(number, contextlib.nullcontext)}
+_IMPORTS = {
+    "create": lambda number: Batch.objects.create(name=number),
+    "manager": Row.objects.load,
+    "post_save": lambda number: _create_orders(number, transaction.atomic),
+    "post_save-autocommit": lambda number: _create_orders(number, contextlib.nullcontext),
+}
 
 
 @app.task
@@ -79,7 +81,7 @@ def load_below(number, place):
     late_queries = []
 
     def count(execute, sql, *arguments):
-        is_signalled = sys.getprofile() is not None     # see interrupting.py
+        is_signalled = sys.getprofile() is not None  # see interrupting.py
         if is_signalled and "SAVEPOINT" not in sql:
             late_queries.append(sql)
         return execute(sql, *arguments)

@@ -11,13 +11,20 @@ app = App("shop", on_commit=True, defaults={"attempts": 1})
 
 if LIBRARY == "django":
     if DRIVER == "psycopg2":
-        sys.modules["psycopg"] = None       # Django would prefer it
+        sys.modules["psycopg"] = None  # Django would prefer it
     import django
     from django.conf import settings
     from django.db import connection, transaction
 
-    settings.configure(DATABASES={"default": {"NAME": "postgres", "CONN_MAX_AGE": None,
-                                              "ENGINE": "django.db.backends.postgresql"}})
+    settings.configure(
+        DATABASES={
+            "default": {
+                "NAME": "postgres",
+                "CONN_MAX_AGE": None,
+                "ENGINE": "django.db.backends.postgresql",
+            }
+        }
+    )
     django.setup()
 
     def write(name):

@@ -7,15 +7,31 @@ import time
 from raftnet.client import ErrorCode, RefusedError
 from raftnet.tasks import App, Cancelled, Reject, Retry, SoftTimeLimit, current
 
-POLICIES = [{"retries": None}, {"retries": 0}, {"attempts": 1}, {"attempts": 2, "backoff": "1m"},
-            {"retries": 5, "retry_on": OSError}]
+POLICIES = [
+    {"retries": None},
+    {"retries": 0},
+    {"attempts": 1},
+    {"attempts": 2, "backoff": "1m"},
+    {"retries": 5, "retry_on": OSError},
+]
 LIMITS = {"": {}, "soft limit": {"soft_limit": 0.05}, "time limit": {"time_limit": 0.3}}
-OPTIONS = {f"{number}{name}": policy | limit for number, policy in enumerate(POLICIES)
-           for name, limit in LIMITS.items()}
-ERRORS = {"exit 0": SystemExit(0), "exit 3": SystemExit(3), "OSError": ConnectionError(),
-          "KeyError": KeyError(), "StopIteration": StopIteration(), "own Cancelled": Cancelled(),
-          "own CancelledError": asyncio.CancelledError(), "Retry": Retry(5), "Reject": Reject("no"),
-          "full": RefusedError(ErrorCode.FULL, "full")}
+OPTIONS = {
+    f"{number}{name}": policy | limit
+    for number, policy in enumerate(POLICIES)
+    for name, limit in LIMITS.items()
+}
+ERRORS = {
+    "exit 0": SystemExit(0),
+    "exit 3": SystemExit(3),
+    "OSError": ConnectionError(),
+    "KeyError": KeyError(),
+    "StopIteration": StopIteration(),
+    "own Cancelled": Cancelled(),
+    "own CancelledError": asyncio.CancelledError(),
+    "Retry": Retry(5),
+    "Reject": Reject("no"),
+    "full": RefusedError(ErrorCode.FULL, "full"),
+}
 app = App("jobs")
 
 
@@ -46,5 +62,8 @@ async def awaiting(cause, _):
     return found
 
 
-TASKS = {(function, name): app.task(name=f"{function.__name__} {name}", **options)(function)
-         for function in (plain, awaiting) for name, options in OPTIONS.items()}
+TASKS = {
+    (function, name): app.task(name=f"{function.__name__} {name}", **options)(function)
+    for function in (plain, awaiting)
+    for name, options in OPTIONS.items()
+}

@@ -25,10 +25,11 @@ from raftnet.client.workers.attempts import Cause
 from raftnet.client.workers.control import Control
 from raftnet.client.workers.interrupting import SIGNAL, Interrupter, interruptibly
 
-settings.configure(DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3",
-                                          "NAME": ":memory:"}})
+settings.configure(
+    DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}}
+)
 django.setup()
-hooks = {}      # for each place in the models below, the function that a test wants to run there
+hooks = {}  # for each place in the models below, the function that a test wants to run there
 
 
 def run_hook(place):
@@ -103,7 +104,7 @@ class CallbackCase(unittest.TestCase):
 
     def stop(self):
         self.control.stop(self.cause)
-        signal.raise_signal(SIGNAL)     # a repetition, which finds the job in its own code
+        signal.raise_signal(SIGNAL)  # a repetition, which finds the job in its own code
 
     def work(self):
         """The usual callback: it is told to stop after a write, and has more to do."""
@@ -125,6 +126,7 @@ class CallbackCase(unittest.TestCase):
 
     def stopped(self, function):
         """Run a job that calls the function and then queries. Return what its callbacks did."""
+
         def job():
             function()
             self.query()
@@ -148,7 +150,7 @@ class Django(CallbackCase):
         hooks[place] = callback
         done = self.stopped(function)
         self.assertFalse(connection.in_atomic_block)
-        Customer.objects.create()       # cleanup code can write
+        Customer.objects.create()  # cleanup code can write
         return done
 
     def assert_adds(self, count):
@@ -189,7 +191,7 @@ class Django(CallbackCase):
     def test_an_enqueue_that_follows_a_write_is_not_left_out(self):
         def enqueue():
             self.stop()
-            self.stop()     # a call of raftnet, as an enqueue is
+            self.stop()  # a call of raftnet, as an enqueue is
             transaction.on_commit(lambda: self.done.append("enqueue"))
 
         self.assert_adds(1)
@@ -235,8 +237,11 @@ class Django(CallbackCase):
             transaction.on_commit(Invoice.objects.remind)
 
         with connection.execute_wrapper(wrapper):
-            for place, function in (("wrapper", Invoice.objects.count), ("method", commit),
-                                    ("get_prep_value", Invoice.objects.create)):
+            for place, function in (
+                ("wrapper", Invoice.objects.count),
+                ("method", commit),
+                ("get_prep_value", Invoice.objects.create),
+            ):
                 with self.subTest(place):
                     done = self.stopped_in(place, self.work_slowly, function)
                     self.assertEqual(done, ["enqueue", "query"])
@@ -257,8 +262,9 @@ class Django(CallbackCase):
         paid.connect(lambda **_: self.work(), weak=False)
         send = functools.partial(paid.send_robust, None)
         self.assertEqual(self.stopped(send), ["enqueue", "query"])
-        self.assertEqual(self.stopped_in("save", send, Invoice.objects.create),
-                         ["enqueue", "query"])
+        self.assertEqual(
+            self.stopped_in("save", send, Invoice.objects.create), ["enqueue", "query"]
+        )
 
 
 class DjangoCancelled(Django):
@@ -320,8 +326,12 @@ class SQLAlchemy(CallbackCase):
         self.assertEqual(self.session.query(Item).count(), 1)
 
     def test_queries_and_commits_are_never_interrupted(self):
-        for event in ("after_begin", "before_cursor_execute", "after_commit",
-                      "after_transaction_end"):
+        for event in (
+            "after_begin",
+            "before_cursor_execute",
+            "after_commit",
+            "after_transaction_end",
+        ):
             with self.subTest(event):
                 done = self.stopped_in(event, self.work_slowly, self.commit)
                 self.assertEqual(done, ["enqueue", "query"])

@@ -36,7 +36,7 @@ LEASE_S = 1.5
 STALL_S = LEASE_S + 0.5
 NODE_OPTIONS = ("--snapshot-after", "256K", "--keep-log", "64K")
 POOLS = (["--processes=2"], ["--processes=1", "--concurrency=4"])
-_JOBS_PER_EVENT = 25    # after so many new jobs, a leader or a pool is killed, or the queues move
+_JOBS_PER_EVENT = 25  # after so many new jobs, a leader or a pool is killed, or the queues move
 
 
 def _signal(number, *pids):
@@ -81,18 +81,32 @@ class Run:
         self._clusters, self._operator, self._workflows = clusters, operator, workflows
         self._folder = crashtasks.folder()
         self._pools = [
-            Pool(self._folder / f"pool-{number}", "mqclient.py", "work", "-s", servers,
-                 "tests.tasks.crashtasks:app", "--setup=tests.tasks.crashfaults:install",
-                 f"--lease={LEASE_S}", f"--timeout={WAIT_S}", f"--grace={WAIT_S}", *options)
-            for number, options in enumerate(POOLS)]
+            Pool(
+                self._folder / f"pool-{number}",
+                "mqclient.py",
+                "work",
+                "-s",
+                servers,
+                "tests.tasks.crashtasks:app",
+                "--setup=tests.tasks.crashfaults:install",
+                f"--lease={LEASE_S}",
+                f"--timeout={WAIT_S}",
+                f"--grace={WAIT_S}",
+                *options,
+            )
+            for number, options in enumerate(POOLS)
+        ]
         # Other faults could end the stall that shows a break.
-        self._events = itertools.cycle([] if is_broken else [
-            self._kill_leader, self._kill_pool, *[self._move] * (len(clusters) > 1)])
-        self._due = []              # events that have not happened yet
+        self._events = itertools.cycle(
+            []
+            if is_broken
+            else [self._kill_leader, self._kill_pool, *[self._move] * (len(clusters) > 1)]
+        )
+        self._due = []  # events that have not happened yet
         self._journal, self._unread = [], b""
-        self._paths = set()         # of the jobs that have run
-        self._newest = {}           # by path: the last delivery that has got the result of a step
-        self._jobs, self._results = {}, {}      # by path
+        self._paths = set()  # of the jobs that have run
+        self._newest = {}  # by path: the last delivery that has got the result of a step
+        self._jobs, self._results = {}, {}  # by path
         self._generated, self._is_broken = Generated(), is_broken
 
     def run(self):
@@ -107,18 +121,29 @@ class Run:
                 stack.callback(pool.resume)
             while not self._is_over():
                 ended = len(self._results)
-                wait_until(lambda ended=ended: self._turn() or len(self._results) > ended, WAIT_S,
-                           "another workflow ends")
+                wait_until(
+                    lambda ended=ended: self._turn() or len(self._results) > ended,
+                    WAIT_S,
+                    "another workflow ends",
+                )
             (self._folder / crashfaults.OVER).touch()
             for pool in self._pools:
                 pool.stop()
             self._read()
         for cluster in self._clusters:
-            assert len(cluster.wait_settled(WAIT_S)) == 3       # it compares the digests
-        return [*crashverdict.problems(self._journal, self._results), *self._leftovers(),
-                *self._missed_faults(), *self._generated.problems(),
-                *(f"the log of {node.address} has a traceback" for cluster in self._clusters
-                  for node in cluster.nodes if "Traceback" in node.log_text())]
+            assert len(cluster.wait_settled(WAIT_S)) == 3  # it compares the digests
+        return [
+            *crashverdict.problems(self._journal, self._results),
+            *self._leftovers(),
+            *self._missed_faults(),
+            *self._generated.problems(),
+            *(
+                f"the log of {node.address} has a traceback"
+                for cluster in self._clusters
+                for node in cluster.nodes
+                if "Traceback" in node.log_text()
+            ),
+        ]
 
     def _turn(self):
         """Do what is due, and return whether the run is over."""
@@ -143,7 +168,8 @@ class Run:
                 self._results[path] = self._result(path)
         for number in range(self._workflows):
             if f"{number}" not in self._jobs and (
-                    number < len(AIMS) or f"{number - len(AIMS)}" in self._results):
+                number < len(AIMS) or f"{number - len(AIMS)}" in self._results
+            ):
                 (self._jobs[f"{number}"],) = app.enqueue([crashtasks.call_of(f"{number}")])
                 if not self._is_broken:
                     self._generated.start(number)
@@ -159,11 +185,13 @@ class Run:
         """Scheduled messages are children that were never started, so they do not end."""
         if len(self._results) < self._workflows or self._due:
             return False
-        if self._generated.has_unstarted_jobs():    # a follow-up could slip between two queues
+        if self._generated.has_unstarted_jobs():  # a follow-up could slip between two queues
             return False
         counts = [app.client.queue(name).inspect(1, state="all")[1].by_state for name in app.queues]
-        return not (any(sum(each.values()) > each["scheduled"] for each in counts)
-                    or any(pool.stalls for pool in self._pools))
+        return not (
+            any(sum(each.values()) > each["scheduled"] for each in counts)
+            or any(pool.stalls for pool in self._pools)
+        )
 
     # --- the faults
 
@@ -224,10 +252,16 @@ class Run:
                 if not (message.origin and message.id in dead):
                     yield f"a message is left in {name}: {message.message}"
         # A parent's request to be woken outlasts a crash, but only until the parent's next check.
-        wait_until(lambda: not any(b"/awaited/" in key for key, _, _ in operator.kv_list()), WAIT_S,
-                   "the parents' requests expire")
-        keys = {key.decode() for key, _, _ in operator.kv_list()
-                if b"/tracebacks/" not in key and b"/raftnet.pools/" not in key}
+        wait_until(
+            lambda: not any(b"/awaited/" in key for key, _, _ in operator.kv_list()),
+            WAIT_S,
+            "the parents' requests expire",
+        )
+        keys = {
+            key.decode()
+            for key, _, _ in operator.kv_list()
+            if b"/tracebacks/" not in key and b"/raftnet.pools/" not in key
+        }
         for key in keys - {f"shop/jobs/{job.id}" for job in self._jobs.values()}:
             if owner_of(key) not in kept:
                 yield f"the key {key} is left"
@@ -240,17 +274,31 @@ class Run:
 
 
 def _arguments():
-    parser = argparse.ArgumentParser(prog="python3 -m tests.tasks.long_crash",
-                                     description=__doc__.split("\n")[0])
+    parser = argparse.ArgumentParser(
+        prog="python3 -m tests.tasks.long_crash", description=__doc__.split("\n")[0]
+    )
     parser.add_argument("--seed", type=int, default=random.randrange(1 << 32))
-    parser.add_argument("--workflows", type=int, default=300,
-                        help=f"default: 300; {len(AIMS)} have every kind of aimed fault")
-    parser.add_argument("--secret", action="store_true",
-                        help="secure the nodes, and give the app a token with a prefix")
-    parser.add_argument("--move", action="store_true",
-                        help="move the app's queues between two shards")
-    parser.add_argument("--break", dest="broken", choices=BREAKS, default="",
-                        help="break raftnet.tasks, and pass only if the checks report that")
+    parser.add_argument(
+        "--workflows",
+        type=int,
+        default=300,
+        help=f"default: 300; {len(AIMS)} have every kind of aimed fault",
+    )
+    parser.add_argument(
+        "--secret",
+        action="store_true",
+        help="secure the nodes, and give the app a token with a prefix",
+    )
+    parser.add_argument(
+        "--move", action="store_true", help="move the app's queues between two shards"
+    )
+    parser.add_argument(
+        "--break",
+        dest="broken",
+        choices=BREAKS,
+        default="",
+        help="break raftnet.tasks, and pass only if the checks report that",
+    )
     return parser.parse_args()
 
 
@@ -260,15 +308,27 @@ def main():
     print(f"seed {arguments.seed}", flush=True)
     for name in (SECRET_VARIABLE, URL_VARIABLE):
         os.environ.pop(name, None)
-    options = {"nodes": 3, "arguments": NODE_OPTIONS,
-               "secret": secret_file() if arguments.secret else None}
-    with (store_of(2, **options) if arguments.move else clusters_of(1, **options) as clusters,
-          Client(clusters[0].endpoint, WAIT_S) as operator):
-        servers = (operator.create_token("app", prefix="shop") if arguments.secret
-                   else ",".join(clusters[0].addresses))
-        os.environ.update({crashtasks.FOLDER: clusters[0].directory,
-                           crashtasks.SEED: str(arguments.seed),
-                           crashfaults.BREAK: arguments.broken})
+    options = {
+        "nodes": 3,
+        "arguments": NODE_OPTIONS,
+        "secret": secret_file() if arguments.secret else None,
+    }
+    with (
+        store_of(2, **options) if arguments.move else clusters_of(1, **options) as clusters,
+        Client(clusters[0].endpoint, WAIT_S) as operator,
+    ):
+        servers = (
+            operator.create_token("app", prefix="shop")
+            if arguments.secret
+            else ",".join(clusters[0].addresses)
+        )
+        os.environ.update(
+            {
+                crashtasks.FOLDER: clusters[0].directory,
+                crashtasks.SEED: str(arguments.seed),
+                crashfaults.BREAK: arguments.broken,
+            }
+        )
         try:
             with Client(servers, WAIT_S) as client:
                 app.attach(client)
@@ -283,8 +343,10 @@ def main():
         except Exception:
             print(f"FAILED; the logs are in {[each.keep() for each in clusters]}", flush=True)
             raise
-    print(f"passed in {time.monotonic() - began:.0f} s; "
-          + ", ".join(f"{name}: {count}" for name, count in sorted(run.counts.items())))
+    print(
+        f"passed in {time.monotonic() - began:.0f} s; "
+        + ", ".join(f"{name}: {count}" for name, count in sorted(run.counts.items()))
+    )
 
 
 if __name__ == "__main__":

@@ -28,11 +28,13 @@ _PROCESSES = 2
 
 
 def _names(database, pattern):
-    return {name for name, in database.execute("SELECT * FROM items WHERE name LIKE %s", [pattern])}
+    return {
+        name for (name,) in database.execute("SELECT * FROM items WHERE name LIKE %s", [pattern])
+    }
 
 
 def _place_of(number):
-    return list(PLACES)[number // 2 % len(PLACES)]      # a soft limit and a cancel for each
+    return list(PLACES)[number // 2 % len(PLACES)]  # a soft limit and a cancel for each
 
 
 def _stop_an_import(queue, database, is_below, number):
@@ -62,8 +64,11 @@ def _check_arrivals(database):
         stops_below[place] += is_below == "True"
     for place, counts in late_queries.items():
         latest = max(counts, default=0)
-        print(f"  {place}: {len(counts)} stops, {stops_below[place]} raised below a manager, "
-              f"at most {latest} queries late", flush=True)
+        print(
+            f"  {place}: {len(counts)} stops, {stops_below[place]} raised below a manager, "
+            f"at most {latest} queries late",
+            flush=True,
+        )
         assert latest <= PLACES[place], f"{place} allows {PLACES[place]}: {counts}"
 
 
@@ -74,9 +79,18 @@ def _check(library, stops, is_below, database):
     with contextlib.ExitStack() as stack:
         (cluster,) = stack.enter_context(clusters_of(1))
         client = stack.enter_context(Client(cluster.endpoint, WAIT_S))
-        pool = Worker(Path(cluster.directory, "pool"), "mqclient.py", "work", "-q", "shop",
-                      f"tests.tasks.{module}:app", "-s", cluster.addresses[0],
-                      f"--processes={_PROCESSES}", f"--grace={WAIT_S}")
+        pool = Worker(
+            Path(cluster.directory, "pool"),
+            "mqclient.py",
+            "work",
+            "-q",
+            "shop",
+            f"tests.tasks.{module}:app",
+            "-s",
+            cluster.addresses[0],
+            f"--processes={_PROCESSES}",
+            f"--grace={WAIT_S}",
+        )
         pool.start()
         stack.callback(pool.kill)
         stop = functools.partial(_stop_an_import, client.queue("shop"), database, is_below)
@@ -87,21 +101,24 @@ def _check(library, stops, is_below, database):
             mails += [message.json()["args"][0] for message in messages]
 
     rows = _names(database, "row %")
-    begun = {name.split()[1] for name in rows}      # a soft limit can end before the first line
+    begun = {name.split()[1] for name in rows}  # a soft limit can end before the first line
     cleaned = {name.split()[1] for name in _names(database, "cleanup %")}
     assert begun <= cleaned, f"these imports could not clean up: {begun - cleaned}"
     assert len(_names(database, "later %")) == stops, "later jobs have lost their rows"
     if library.startswith("django"):
         assert sorted(mails) == sorted(rows), f"rows or mails without the other: {rows ^ {*mails}}"
-    print(f"{library}: {stops} stops, {len(cleaned)} cleanups, {len(rows)} rows, "
-          f"{len(mails)} mails", flush=True)
+    print(
+        f"{library}: {stops} stops, {len(cleaned)} cleanups, {len(rows)} rows, {len(mails)} mails",
+        flush=True,
+    )
     if is_below:
         _check_arrivals(database)
 
 
 def main():
-    parser = argparse.ArgumentParser(prog="python3 -m tests.tasks.long_databases",
-                                     description=__doc__.split("\n")[0])
+    parser = argparse.ArgumentParser(
+        prog="python3 -m tests.tasks.long_databases", description=__doc__.split("\n")[0]
+    )
     parser.add_argument("--stops", type=int, default=500)
     parser.add_argument("--below", action="store_true")
     parser.add_argument("libraries", nargs="*", default=LIBRARIES)

@@ -27,7 +27,7 @@ from tests.systems.long_frameworks import WORK
 from tools.processes import ROOT, LocalCluster, wait_until
 
 LIMIT_S = 30.0
-tasks = None        # the module, which needs Django's settings
+tasks = None  # the module, which needs Django's settings
 SUCCESS = ["enqueued READY", "finished SUCCESSFUL, stored as SUCCESSFUL", "started RUNNING"]
 FAILURE = ["enqueued READY", "finished FAILED, stored as FAILED", "started RUNNING"]
 
@@ -35,8 +35,11 @@ FAILURE = ["enqueued READY", "finished FAILED, stored as FAILED", "started RUNNI
 def setUpModule():
     global tasks
     folder = unittest.enterModuleContext(tempfile.TemporaryDirectory(prefix="raftnet-"))
-    unittest.enterModuleContext(mock.patch.dict(
-        os.environ, DJANGO_SETTINGS_MODULE="tests.tasks.djangoshop.settings", SHOP_FOLDER=folder))
+    unittest.enterModuleContext(
+        mock.patch.dict(
+            os.environ, DJANGO_SETTINGS_MODULE="tests.tasks.djangoshop.settings", SHOP_FOLDER=folder
+        )
+    )
     django.setup()
     unittest.addModuleCleanup(connection.close)
     from tests.tasks.djangoshop import tasks
@@ -62,8 +65,11 @@ class Cases:
 
     def assert_notes(self, *expected):
         found = []
-        wait_until(lambda: found.extend(self.notes()) or len(found) >= len(expected), LIMIT_S,
-                   "the signals have been sent")
+        wait_until(
+            lambda: found.extend(self.notes()) or len(found) >= len(expected),
+            LIMIT_S,
+            "the signals have been sent",
+        )
         self.assertCountEqual(found, expected)
 
     def reason(self):
@@ -79,8 +85,12 @@ class Cases:
         self.assertEqual(result, sent)
         self.assertEqual(result.return_value, ["<b>", [[1], "a"], {"self_": {"2": None}}])
         self.assertEqual((result.attempts, result.task.priority), (1, 7))
-        self.assertTrue(result.enqueued_at <= result.started_at == result.last_attempted_at
-                        <= result.finished_at)
+        self.assertTrue(
+            result.enqueued_at
+            <= result.started_at
+            == result.last_attempted_at
+            <= result.finished_at
+        )
         self.assert_notes(*SUCCESS, "echo ([1], 'a')")
 
     def test_async_calls_and_tasks(self):
@@ -103,18 +113,23 @@ class Cases:
         tasks.sql("create table if not exists orders (id)")
         insert = "/* new */ INSERT into orders values (1)"
         task = tasks.atomic.using(backend="retrying")
-        for text, how, rows in ((insert, "commits", 1), (insert, "callback fails", 1),
-                                ("select 'insert' from orders", "sleeps", 0),
-                                (insert, "sleeps", None), (insert, "fails", None),
-                                ("with a as (select 1) delete from orders", "catches", None)):
+        for text, how, rows in (
+            (insert, "commits", 1),
+            (insert, "callback fails", 1),
+            ("select 'insert' from orders", "sleeps", 0),
+            (insert, "sleeps", None),
+            (insert, "fails", None),
+            ("with a as (select 1) delete from orders", "catches", None),
+        ):
             with self.subTest(text, how=how):
                 tasks.sql("delete from orders")
                 self.finished(task.enqueue(text, how), "FAILED" if rows is None else "SUCCESSFUL")
                 self.assertEqual(len(tasks.sql("select * from orders")), rows or 0)
                 if rows is None:
                     self.assertRegex(self.reason(), "^the step 'save' .* rolled back .* again$")
-                self.assert_notes(*(FAILURE if rows is None else SUCCESS),
-                                  *["started RUNNING"] * (how == "fails"))
+                self.assert_notes(
+                    *(FAILURE if rows is None else SUCCESS), *["started RUNNING"] * (how == "fails")
+                )
 
     def test_a_failed_step_does_not_repeat_its_neighbour(self):
         self.finished(tasks.pay_and_mail.using(backend="retrying").enqueue())
@@ -128,8 +143,9 @@ class Cases:
     def test_retries(self):
         retrying = tasks.flaky.using(backend="retrying")
         result = self.finished(retrying.enqueue(2))
-        self.assertEqual((result.return_value, result.attempts, len(result.errors)),
-                         ("RUNNING", 3, 2))
+        self.assertEqual(
+            (result.return_value, result.attempts, len(result.errors)), ("RUNNING", 3, 2)
+        )
         self.assert_notes(*SUCCESS, *["started RUNNING"] * 2)
         for task, attempts in ((retrying, 3), (retrying.using(backend="patient"), 4)):
             result = self.finished(task.enqueue(9), "FAILED")
@@ -141,8 +157,11 @@ class Cases:
         self.assert_notes(*SUCCESS, "started RUNNING")
         self.assertIsNotNone(self.finished(tasks.end.enqueue("exit")).finished_at)
         self.assert_notes(*SUCCESS)
-        for how, backend, error in (("reject", "retrying", "Reject"), ("large", "retrying", "Task"),
-                                    ("object", "retrying", "TypeError")):
+        for how, backend, error in (
+            ("reject", "retrying", "Reject"),
+            ("large", "retrying", "Task"),
+            ("object", "retrying", "TypeError"),
+        ):
             result = self.finished(tasks.end.using(backend=backend).enqueue(how), "FAILED")
             self.assertIn(error, result.errors[0].exception_class.__name__)
             self.assert_notes(*FAILURE)
@@ -168,20 +187,32 @@ class Cases:
         self.assert_notes(*SUCCESS)
 
     def test_priorities(self):
-        mail = app.client.queue("shop/mail")        # which the real pool does not serve
+        mail = app.client.queue("shop/mail")  # which the real pool does not serve
         priorities = (-100, -51, -50, -10, -1, 0, 1, 9, 10, 50, 99, 100)
         for priority in priorities:
             tasks.echo.using(queue_name="shop/mail", priority=priority).enqueue(priority)
-        self.assertEqual([each.json()["args"][0] for each in mail.dequeue_many(100)],
-                         [100, 50, 99, 10, 1, 9, 0, -10, -1, -50, -100, -51])
+        self.assertEqual(
+            [each.json()["args"][0] for each in mail.dequeue_many(100)],
+            [100, 50, 99, 10, 1, 9, 0, -10, -1, -50, -100, -51],
+        )
 
     def test_ids_without_a_result(self):
         later = datetime.now(UTC) + timedelta(days=1)
         cancelled = tasks.double.using(run_after=later).enqueue(1)
         self.assertEqual(tasks.double.get_result(cancelled.id), cancelled)
         self.assertTrue(self.queue.job(int(cancelled.id.split(":")[1])).cancel())
-        for id in (cancelled.id, "", 1, "shop:", "shop:0", "shop:-1", "shop:99999", "other:1",
-                   "shop:" + "9" * 19, "shop:" + "9" * 5000):
+        for id in (
+            cancelled.id,
+            "",
+            1,
+            "shop:",
+            "shop:0",
+            "shop:-1",
+            "shop:99999",
+            "other:1",
+            "shop:" + "9" * 19,
+            "shop:" + "9" * 5000,
+        ):
             with self.assertRaises(exceptions.TaskResultDoesNotExist, msg=id):
                 tasks.double.get_result(id)
 
@@ -192,22 +223,25 @@ class Cases:
 
     def test_a_message_imports_only_allowed_modules(self):
         for name, reason in (
-                ("colorsys.rgb_to_hls", "option MODULES"), ("double", "has no task"),
-                ("tests.tasks.djangoshop.tasks2.double", "option MODULES"),
-                ("django.contrib.contenttypes.__main__.run", "option MODULES"),
-                ("django.contrib.contenttypes.models.ContentType", "has no task"),
-                ("tests.tasks.djangoshop.tasks.note", "has no task")):
+            ("colorsys.rgb_to_hls", "option MODULES"),
+            ("double", "has no task"),
+            ("tests.tasks.djangoshop.tasks2.double", "option MODULES"),
+            ("django.contrib.contenttypes.__main__.run", "option MODULES"),
+            ("django.contrib.contenttypes.models.ContentType", "has no task"),
+            ("tests.tasks.djangoshop.tasks.note", "has no task"),
+        ):
             self.queue.enqueue(json={"task": name})
             self.work()
             (letter,) = app.client.queue("shop.dead").inspect()[1]
-            (rejection,) = letter.history       # after three backoffs that used no attempt
+            (rejection,) = letter.history  # after three backoffs that used no attempt
             self.assertGreaterEqual(rejection.ended_ms - letter.sent_ms, 30)
             self.assertIn(reason, self.reason())
         self.queue.enqueue("text")
         self.work()
         self.assertIn("not a task", self.reason())
-        job = self.queue.submit(json={"task": tasks.is_imported.module_path, "args": ["wave"],
-                                      "errors": 1, "django": 2})
+        job = self.queue.submit(
+            json={"task": tasks.is_imported.module_path, "args": ["wave"], "errors": 1, "django": 2}
+        )
         self.queue.enqueue(json={"task": "wave.open"})
         self.work()
         self.assertIs(job.result(LIMIT_S), False)
@@ -277,9 +311,11 @@ class InMemoryTest(Cases, unittest.TestCase):
             for value in ("shop", None, True):
                 with self.assertRaisesRegex(ImproperlyConfigured, f"invalid {name}"):
                     Backend("default", {name: value})
-        with (mock.patch.object(task_backends["default"], "modules", []),
-              mock.patch.dict(sys.modules),
-              self.assertRaisesRegex(ImproperlyConfigured, "option MODULES")):
+        with (
+            mock.patch.object(task_backends["default"], "modules", []),
+            mock.patch.dict(sys.modules),
+            self.assertRaisesRegex(ImproperlyConfigured, "option MODULES"),
+        ):
             del sys.modules[tasks.__name__]
             tasks.double.enqueue(1)
         for value in (object(), float("nan"), "\ud800"):
@@ -297,16 +333,32 @@ class OnNodeTest(Cases, unittest.TestCase):
         with Client(cluster.addresses, secret=secret_file()) as root:
             url = root.create_token("shop", prefix="shop")
         app.attach(cls.enterClassContext(Client(url)))
-        pool = cls.enterClassContext(subprocess.Popen(
-            [sys.executable, *WORK, "raftnet.tasks.django:app", "--setup", "django:setup", "-q",
-             "shop", "--processes", "1", *cls.OPTIONS], cwd=ROOT, stderr=subprocess.DEVNULL,
-            env=os.environ | {"RAFTNET_SERVERS": url}))
+        pool = cls.enterClassContext(
+            subprocess.Popen(
+                [
+                    sys.executable,
+                    *WORK,
+                    "raftnet.tasks.django:app",
+                    "--setup",
+                    "django:setup",
+                    "-q",
+                    "shop",
+                    "--processes",
+                    "1",
+                    *cls.OPTIONS,
+                ],
+                cwd=ROOT,
+                stderr=subprocess.DEVNULL,
+                env=os.environ | {"RAFTNET_SERVERS": url},
+            )
+        )
         cls.addClassCleanup(pool.terminate)
 
     def work(self):
         def is_empty():
             found = self.queue.describe()
             return not found.ready + found.delayed + found.leased
+
         wait_until(is_empty, LIMIT_S, "the jobs are done")
 
     def test_the_pool_stores_a_traceback(self):
@@ -348,19 +400,30 @@ class ManualTest(long_frameworks.ProjectCase):
         for block in page:
             if block.language == blocks.PYTHON:
                 with open(self.folder / block.text.split()[1], "a", encoding="utf-8") as file:
-                    file.write(block.text if django.VERSION >= (6,) else block.text.replace(
-                        "from django.tasks", "from django_tasks"))
+                    file.write(
+                        block.text
+                        if django.VERSION >= (6,)
+                        else block.text.replace("from django.tasks", "from django_tasks")
+                    )
         self.assertIn("Ran 1 test", self.python("manage.py", "test").stderr)
-        id = self.python("manage.py", "shell", "-v0", "-c", "from shop.tasks import total; "
-                         "print(total.enqueue([1, 2]).id)").stdout.strip()
+        id = self.python(
+            "manage.py",
+            "shell",
+            "-v0",
+            "-c",
+            "from shop.tasks import total; print(total.enqueue([1, 2]).id)",
+        ).stdout.strip()
         (command,) = (block.text for block in page if "raftnet work" in block.text)
         variable, _, _, *arguments = shlex.split(command)
         self.python(*WORK, *arguments, "--burst", "--processes", "1", **dict([variable.split("=")]))
         self.assertEqual(self.client.queue(queue).job(int(id.split(":")[-1])).result(0), 3)
-        self.assertEqual([each.name for each in self.client.schedules(queue)],
-                         ["task:shop.tasks.total"])
-        self.assertRegex(self.python(*WORK, *arguments, "--processes", "1", status=2).stderr,
-                         r"\A.*DJANGO_SETTINGS_MODULE.*\n\Z")
+        self.assertEqual(
+            [each.name for each in self.client.schedules(queue)], ["task:shop.tasks.total"]
+        )
+        self.assertRegex(
+            self.python(*WORK, *arguments, "--processes", "1", status=2).stderr,
+            r"\A.*DJANGO_SETTINGS_MODULE.*\n\Z",
+        )
 
     def test_the_backend(self):
         self.check("With django.tasks", "default")

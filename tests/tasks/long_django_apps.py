@@ -60,7 +60,8 @@ async def careless_async():
 def with_options(**options):
     default = conf.settings.TASKS["default"]
     return test.override_settings(
-        TASKS={"default": default | {"OPTIONS": default["OPTIONS"] | options}})
+        TASKS={"default": default | {"OPTIONS": default["OPTIONS"] | options}}
+    )
 
 
 @contextlib.contextmanager
@@ -223,8 +224,11 @@ class OptionsTest(unittest.TestCase):
             self.assertEqual((len(cluster.done()), cluster.dead()), (1, []))
 
     def test_the_timeout(self):
-        with (with_options(TIMEOUT="250ms"), mock.patch.object(app, "_given", None),
-              mock.patch("raftnet.tasks.django.Client") as client):
+        with (
+            with_options(TIMEOUT="250ms"),
+            mock.patch.object(app, "_given", None),
+            mock.patch("raftnet.tasks.django.Client") as client,
+        ):
             client.return_value.execute.side_effect = RaftnetError("down")
             self.assertRaisesRegex(RaftnetError, "down", long_django.tasks.double.enqueue, 1)
         client.assert_called_once_with(None, 0.25)
@@ -238,8 +242,11 @@ class OptionsTest(unittest.TestCase):
         library = types.ModuleType("library")
         mail.__module__, mail.__qualname__ = "library", "mail"
         library.mail, task = mail, long_django.tasks.task()(mail)
-        with (mock.patch.dict(sys.modules, library=library), app.testing(eager=True),
-              mock.patch.object(app, "headers", lambda: {"a": "b"})):
+        with (
+            mock.patch.dict(sys.modules, library=library),
+            app.testing(eager=True),
+            mock.patch.object(app, "headers", lambda: {"a": "b"}),
+        ):
             self.assertRaisesRegex(ImproperlyConfigured, "assign it to a variable", task.enqueue)
             library.mail_task = task
             self.assertEqual(task.get_result(task.enqueue().id).return_value, {"a": "b"})
@@ -265,21 +272,30 @@ class ProjectTest(ProjectCase):
     def test_an_app_replaces_broken_connections_in_every_thread(self):
         self.write("jobs.py", CONNECTIONS)
         for concurrency in "12":
-            jobs = [self.client.queue("shop").submit(json={"task": name}, group="in order")
-                    for name in ("plain", "awaited") * 3]
+            jobs = [
+                self.client.queue("shop").submit(json={"task": name}, group="in order")
+                for name in ("plain", "awaited") * 3
+            ]
             self.python(*WORK, "jobs:app", "--burst", "--processes=1", "--concurrency", concurrency)
             self.assertEqual([job.result(0) for job in jobs], [None] * 6)
 
     def test_no_job_inherits_an_open_transaction(self):
         self.write("jobs.py", CONNECTIONS)
-        jobs = [self.client.queue("shop").submit(json={"task": name})
-                for name in ("careless", "careless_async") * 2]
+        jobs = [
+            self.client.queue("shop").submit(json={"task": name})
+            for name in ("careless", "careless_async") * 2
+        ]
         ended = self.python(*WORK, "jobs:app", "--burst", "--processes=1")
         self.assertEqual([job.result(0) for job in jobs], [False] * 4)
         self.assertIn("so it is rolled back", ended.stderr)
 
     @unittest.skipIf(django.VERSION >= (6,), "Django 6 needs no django-tasks")
     def test_an_old_django_tasks_is_named(self):
-        self.assertIn("needs django-tasks 0.12 or later, but 0.9.0", self.python(
-            "-c", "import django_tasks as d; d.__version__ = '0.9.0'; import raftnet.tasks.django",
-            status=1).stderr)
+        self.assertIn(
+            "needs django-tasks 0.12 or later, but 0.9.0",
+            self.python(
+                "-c",
+                "import django_tasks as d; d.__version__ = '0.9.0'; import raftnet.tasks.django",
+                status=1,
+            ).stderr,
+        )

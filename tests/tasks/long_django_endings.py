@@ -11,8 +11,13 @@ class Endings(test_endings.EndingsCase):
     target, setup = "raftnet.tasks.django:app", f"{MODULE}:setup"
 
     def body(self, function, name, arguments):
-        return json.dumps({"task": f"{MODULE}.{function.__name__}", "args": arguments,
-                           "django": {"backend": name}})
+        return json.dumps(
+            {
+                "task": f"{MODULE}.{function.__name__}",
+                "args": arguments,
+                "django": {"backend": name},
+            }
+        )
 
     def test_plain_tasks(self):
         self.check(endingtasks.plain, processes=5)

@@ -27,7 +27,7 @@ from tools.processes import wait_until
 LEASE_S, TIMEOUT_S = 1.5, 0.1
 _MODULE = "tests.tasks.long_events"
 _IN_FLIGHT, _JOBS_PER_KILL = 8, 40
-_DEATHS = 0.002         # the share of the points around commands at which a process dies
+_DEATHS = 0.002  # the share of the points around commands at which a process dies
 
 app = App("shop")
 for queue in ("shop", "senders"):
@@ -65,7 +65,7 @@ def ask(number: int) -> None:
 @app.task
 def plain(number: int) -> None:
     step("ask", ask, number)
-    time.sleep(chance("pause", number).random() / 30)       # about as long as a send takes
+    time.sleep(chance("pause", number).random() / 30)  # about as long as a send takes
     try:
         record("received", number, receive("paid", timeout=TIMEOUT_S if number % 2 else None))
     except TimeoutError:
@@ -76,8 +76,9 @@ def plain(number: int) -> None:
 async def awaiting(number: int) -> None:
     await astep("ask", ask, number)
     try:
-        record("received", number,
-               await areceive("paid", timeout=TIMEOUT_S if number % 2 else None))
+        record(
+            "received", number, await areceive("paid", timeout=TIMEOUT_S if number % 2 else None)
+        )
     except TimeoutError:
         record("received", number)
 
@@ -102,14 +103,38 @@ class Process(Worker):
 def race(cluster, events):
     """Run all jobs to their end."""
     servers = ",".join(cluster.addresses)
-    pool = Process(folder() / "pool", "mqclient.py", "work", "-s", servers, f"{_MODULE}:app",
-                   "-q", "shop", f"--setup={_MODULE}:die_around_commands", f"--lease={LEASE_S}",
-                   f"--timeout={WAIT_S}", "--processes=2", "--concurrency=4")
-    processes = [pool, *(Process(folder() / f"sender-{number}", "-c", f"import {_MODULE} as it; "
-                                 f"it.send_for_ever({servers!r})") for number in range(3))]
-    kills = itertools.cycle([
-        ("leaders killed", lambda: [cluster.leader(WAIT_S).kill(), cluster.start(WAIT_S)]),
-        ("pools killed", pool.kill)])
+    pool = Process(
+        folder() / "pool",
+        "mqclient.py",
+        "work",
+        "-s",
+        servers,
+        f"{_MODULE}:app",
+        "-q",
+        "shop",
+        f"--setup={_MODULE}:die_around_commands",
+        f"--lease={LEASE_S}",
+        f"--timeout={WAIT_S}",
+        "--processes=2",
+        "--concurrency=4",
+    )
+    processes = [
+        pool,
+        *(
+            Process(
+                folder() / f"sender-{number}",
+                "-c",
+                f"import {_MODULE} as it; it.send_for_ever({servers!r})",
+            )
+            for number in range(3)
+        ),
+    ]
+    kills = itertools.cycle(
+        [
+            ("leaders killed", lambda: [cluster.leader(WAIT_S).kill(), cluster.start(WAIT_S)]),
+            ("pools killed", pool.kill),
+        ]
+    )
 
     def held(queue):
         for each in processes:
@@ -123,7 +148,8 @@ def race(cluster, events):
         for number in range(events):
             wait_until(lambda: held("shop") < _IN_FLIGHT, WAIT_S, "a job wakes up and ends")
             task, keep = chance("job", number).choice(
-                list(itertools.product((plain, awaiting), (0, "1h"))))
+                list(itertools.product((plain, awaiting), (0, "1h")))
+            )
             task.using(keep=keep).enqueue(number)
             if (number + 1) % _JOBS_PER_KILL == 0:
                 event, kill = next(kills)
@@ -139,18 +165,21 @@ def judge(events):
         tokens[event, number].add(token)
         counts[event] += event != "received"
     for number in range(events):
-        received, accepted, refused = (tokens[event, number]
-                                       for event in ("received", "accepted", "refused"))
+        received, accepted, refused = (
+            tokens[event, number] for event in ("received", "accepted", "refused")
+        )
         assert len(received) == 1 and accepted <= received and not refused & received, (
-            f"job {number}: {received=}, {accepted=}, {refused=}")
+            f"job {number}: {received=}, {accepted=}, {refused=}"
+        )
         counts["timed out" if None in received else "received"] += 1
     assert not app.client.queue("shop.dead").size(), "there are dead letters"
     return counts
 
 
 def main():
-    parser = argparse.ArgumentParser(prog=f"python3 -m {_MODULE}",
-                                     description=__doc__.split("\n")[0])
+    parser = argparse.ArgumentParser(
+        prog=f"python3 -m {_MODULE}", description=__doc__.split("\n")[0]
+    )
     parser.add_argument("--seed", type=int, default=random.randrange(1 << 32))
     parser.add_argument("--events", type=int, default=1000)
     arguments = parser.parse_args()

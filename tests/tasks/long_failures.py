@@ -10,18 +10,24 @@ class FailureTest(RealCase):
 
     def check(self, job, how, attempt, reason, calls=1):
         notes = self.notes()
-        self.assertEqual([each[:4] for each in notes],
-                         [[job.id, attempt, [how], {"a": "b"}]] * calls)
+        self.assertEqual(
+            [each[:4] for each in notes], [[job.id, attempt, [how], {"a": "b"}]] * calls
+        )
         self.assertIn(reason, notes[0][4])
-        self.assertEqual([each.id for each in self.client.queue("shop.dead").dequeue_many(9)],
-                         [job.id])
+        self.assertEqual(
+            [each.id for each in self.client.queue("shop.dead").dequeue_many(9)], [job.id]
+        )
 
     def check_endings(self, *options):
         self.pool(*options)
         for task, how, attempt, reason in (
-                (end, "raise", 2, "KeyError"), (end, "no", 1, "no"), (end, "kill", 2, "SIGKILL"),
-                (once, "kill", 1, "SIGKILL"), (once.using(time_limit=0.2), "hang", 1, "time limit"),
-                (awaiting.using(time_limit=0.2), "hang", 1, "time limit")):
+            (end, "raise", 2, "KeyError"),
+            (end, "no", 1, "no"),
+            (end, "kill", 2, "SIGKILL"),
+            (once, "kill", 1, "SIGKILL"),
+            (once.using(time_limit=0.2), "hang", 1, "time limit"),
+            (awaiting.using(time_limit=0.2), "hang", 1, "time limit"),
+        ):
             with self.subTest(task.name, how=how):
                 self.check(task.using(headers={"a": "b"}).enqueue(how), how, attempt, reason)
 

@@ -1,6 +1,6 @@
 """The recipe of migrating.md for Flask and SQLAlchemy, with the real libraries and SQLite.
 
-    python -m unittest tests.tasks.long_flask
+python -m unittest tests.tasks.long_flask
 """
 
 import unittest
@@ -92,8 +92,11 @@ with app.testing(eager=True), site.app_context():
 
 class FlaskTest(ProjectCase):
     def setUp(self):
-        (recipe,) = (block.text for block in blocks.read("raftnet/docs/migrating.md")
-                     if block.text.startswith("# signups.py"))
+        (recipe,) = (
+            block.text
+            for block in blocks.read("raftnet/docs/migrating.md")
+            if block.text.startswith("# signups.py")
+        )
         self.write("signups.py", recipe)
         self.write("project.py", PROJECT)
         self.write("breaking.py", BREAKING)
@@ -109,9 +112,18 @@ class FlaskTest(ProjectCase):
         self.assertIn("closed database", pool.stderr)
 
     def test_a_call_is_enqueued_once_and_only_after_its_commit(self):
-        self.assertEqual(self.python("-c", TRANSACTIONS).stdout.splitlines(), [
-            "commit", "mail to first", "mail to released", "mail to inside an open savepoint",
-            "empty commit", "commit without a query", "mail to first"])
+        self.assertEqual(
+            self.python("-c", TRANSACTIONS).stdout.splitlines(),
+            [
+                "commit",
+                "mail to first",
+                "mail to released",
+                "mail to inside an open savepoint",
+                "empty commit",
+                "commit without a query",
+                "mail to first",
+            ],
+        )
 
 
 if __name__ == "__main__":

@@ -1,6 +1,6 @@
 """The programs of the manual's pages about tasks, with FastAPI in uvicorn, pytest and more.
 
-    python -m unittest tests.tasks.long_manual
+python -m unittest tests.tasks.long_manual
 """
 
 import re
@@ -17,8 +17,11 @@ from tests.documents.terminal import Terminal
 from tests.systems.long_frameworks import LIMIT_S, WORK, ProjectCase
 from tools.processes import HOST, free_ports, port_is_taken, wait_until
 
-BLOCKS = [block for name in ("tasks", "workflows", "stopping", "hooks", "migrating")
-          for block in blocks.read(f"raftnet/docs/{name}.md")]
+BLOCKS = [
+    block
+    for name in ("tasks", "workflows", "stopping", "hooks", "migrating")
+    for block in blocks.read(f"raftnet/docs/{name}.md")
+]
 FILES = {name[1]: block.text for block in BLOCKS if (name := re.match(r"# (\w+\.py)", block.text))}
 ORDER = """
 import httpx, pathlib, shop, sys
@@ -117,21 +120,48 @@ class ManualTest(ProjectCase):
         return f"{HOST}:{server.server_address[1]}"
 
     def start_pool(self, app, folder, variables):
-        pool = self.enterContext(subprocess.Popen(
-            [sys.executable, *WORK, app, "--processes", "2"], cwd=folder, env=variables,
-            stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True))
+        pool = self.enterContext(
+            subprocess.Popen(
+                [sys.executable, *WORK, app, "--processes", "2"],
+                cwd=folder,
+                env=variables,
+                stdout=subprocess.PIPE,
+                stderr=subprocess.STDOUT,
+                text=True,
+            )
+        )
         self.addCleanup(pool.terminate)
         return pool
 
     def start_uvicorn(self, api):
         """Serve an application on uvloop, as `fastapi[standard]` does, and return its URL."""
         (port,) = free_ports(1)
-        server = self.enterContext(subprocess.Popen(
-            [sys.executable, "-m", "uvicorn", api, "--loop", "uvloop", "--host", HOST,
-             "--port", str(port), "--log-level", "warning"], cwd=self.folder, env=self.variables))
+        server = self.enterContext(
+            subprocess.Popen(
+                [
+                    sys.executable,
+                    "-m",
+                    "uvicorn",
+                    api,
+                    "--loop",
+                    "uvloop",
+                    "--host",
+                    HOST,
+                    "--port",
+                    str(port),
+                    "--log-level",
+                    "warning",
+                ],
+                cwd=self.folder,
+                env=self.variables,
+            )
+        )
         self.addCleanup(server.kill)
-        wait_until(lambda: port_is_taken(f"{HOST}:{port}") or server.poll() is not None, LIMIT_S,
-                   "uvicorn listens")
+        wait_until(
+            lambda: port_is_taken(f"{HOST}:{port}") or server.poll() is not None,
+            LIMIT_S,
+            "uvicorn listens",
+        )
         self.assertIsNone(server.returncode, "uvicorn has exited")
         return f"http://{HOST}:{port}"
 
@@ -146,20 +176,33 @@ class ManualTest(ProjectCase):
     def test_the_shop_on_real_nodes(self):
         mail = socketserver.TCPServer((HOST, 0), MailServer)
         mail.mails = []
-        pool = self.start_pool("shop:app", self.folder, self.variables | {
-            "SMTP_HOST": self.serve(mail),
-            "SUPPLIER": f"http://{self.serve(ThreadingHTTPServer((HOST, 0), Supplier))}"})
-        self.assertEqual(self.python("-c", ORDER, self.start_uvicorn("shop:api")).stdout,
-                         "PosixPath('cat-small.png')\n6.30\nNone\n")
+        pool = self.start_pool(
+            "shop:app",
+            self.folder,
+            self.variables
+            | {
+                "SMTP_HOST": self.serve(mail),
+                "SUPPLIER": f"http://{self.serve(ThreadingHTTPServer((HOST, 0), Supplier))}",
+            },
+        )
+        self.assertEqual(
+            self.python("-c", ORDER, self.start_uvicorn("shop:api")).stdout,
+            "PosixPath('cat-small.png')\n6.30\nNone\n",
+        )
         wait_until(lambda: not self.unfinished(self.client.queue("shop")), LIMIT_S, "all is done")
         self.assertRegex("|".join(mail.mails), r"^\|Subject: Order [-0-9a-f]{36}\s+Total: 6.30\s+$")
-        self.assertEqual([(each.name, each.rule) for each in self.client.schedules()],
-                         [("task:report", "0 3 * * *")])
+        self.assertEqual(
+            [(each.name, each.rule) for each in self.client.schedules()],
+            [("task:report", "0 3 * * *")],
+        )
         self.assertEqual(self.client.queue("shop/supplier").describe().settings["rate"], 10)
         pool.send_signal(signal.SIGTERM)
         log = pool.communicate(timeout=LIMIT_S)[0]
-        for line in (r"shop: checkout, message \d+, attempt 1, \S+ s: waiting", "failed jobs: 0",
-                     r"mail_receipt, .* retry in .*SMTPConnectError.*from shop.py:\d+\)"):
+        for line in (
+            r"shop: checkout, message \d+, attempt 1, \S+ s: waiting",
+            "failed jobs: 0",
+            r"mail_receipt, .* retry in .*SMTPConnectError.*from shop.py:\d+\)",
+        ):
             self.assertRegex(log, line)
 
     def test_the_export_shows_its_progress_and_is_cancelled(self):
@@ -177,20 +220,31 @@ class ManualTest(ProjectCase):
         terminal = self.enterContext(Terminal())
         terminal.take(blocks.Step("raftnet cluster", None), "tasks.md")
         for app in ("pictures:app", "payments:app"):
-            self.start_pool(app, self.folder,
-                            self.variables | {"RAFTNET_SERVERS": terminal.servers})
+            self.start_pool(
+                app, self.folder, self.variables | {"RAFTNET_SERVERS": terminal.servers}
+            )
         self.python("jobs.py")
         for block in BLOCKS:
             if block.language == blocks.CONSOLE:
                 terminal.read(block)
             elif block.text not in FILES.values():
-                self.assertEqual(self.python("-c", block.text, RAFTNET_SERVERS=terminal.servers
-                                             ).stdout, blocks.printed(block))
+                self.assertEqual(
+                    self.python("-c", block.text, RAFTNET_SERVERS=terminal.servers).stdout,
+                    blocks.printed(block),
+                )
 
     def test_each_run_is_a_span_of_opentelemetry(self):
-        self.assertEqual(self.python("-c", TRACED).stdout.split()[3:], [
-            "publish>mail:UNSET", "publish>resize:UNSET", "request>again:UNSET",
-            "request>failing:ERROR", "request>publish:UNSET", "request>stopped:UNSET"])
+        self.assertEqual(
+            self.python("-c", TRACED).stdout.split()[3:],
+            [
+                "publish>mail:UNSET",
+                "publish>resize:UNSET",
+                "request>again:UNSET",
+                "request>failing:ERROR",
+                "request>publish:UNSET",
+                "request>stopped:UNSET",
+            ],
+        )
 
 
 if __name__ == "__main__":

@@ -20,15 +20,25 @@ class Pools(RealCase):
     def test_finished_results_can_be_deleted_with_the_token(self):
         jobs = app.enqueue([start_time.using(queue="shop/old").bind()] * 1_200)
         self.client.execute([{"dequeue": "shop/old", "count": 1_199}])
-        command = self.spawn("mqclient.py", "kv", "delete", "--prefix", "shop/old/jobs/", "--yes",
-                             stdout=subprocess.PIPE, stderr=subprocess.DEVNULL)
+        command = self.spawn(
+            "mqclient.py",
+            "kv",
+            "delete",
+            "--prefix",
+            "shop/old/jobs/",
+            "--yes",
+            stdout=subprocess.PIPE,
+            stderr=subprocess.DEVNULL,
+        )
         self.assertEqual(command.communicate()[0], "1199\n")
         self.assertEqual([job.state() for job in jobs[-2:]], ["unknown", "pending"])
 
     @only_measured
     def test_two_pools_share_slow_jobs_evenly_beside_empty_tasks(self):
-        pools = {self.pool("--prefetch", "auto", "--processes", "4", "-q", "shop", "-q",
-                           "shop/slow").pid for _ in range(2)}
+        pools = {
+            self.pool("--prefetch", "auto", "--processes", "4", "-q", "shop", "-q", "shop/slow").pid
+            for _ in range(2)
+        }
         for _ in range(30):
             quick = app.enqueue([pool_id.bind(0)] * 1_000)
         self.assertEqual({job.result(LIMIT_S) for job in quick}, pools)
@@ -43,6 +53,14 @@ class Pools(RealCase):
     @only_measured
     def test_a_pool_with_a_backlog_of_waiting_jobs_suggests_threads_once(self):
         app.enqueue([pool_id.bind(1)] * 90)
-        log = self.spawn("mqclient.py", "work", "tests.tasks.realtasks:app", "--processes", "1",
-                         "--burst", "--quiet", stderr=subprocess.PIPE).communicate()[1]
+        log = self.spawn(
+            "mqclient.py",
+            "work",
+            "tests.tasks.realtasks:app",
+            "--processes",
+            "1",
+            "--burst",
+            "--quiet",
+            stderr=subprocess.PIPE,
+        ).communicate()[1]
         self.assertRegex(log, r"\A.*backlog for a minute.*--concurrency 20\n\Z")

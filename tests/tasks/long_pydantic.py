@@ -88,16 +88,23 @@ class Change(BaseModel, frozen=True):
 def random_model(rng, depth=2):
     """Return a new model class, and a function that makes instances with some fields unset."""
     fields, makers = {}, {}
-    for name in ("a", "b", "c")[:rng.randint(1, 3)]:
+    for name in ("a", "b", "c")[: rng.randint(1, 3)]:
         kind, make = _random_field(rng, depth)
         alias = rng.choice([None, None, "alias", "validation_alias", "serialization_alias"])
         default = rng.choice([{}, {"default": None}, {"default_factory": make}])
-        fields[name] = rng.choice([kind, kind | None]), Field(
-            **default, **{alias: name.upper()} if alias else {})
+        fields[name] = (
+            rng.choice([kind, kind | None]),
+            Field(**default, **{alias: name.upper()} if alias else {}),
+        )
         makers[name.upper() if alias in ("alias", "validation_alias") else name] = make, default
     model = create_model("Random", id=(UUID, Field(default_factory=uuid4)), **fields)
-    return model, lambda _=None: model(**{key: make() for key, (make, default) in makers.items()
-                                          if not default or rng.random() < 0.5})
+    return model, lambda _=None: model(
+        **{
+            key: make()
+            for key, (make, default) in makers.items()
+            if not default or rng.random() < 0.5
+        }
+    )
 
 
 def _random_field(rng, depth):
@@ -106,9 +113,14 @@ def _random_field(rng, depth):
     else:
         kind = rng.choice([UUID, Decimal, datetime, time, float])
         make = functools.partial(HASHABLE[kind], rng)
-    return rng.choice([(kind, lambda: make()), (list[kind], lambda: [make(), make()]),
-                       (dict[int, kind], lambda: {2: make(), 1: make()}),
-                       (tuple[int, kind], lambda: (1, make()))])
+    return rng.choice(
+        [
+            (kind, lambda: make()),
+            (list[kind], lambda: [make(), make()]),
+            (dict[int, kind], lambda: {2: make(), 1: make()}),
+            (tuple[int, kind], lambda: (1, make())),
+        ]
+    )
 
 
 def random_models(rng):
@@ -119,7 +131,7 @@ def random_models(rng):
 class ModelTest(unittest.TestCase):
     def test_random_models_through_wrapped_workflows(self):
         rng = random.Random(1)
-        self.enterContext(mock.patch("raftnet.tasks.connection.warn"))      # zones in results
+        self.enterContext(mock.patch("raftnet.tasks.connection.warn"))  # zones in results
         for _ in range(300):
             annotation, make = random_models(rng)
             *seen, result = journey(value := make(), annotation, rng)
@@ -137,21 +149,31 @@ class ModelTest(unittest.TestCase):
 
         at = datetime(2030, 10, 27, 2, 30, fold=1, tzinfo=BERLIN)
         members = {Change(name=str(n), **{"email": None} if n % 2 else {}) for n in range(20)}
-        for given in ({}, {"list": [0, {"id": 5}], "two": 6}, {"one": 0, "more": 1},
-                      {"items": (Change(),)}, {"keys": {at: Change()}}, {"members": members}):
+        for given in (
+            {},
+            {"list": [0, {"id": 5}], "two": 6},
+            {"one": 0, "more": 1},
+            {"items": (Change(),)},
+            {"keys": {at: Change()}},
+            {"members": members},
+        ):
             value = Awkward(**given)
             self.assertEqual(described(travelled(value, Awkward)), described(value))
-        for value, annotation in ((members, set[Change]),
-                                  (dict.fromkeys(members), dict[Change, None]),
-                                  (RootModel[list[Change]]([Change()]), RootModel[list[Change]])):
-            self.assertEqual(described(journey(value, annotation, random.Random(1))[:3]),
-                             described([value] * 3))
+        for value, annotation in (
+            (members, set[Change]),
+            (dict.fromkeys(members), dict[Change, None]),
+            (RootModel[list[Change]]([Change()]), RootModel[list[Change]]),
+        ):
+            self.assertEqual(
+                described(journey(value, annotation, random.Random(1))[:3]), described([value] * 3)
+            )
         self.assertEqual(travelled(Page(items=[1]), Page[int]), Page[int](items=[1]))
 
     def test_a_generated_default_is_not_generated_again(self):
         days = ["Monday"]
-        model = create_model("Day", day=(str, Field(default_factory=lambda: days[-1],
-                                                    serialization_alias="DAY")))
+        model = create_model(
+            "Day", day=(str, Field(default_factory=lambda: days[-1], serialization_alias="DAY"))
+        )
         data = encode(model(), model, WHAT)
         days.append("Tuesday")
         self.assertEqual(decode(data, model, WHAT).day, "Monday")
@@ -168,10 +190,14 @@ class ModelTest(unittest.TestCase):
     def test_field_types(self):
         own = Annotated[complex, PlainValidator(lambda text: complex(text)), PlainSerializer(str)]
         for annotation, value in (
-                (HttpUrl, HttpUrl("https://example.com/")), (EmailStr, "Ada@Example.COM"),
-                (AwareDatetime, datetime(2030, 1, 31, tzinfo=BERLIN))):
-            self.assertEqual(described(journey([value], list[annotation | int], random.Random(1))),
-                             described([[value]] * 4))
+            (HttpUrl, HttpUrl("https://example.com/")),
+            (EmailStr, "Ada@Example.COM"),
+            (AwareDatetime, datetime(2030, 1, 31, tzinfo=BERLIN)),
+        ):
+            self.assertEqual(
+                described(journey([value], list[annotation | int], random.Random(1))),
+                described([[value]] * 4),
+            )
         self.assertEqual(travelled(1j, own), 1j)
         self.assertEqual(travelled(-1, PositiveInt), -1)
 
@@ -180,27 +206,33 @@ class ModelTest(unittest.TestCase):
             age: int = 1
 
         for value, annotation, text in (
-                (SecretStr("hidden"), SecretStr, r"is a secret.*pass get_secret_value\(\)"),
-                (Login(password="hidden"), Login, r"at \['password'\] is a secret"),
-                ("https://example.com/", HttpUrl, "would arrive as the .*Url"),
-                (datetime.fromisoformat("2030-01-31T00:00"), AwareDatetime, "timezone info"),
-                (Longer(), Change, "would arrive as the Change")):
+            (SecretStr("hidden"), SecretStr, r"is a secret.*pass get_secret_value\(\)"),
+            (Login(password="hidden"), Login, r"at \['password'\] is a secret"),
+            ("https://example.com/", HttpUrl, "would arrive as the .*Url"),
+            (datetime.fromisoformat("2030-01-31T00:00"), AwareDatetime, "timezone info"),
+            (Longer(), Change, "would arrive as the Change"),
+        ):
             with self.assertRaisesRegex(TypeError, text) as caught:
                 encode(value, annotation, WHAT)
             self.assertNotIn("hidden", str(caught.exception))
 
     def test_a_message_cannot_name_code(self):
         for annotation in (ImportString, ImportString[type]):
-            self.assertRaisesRegex(TypeError, "no JSON form", decode, "json.JSONDecoder",
-                                   annotation, WHAT)
+            self.assertRaisesRegex(
+                TypeError, "no JSON form", decode, "json.JSONDecoder", annotation, WHAT
+            )
 
     def test_a_windows_path_has_forward_slashes(self):
-        path = Annotated[PureWindowsPath, PlainValidator(lambda text: PureWindowsPath(text)),
-                         PlainSerializer(str)]
+        path = Annotated[
+            PureWindowsPath,
+            PlainValidator(lambda text: PureWindowsPath(text)),
+            PlainSerializer(str),
+        ]
         model = create_model("Photo", paths=(list[path], Field(alias="all")), text=(str, "a\\b"))
         with mock.patch.object(models, "_HAS_BACKSLASHES", True):
-            self.assertEqual(encode(model(all=["a/b"]), model, WHAT),
-                             {"all": ["a/b"], "text": "a\\b"})
+            self.assertEqual(
+                encode(model(all=["a/b"]), model, WHAT), {"all": ["a/b"], "text": "a\\b"}
+            )
 
     def test_the_forms_of_other_languages(self):
         class Order(BaseModel):
@@ -209,10 +241,16 @@ class ModelTest(unittest.TestCase):
             wait: timedelta | int
             more: Any
 
-        order = decode(loads(f"""{{"all": [{{"id": "{ID}", "price": 1.000000000000000010}}],
-                              "tags": null, "wait": "PT-1M-30S", "more": 1.50}}"""), Order, WHAT)
-        self.assertEqual(described([order.lines[0].price, order.tags, order.wait, order.more]),
-                         described([Decimal("1.000000000000000010"), [], timedelta(0, -90), 1.5]))
+        order = decode(
+            loads(f"""{{"all": [{{"id": "{ID}", "price": 1.000000000000000010}}],
+                              "tags": null, "wait": "PT-1M-30S", "more": 1.50}}"""),
+            Order,
+            WHAT,
+        )
+        self.assertEqual(
+            described([order.lines[0].price, order.tags, order.wait, order.more]),
+            described([Decimal("1.000000000000000010"), [], timedelta(0, -90), 1.5]),
+        )
 
     def test_stored_values_may_have_unknown_fields(self):
         class Ok(BaseModel, extra="forbid"):
@@ -223,21 +261,32 @@ class ModelTest(unittest.TestCase):
 
         data, value = {"id": 1, "reason": "a", "new": 1}, Declined(id=1, reason="a")
         self.assertEqual(decode(data, Ok | Declined, WHAT, mode=READING_STORED), value)
-        self.assertEqual(decode({"items": [data]}, Page[Ok | Declined], WHAT,
-                                mode=READING_STORED).items, [value])
+        self.assertEqual(
+            decode({"items": [data]}, Page[Ok | Declined], WHAT, mode=READING_STORED).items, [value]
+        )
         self.assertRaisesRegex(TypeError, "new Extra inputs", decode, data, Declined, WHAT)
 
     def test_models_come_back_equal(self):
         line = Line(id=ID, price=Decimal("1.10"))
-        for value in (line, Page[Line](items=[line]), Aliased(userId=1, raw="[1]"),
-                      Shown(user_id=1), RootModel[set[UUID]]({ID})):
+        for value in (
+            line,
+            Page[Line](items=[line]),
+            Aliased(userId=1, raw="[1]"),
+            Shown(user_id=1),
+            RootModel[set[UUID]]({ID}),
+        ):
             self.assertEqual(travelled(value, type(value)), value)
             self.assertEqual(travelled([value], list[Login | type(value) | None]), [value])
         self.assertIs(result_annotation(Line.model_validate), Line)
 
     def test_models_that_would_change_are_refused(self):
-        for value in (Login(password="a"), Page(items=[ID]), Page[int](items=[], notes=ID),
-                      Page[float](items=[float("nan")]), Page[bytes](items=[b"\xff"])):
+        for value in (
+            Login(password="a"),
+            Page(items=[ID]),
+            Page[int](items=[], notes=ID),
+            Page[float](items=[float("nan")]),
+            Page[bytes](items=[b"\xff"]),
+        ):
             with self.assertRaisesRegex(TypeError, rf"\A{WHAT}: .*\Z", msg=value):
                 encode(value, type(value), WHAT)
 
@@ -254,38 +303,55 @@ class UnsetTest(AppCase):
         def update(*changes: Change, more: Sequence[Change] = ()) -> list[dict]:
             self.seen.append([each.model_dump(exclude_unset=True) for each in (*changes, *more)])
             return self.seen[-1]
+
         self.update = update
 
     def test_the_json_has_every_field(self):
-        self.assertEqual(json.loads(self.update.bind(Change(name="Bea")).body()), {
-            "task": "update", "args": [{"name": "Bea", "email": None}],
-            "raftnet_notes": {"args.0": {"unset": ["email"]}}})
+        self.assertEqual(
+            json.loads(self.update.bind(Change(name="Bea")).body()),
+            {
+                "task": "update",
+                "args": [{"name": "Bea", "email": None}],
+                "raftnet_notes": {"args.0": {"unset": ["email"]}},
+            },
+        )
 
     def test_children_that_differ_only_in_their_set_fields(self):
         changes = [Change(), Change(name=None)]
 
         def parent():
-            changes.reverse()       # in each run
+            changes.reverse()  # in each run
             then(self.update.bind(more=[Change(email="a")]))
             found = gather("all", map(self.update.bind, changes))
             return found == [[each.model_dump(exclude_unset=True)] for each in changes]
+
         job = self.start(parent)
         self.cluster.run()
         self.assertEqual((job.result(), self.seen[-1]), (True, [{"email": "a"}]))
 
     def test_the_notes_of_many_models_take_little_room(self):
-        job = self.update.enqueue(more=[Change()] * 33_000)     # 97 % of a message
+        job = self.update.enqueue(more=[Change()] * 33_000)  # 97 % of a message
         self.cluster.run()
         self.assertEqual(job.result(), [{}] * 33_000)
 
     def test_an_event_may_be_received_as_another_class(self):
-        job = self.start(lambda: self.seen.extend([
-            receive("plain"), receive("page", Page[Change]).items[0].model_fields_set,
-            receive("root", RootModel[list[Change]]).root[0].model_fields_set,
-            receive("list", list[Change])[0].model_fields_set]))
+        job = self.start(
+            lambda: self.seen.extend(
+                [
+                    receive("plain"),
+                    receive("page", Page[Change]).items[0].model_fields_set,
+                    receive("root", RootModel[list[Change]]).root[0].model_fields_set,
+                    receive("list", list[Change])[0].model_fields_set,
+                ]
+            )
+        )
         changes = [Change(name="a")]
-        for name, value in (("plain", changes), ("page", {"items": changes}), ("root", changes),
-                            ("list", RootModel[list[Change]](changes))):
+        for name, value in (
+            ("plain", changes),
+            ("page", {"items": changes}),
+            ("root", changes),
+            ("list", RootModel[list[Change]](changes)),
+        ):
             job.send(name, value)
         self.cluster.run()
         self.assertEqual(self.seen, [[{"name": "a", "email": None}], *[{"name"}] * 3])
@@ -293,6 +359,7 @@ class UnsetTest(AppCase):
     def test_a_result_has_all_fields_set_and_warns_about_a_zone(self):
         def line() -> Page[datetime]:
             return Page[datetime](items=[datetime(2030, 1, 31, tzinfo=BERLIN)])
+
         job = self.start(line)
         with self.assertLogs(level="WARNING") as logs:
             self.cluster.run()
@@ -302,7 +369,8 @@ class UnsetTest(AppCase):
     def test_damaged_notes_do_not_run_the_task(self):
         for notes in (1, "a", "YQ==", {"args.0": 1}, {"args.0": {"unset": 1}}):
             job = self.client.queue("shop").submit(
-                json={"task": "update", "args": [{}], "raftnet_notes": notes})
+                json={"task": "update", "args": [{}], "raftnet_notes": notes}
+            )
             self.cluster.run(raises=False)
             self.assertRegex(job.progress().reason, "^TypeError: ")
         self.assertEqual(self.seen, [])

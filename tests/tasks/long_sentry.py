@@ -65,8 +65,16 @@ app.task(plain, attempts=2), app.task(awaited, attempts=2)
 plain_task, awaited_task = task(plain), task(awaited)
 """
 NAMES = "plain", "awaited", "shop.tasks.plain", "shop.tasks.awaited"
-ATTEMPTS = {"raise": [1, 2], "reject": [1], "result": [1], "retry always": [2], "retry": [],
-            "wait": [], "cancel": [], "return": []}
+ATTEMPTS = {
+    "raise": [1, 2],
+    "reject": [1],
+    "result": [1],
+    "retry always": [2],
+    "retry": [],
+    "wait": [],
+    "cancel": [],
+    "return": [],
+}
 PRELOADED = """
 import os, sentry_sdk
 sentry_sdk.init(os.environ["DSN"], shutdown_timeout=60)
@@ -98,8 +106,15 @@ class PreloadedTransportTest(ProjectCase):
         self.addCleanup(server.shutdown)
         self.write("jobs.py", PRELOADED)
         self.client.queue("default").enqueue_batch(["a", "b"])
-        ended = self.python(*WORK, "jobs:run", "--preload", "--max-jobs=1", "--burst", "--quiet",
-                            DSN=f"http://key@127.0.0.1:{server.server_port}/1")
+        ended = self.python(
+            *WORK,
+            "jobs:run",
+            "--preload",
+            "--max-jobs=1",
+            "--burst",
+            "--quiet",
+            DSN=f"http://key@127.0.0.1:{server.server_port}/1",
+        )
         self.assertNotIn("--preload", ended.stderr)
         self.assertEqual((len(server.connections), len(set(server.connections))), (3, 3))
 
@@ -114,30 +129,47 @@ class SentryTest(ProjectCase):
         wait_until(lambda: not self.unfinished(queue), LIMIT_S, "the jobs are done")
         queue.submit(json={"task": "plain", "args": ["return"]}).result(LIMIT_S)
         found = [json.loads(each.data) for each in events.dequeue_many(1000)]
-        self.assertCountEqual([tuple(map(each["contexts"].get("raftnet", {}).get,
-                                         ("task", "id", "attempt"))) for each in found], expected)
+        self.assertCountEqual(
+            [
+                tuple(map(each["contexts"].get("raftnet", {}).get, ("task", "id", "attempt")))
+                for each in found
+            ],
+            expected,
+        )
         return found
 
     def check(self, *options):
         self.write("settings.py", SETTINGS)
         self.write("shop/tasks.py", TASKS)
         self.client.queue("default").configure(backoff="10ms")
-        pool = self.enterContext(subprocess.Popen(
-            [sys.executable, *WORK, "raftnet.tasks.django:app", "--processes", "1", *options],
-            cwd=self.folder, env=self.variables | {"DJANGO_SETTINGS_MODULE": "settings"},
-            stderr=subprocess.DEVNULL))
+        pool = self.enterContext(
+            subprocess.Popen(
+                [sys.executable, *WORK, "raftnet.tasks.django:app", "--processes", "1", *options],
+                cwd=self.folder,
+                env=self.variables | {"DJANGO_SETTINGS_MODULE": "settings"},
+                stderr=subprocess.DEVNULL,
+            )
+        )
         self.addCleanup(pool.terminate)
-        for event in self.events_of([(name, [how], attempts) for name in NAMES
-                                     for how, attempts in ATTEMPTS.items()]):
+        for event in self.events_of(
+            [(name, [how], attempts) for name in NAMES for how, attempts in ATTEMPTS.items()]
+        ):
             job, error = event["contexts"]["raftnet"], event["exception"]["values"][-1]
-            self.assertEqual(event["tags"], {"raftnet.task": job["task"], f"job {job['id']}": "yes",
-                                             "raftnet.queue": "default"})
-            self.assertEqual(event.get("user"),
-                             {"id": str(job["id"])} if error["type"] == "KeyError" else None)
+            self.assertEqual(
+                event["tags"],
+                {
+                    "raftnet.task": job["task"],
+                    f"job {job['id']}": "yes",
+                    "raftnet.queue": "default",
+                },
+            )
+            self.assertEqual(
+                event.get("user"), {"id": str(job["id"])} if error["type"] == "KeyError" else None
+            )
             self.assertIs(error["mechanism"]["handled"], False)
         self.addCleanup(self.client.queue("default").configure, delivery_limit=20)
         self.client.queue("default").configure(delivery_limit=3)
-        self.events_of([("plain", [], [1, 1, 1])])      # it cannot start, which uses no attempt
+        self.events_of([("plain", [], [1, 1, 1])])  # it cannot start, which uses no attempt
         self.client.queue("default").configure(delivery_limit=1)
         self.events_of([("plain", ["crash"], [1])])
         for name in NAMES[:2]:

@@ -38,7 +38,7 @@ class UniqueTest(RealCase):
             lines = []
             for each in self.producers(10**9):
                 lines += [each.stdout.readline() for _ in range(chance.randrange(5, 30))]
-                time.sleep(chance.random() / 20)        # chooses the moment of the kill
+                time.sleep(chance.random() / 20)  # chooses the moment of the kill
                 each.kill()
                 lines += each.stdout
             lines.append(f"{time.monotonic_ns()} {task.enqueue().id}")

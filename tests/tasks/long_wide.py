@@ -1,6 +1,6 @@
 """A gather of 5,000 children, and workflows while memory is full, on a real node.
 
-    python3 -m unittest tests.tasks.long_wide
+python3 -m unittest tests.tasks.long_wide
 """
 
 import unittest
@@ -19,12 +19,14 @@ class WideTest(unittest.TestCase):
         job = tasks.wide.enqueue("shop/log", 5000)
         self.assertEqual(job.result(10 * WAIT_S), 5000)
         self.assertIn(client.queue("shop/log").size().messages, range(2, 6))
-        self.assertEqual([key for key in client.kv if "/raftnet.pools/" not in key],
-                         [f"shop/jobs/{job.id}"])
+        self.assertEqual(
+            [key for key in client.kv if "/raftnet.pools/" not in key], [f"shop/jobs/{job.id}"]
+        )
 
     def test_a_workflow_outlasts_full_memory(self):
         (cluster,) = self.enterContext(
-            clusters_of(1, arguments=[*STEADY_LEADER, "--memory", "64M"]))
+            clusters_of(1, arguments=[*STEADY_LEADER, "--memory", "64M"])
+        )
         client = self.enterContext(serve(cluster.endpoint))
         job = tasks.large_step.enqueue("shop/log")
         log = client.queue("shop/log")

@@ -13,8 +13,10 @@ class LeftTheProcess(BaseException):
 @contextlib.contextmanager
 def no_connections():
     """Raise LeftTheProcess in place of each connection and each new process."""
-    with (mock.patch.object(socket.socket, "connect", side_effect=LeftTheProcess) as connect,
-          mock.patch.object(subprocess, "Popen", side_effect=LeftTheProcess) as start):
+    with (
+        mock.patch.object(socket.socket, "connect", side_effect=LeftTheProcess) as connect,
+        mock.patch.object(subprocess, "Popen", side_effect=LeftTheProcess) as start,
+    ):
         yield
-    connect.assert_not_called()     # another thread may have got the exception
+    connect.assert_not_called()  # another thread may have got the exception
     start.assert_not_called()

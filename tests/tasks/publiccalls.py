@@ -7,7 +7,7 @@ test_likeanode.py runs them, and fails if a public member is in none of the tabl
 from raftnet.client import Retry
 from raftnet.tasks import App
 
-LEAP_DAY = "0 0 29 2 *"     # a cron rule that does not fire during the test
+LEAP_DAY = "0 0 29 2 *"  # a cron rule that does not fire during the test
 
 
 def new_app(servers):
@@ -23,7 +23,7 @@ class Scene:
         self.app = app
         self.client = app.client
         self.name = name
-        self.address = address      # of the real node
+        self.address = address  # of the real node
         self.task = task.using(queue=f"{name}tasks")
         self.key = f"{name}key"
         self.client.kv[self.key] = "blue"
@@ -130,8 +130,7 @@ def _hold(lock, scene):
 
 def _contend(scene):
     first, second = scene.lock(), scene.lock(wait_s=0)
-    return (first.acquire(), second.acquire(), first.release(),
-            second.acquire(), second.release())
+    return (first.acquire(), second.acquire(), first.release(), second.acquire(), second.release())
 
 
 def _set_and_remove_schedule(scene):
@@ -160,13 +159,13 @@ AS_ON_A_NODE = {
     "Queue.enqueue_many, no text": lambda s: s.queue.enqueue_many([5]),
     "Queue.enqueue_many, one string": lambda s: s.queue.enqueue_many("hello"),
     "Queue.enqueue_stream": lambda s: s.queue.enqueue_stream(["a", None, "b"], 2, "1h", "2h"),
-    "Queue.enqueue_stream, refusals":
-        lambda s: s.full_queue().enqueue_stream(["a", "b", "c", "d"], refusals=True),
+    "Queue.enqueue_stream, refusals": lambda s: s.full_queue().enqueue_stream(
+        ["a", "b", "c", "d"], refusals=True
+    ),
     "Queue.enqueue_stream, bad priority": lambda s: s.queue.enqueue_stream([], priority=8),
     "Queue.enqueue_stream, bad flag": lambda s: s.queue.enqueue_stream([], refusals="no"),
     "Queue.submit": lambda s: s.queue.submit(json=1).id,
     "Queue.job": lambda s: s.queue.job(10**9).state(),
-
     "Queue.dequeue": lambda s: (s.queue.dequeue(), s.empty.dequeue()),
     "Queue.dequeue, waiting": lambda s: (s.queue.dequeue(60), s.queue.dequeue(60, lease_s=600)),
     "Queue.dequeue_many": lambda s: s.queue.dequeue_many(5, wait_s=60),
@@ -184,7 +183,6 @@ AS_ON_A_NODE = {
     "Queue.consume, bad wait": lambda s: s.queue.consume(wait_s=-1),
     "Queue.consume, bad prefetch": lambda s: s.queue.consume(prefetch=0),
     "Consumer.stop": _stop_the_loop,
-
     "Queue.peek": lambda s: s.queue.peek(5),
     "Queue.size": lambda s: (s.queue.size(), s.queue.size(local=s.address)),
     "Queue.describe": lambda s: s.queue.describe(),
@@ -204,18 +202,23 @@ AS_ON_A_NODE = {
     "Queue.schedule": lambda s: s.queue.schedule("leap", json=1, cron=LEAP_DAY),
     "Queue.unschedule": lambda s: s.scheduled().unschedule("leap"),
     "Queue.run_schedule": lambda s: s.scheduled().run_schedule("leap"),
-
     "Client.queue": lambda s: s.client.queue().name,
     "Client.queues": lambda s: s.client.queues(),
     "Client.queues_page": lambda s: s.client.queues_page(s.name, limit=1),
     "Client.subscriptions": lambda s: s.client.subscriptions(s.topic().name),
     "Client.schedules": lambda s: s.client.schedules(s.scheduled().name),
     "Client.execute": lambda s: s.client.execute(
-        [{"ack": s.message}, {"enqueue": s.empty.name, "messages": ["a"]},
-         {"lease": s.queue.name, "seconds": 600}, {"put": s.key, "value": "red"}],
-        when=[{"kv": s.key, "equals": "blue"}]),
-    "Client.execute, refused":
-        lambda s: s.client.execute([{"delete": s.key}], when=[{"kv": s.key, "absent": True}]),
+        [
+            {"ack": s.message},
+            {"enqueue": s.empty.name, "messages": ["a"]},
+            {"lease": s.queue.name, "seconds": 600},
+            {"put": s.key, "value": "red"},
+        ],
+        when=[{"kv": s.key, "equals": "blue"}],
+    ),
+    "Client.execute, refused": lambda s: s.client.execute(
+        [{"delete": s.key}], when=[{"kv": s.key, "absent": True}]
+    ),
     "Client.ack": lambda s: s.client.ack([s.message.receipt, "1:999999"]),
     "Client.nack": lambda s: s.client.nack(s.message, "1h", "later"),
     "Client.reject": lambda s: (s.queue.configure(backoff=600), s.client.reject(s.message, "no")),
@@ -230,7 +233,8 @@ AS_ON_A_NODE = {
     "Client.kv_page": lambda s: s.client.kv_page(s.name, limit=1),
     "Client.kv_time_left_ms": lambda s: (
         s.client.kv_put(s.key, "red", ttl_s="1h"),
-        round(s.client.kv_time_left_ms(s.key, s.client.kv_get(s.key)) / 600_000)),
+        round(s.client.kv_time_left_ms(s.key, s.client.kv_get(s.key)) / 600_000),
+    ),
     "Client.lock": lambda s: _hold(s.lock(wait_s=60), s),
     "Client.lock, on a value": lambda s: s.client.lock(s.key).acquire(),
     "Client.leadership": lambda s: _hold(s.client.leadership(f"{s.name}leader", 600), s),
@@ -243,12 +247,10 @@ AS_ON_A_NODE = {
     "Client.keep_replies": lambda s: s.client.keep_replies(),
     "Client.forget_token": lambda s: (s.client.forget_token(), s.client.resume_token),
     "Client.close": lambda s: s.client.close(),
-
     "Lock.acquire": _contend,
     "Lock.release": lambda s: s.lock().release(),
     "Lock.held": lambda s: s.lock().held,
     "Lock.condition": lambda s: s.client.execute([{"get": s.key}], when=[s.lock().condition]),
-
     "KeyMapping.get": lambda s: (s.client.kv.get(s.key), s.client.kv.get("absent")),
     "KeyMapping.update": lambda s: s.client.kv.update({s.key: "red"}),
     "KeyMapping.setdefault": lambda s: s.client.kv.setdefault(s.key, "red"),
@@ -259,7 +261,6 @@ AS_ON_A_NODE = {
     "KeyMapping.items": lambda s: dict(s.client.kv.items())[s.key],
     "KeyMapping.pairs": lambda s: dict(s.client.kv.pairs())[s.key],
     "KeyMapping.clear": lambda s: (s.client.kv.clear(), len(s.client.kv)),
-
     "LeasedMessage.ack": lambda s: (s.message.ack(), s.message.ack()),
     "LeasedMessage.nack": lambda s: s.message.nack(reason="again"),
     "LeasedMessage.reject": lambda s: s.dead_letters().size(),
@@ -268,10 +269,24 @@ AS_ON_A_NODE = {
     "LeasedMessage.note_end": lambda s: (s.message.note_end(), s.message.settled),
     "LeasedMessage.client": lambda s: s.message.client is s.client,
     "LeasedMessage.sent": lambda s: s.message.sent is None,
-    **{f"LeasedMessage.{name}": _read_message(name) for name in (
-        "cancelled", "data", "deliveries", "delivery", "group", "id", "is_job", "lease_s", "lost",
-        "queue", "receipt", "settled", "text")},
-
+    **{
+        f"LeasedMessage.{name}": _read_message(name)
+        for name in (
+            "cancelled",
+            "data",
+            "deliveries",
+            "delivery",
+            "group",
+            "id",
+            "is_job",
+            "lease_s",
+            "lost",
+            "queue",
+            "receipt",
+            "settled",
+            "text",
+        )
+    },
     "Job.state": lambda s: (s.finished_job().state(), s.job().state()),
     "Job.result": lambda s: s.finished_job().result(),
     "Job.result, pending": lambda s: s.job().result(timeout_s=0),
@@ -280,7 +295,6 @@ AS_ON_A_NODE = {
     "Job.progress": lambda s: s.job().progress(),
     "Job.send": lambda s: s.job().send("paid", 5),
     "Job.cancel": lambda s: ((job := s.job()).cancel(), job.outcome()),
-
     "App.client": lambda s: s.app.client is s.client,
     "App.enqueue": lambda s: s.app.enqueue([s.task.bind(1), s.task.bind(2)]),
     "App.aenqueue": lambda s: s.app.aenqueue([s.task.bind(1), s.task.bind(2)]),
@@ -331,7 +345,7 @@ REFUSED = {
 WITHOUT_REQUESTS = {
     "Client": "endpoint store_endpoint known_members known_nodes learn read_index resume_token",
     "App": "configure connection discover endpoint on_commit queues schedule signature_of task "
-           "testing variable_of",
+    "testing variable_of",
 }
 # A worker pool calls these. In a test, `cluster.run` does.
 FOR_POOLS = {"App": "attach deploy describe event_loop note_aborted preload prepare run_async"}

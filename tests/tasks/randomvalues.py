@@ -145,11 +145,11 @@ except zoneinfo.ZoneInfoNotFoundError:
 
 
 def _text(rng):
-    return "".join(rng.choices("a1 \"\\\n\0é€😀", k=rng.randrange(6)))
+    return "".join(rng.choices('a1 "\\\n\0é€😀', k=rng.randrange(6)))
 
 
 def _decimal(rng):
-    return Decimal(f"{rng.randint(-10 ** 40, 10 ** 40)}E{rng.randint(-50, 5)}")
+    return Decimal(f"{rng.randint(-(10**40), 10**40)}E{rng.randint(-50, 5)}")
 
 
 def _date(rng):
@@ -157,7 +157,7 @@ def _date(rng):
 
 
 def _timedelta(rng):
-    return timedelta(microseconds=rng.randint(-10 ** 19, 10 ** 19) // 10 ** rng.randrange(20))
+    return timedelta(microseconds=rng.randint(-(10**19), 10**19) // 10 ** rng.randrange(20))
 
 
 def _uuid(rng):
@@ -165,29 +165,47 @@ def _uuid(rng):
 
 
 def _order(rng):
-    return Order(_uuid(rng), [Line(_decimal(rng), 2)] * rng.randrange(3),
-                 _order(rng) if rng.random() < 0.4 else None, {_text(rng): [1, None]})
+    return Order(
+        _uuid(rng),
+        [Line(_decimal(rng), 2)] * rng.randrange(3),
+        _order(rng) if rng.random() < 0.4 else None,
+        {_text(rng): [1, None]},
+    )
 
 
 HASHABLE = {
-    type(None): lambda rng: None, bool: lambda rng: rng.random() < 0.5, str: _text,
-    int: lambda rng: rng.randint(-2 ** 70, 2 ** 70) >> rng.randrange(71),
+    type(None): lambda rng: None,
+    bool: lambda rng: rng.random() < 0.5,
+    str: _text,
+    int: lambda rng: rng.randint(-(2**70), 2**70) >> rng.randrange(71),
     float: lambda rng: rng.uniform(-1, 1) * 10.0 ** rng.randint(-300, 300),
-    UUID: _uuid, UserId: _uuid, Decimal: _decimal, date: _date, timedelta: _timedelta,
-    datetime: lambda rng: (datetime(2030, 1, 1, tzinfo=rng.choice(ZONES))
-                           + timedelta(seconds=rng.uniform(0, 1e8))),
-    Path: lambda rng: Path("/srv", _text(rng)), bytes: lambda rng: rng.randbytes(rng.randrange(9)),
-    Color: lambda rng: rng.choice(list(Color)), Level: lambda rng: rng.choice(list(Level)),
+    UUID: _uuid,
+    UserId: _uuid,
+    Decimal: _decimal,
+    date: _date,
+    timedelta: _timedelta,
+    datetime: lambda rng: (
+        datetime(2030, 1, 1, tzinfo=rng.choice(ZONES)) + timedelta(seconds=rng.uniform(0, 1e8))
+    ),
+    Path: lambda rng: Path("/srv", _text(rng)),
+    bytes: lambda rng: rng.randbytes(rng.randrange(9)),
+    Color: lambda rng: rng.choice(list(Color)),
+    Level: lambda rng: rng.choice(list(Level)),
     Access: lambda rng: Access(rng.randrange(4)),
     Literal["a", 7, Color.RED]: lambda rng: rng.choice(["a", 7]),
     time: lambda rng: time(rng.randrange(24), 30, 0, rng.randrange(9), rng.choice(ZONES)),
-    Line: lambda rng: Line(_decimal(rng)), Point: lambda rng: Point(_date(rng), rng.random())}
+    Line: lambda rng: Line(_decimal(rng)),
+    Point: lambda rng: Point(_date(rng), rng.random()),
+}
 LEAVES = HASHABLE | {
-    Order: _order, Rate: lambda rng: rng.choice(list(Rate)), Model: lambda rng: Model(_text(rng)),
+    Order: _order,
+    Rate: lambda rng: rng.choice(list(Rate)),
+    Model: lambda rng: Model(_text(rng)),
     Lines: lambda rng: Lines(Line(_decimal(rng)), []),
     collections.Counter[str]: lambda rng: collections.Counter(_text(rng)),
     Options: lambda rng: {"id": _uuid(rng), "wait": _timedelta(rng)},
-    Any: lambda rng: {_text(rng): [rng.random(), True, None, _text(rng)]}}
+    Any: lambda rng: {_text(rng): [rng.random(), True, None, _text(rng)]},
+}
 
 
 def random_type(rng, depth=3, leaves=LEAVES):
@@ -204,20 +222,41 @@ def random_type(rng, depth=3, leaves=LEAVES):
     def keys():
         return some(lambda: HASHABLE[key](rng))
 
-    return rng.choice([
-        (list[item], lambda: some(make)), (Sequence[item], lambda: some(make)),
-        (tuple[item, ...], lambda: tuple(some(make))),
-        (tuple[item, other], lambda: (make(), make_other())),
-        (set[key], lambda: set(keys())), (frozenset[key], lambda: frozenset(keys())),
-        (dict[key, item], lambda: {each: make() for each in keys()}),
-        (Mapping[key, item], lambda: {each: make() for each in keys()}),
-        (list[item] | None, lambda: rng.choice([None, some(make)])),
-        (Annotated[item, []], make), (Page[item], lambda: Page(make(), some(make)))])
+    return rng.choice(
+        [
+            (list[item], lambda: some(make)),
+            (Sequence[item], lambda: some(make)),
+            (tuple[item, ...], lambda: tuple(some(make))),
+            (tuple[item, other], lambda: (make(), make_other())),
+            (set[key], lambda: set(keys())),
+            (frozenset[key], lambda: frozenset(keys())),
+            (dict[key, item], lambda: {each: make() for each in keys()}),
+            (Mapping[key, item], lambda: {each: make() for each in keys()}),
+            (list[item] | None, lambda: rng.choice([None, some(make)])),
+            (Annotated[item, []], make),
+            (Page[item], lambda: Page(make(), some(make))),
+        ]
+    )
 
 
-_SUBCLASSES = {kind: type(f"Own{kind.__name__}", (kind,), {}) for kind in (
-    int, float, bytes, Decimal, list, tuple, set, frozenset, dict, type(Path()), date, datetime,
-    timedelta)} | {str: Text}
+_SUBCLASSES = {
+    kind: type(f"Own{kind.__name__}", (kind,), {})
+    for kind in (
+        int,
+        float,
+        bytes,
+        Decimal,
+        list,
+        tuple,
+        set,
+        frozenset,
+        dict,
+        type(Path()),
+        date,
+        datetime,
+        timedelta,
+    )
+} | {str: Text}
 
 
 def disguised(value, rng):
@@ -227,10 +266,11 @@ def disguised(value, rng):
         return Page(disguised(value.first, rng), disguised(value.rest, rng))
     if kind is dict:
         return rng.choice([dict, collections.OrderedDict, _SUBCLASSES[dict]])(
-            (disguised(key, rng), disguised(item, rng)) for key, item in value.items())
+            (disguised(key, rng), disguised(item, rng)) for key, item in value.items()
+        )
     if kind in (list, tuple, set, frozenset):
         value = kind(disguised(item, rng) for item in value)
-    if kind not in _SUBCLASSES or value in ("a", 7) or rng.random() < 0.3:      # a Literal is exact
+    if kind not in _SUBCLASSES or value in ("a", 7) or rng.random() < 0.3:  # a Literal is exact
         return value
     return _SUBCLASSES[kind](*value.__reduce__()[1] if kind.__module__ == "datetime" else [value])
 
@@ -238,7 +278,7 @@ def disguised(value, rng):
 def described(value: Any) -> Any:
     """Return something that is equal only for values with the same contents, classes, digits,
     time zones and set fields."""
-    if isinstance(value, datetime | time):      # pydantic has its own class for fixed offsets
+    if isinstance(value, datetime | time):  # pydantic has its own class for fixed offsets
         return type(value), value.isoformat(), getattr(value.tzinfo, "key", None)
     if hasattr(value, "model_fields_set"):
         return type(value), sorted(value.model_fields_set), described(dict(iter(value)))
@@ -260,6 +300,7 @@ def travelled(value, annotation):
 
 def _wrapped(run, annotation, rng):
     """Return `run` under a random decorator, and the arguments that go before its value."""
+
     def alone(value: annotation) -> annotation:
         return run(value)
 
@@ -269,13 +310,17 @@ def _wrapped(run, annotation, rng):
     def first(value: annotation, tenant: str) -> annotation:
         return run(value)
 
-    inner, wrapper, args, kwargs = rng.choice([
-        (alone, None, [], {}), (alone, lambda *args: alone(*args), [], {}),
-        (second, lambda *args: second("session", *args), [], {}),
-        (second, lambda value: second("session", value), [], {}),
-        (first, lambda *args: first(*args, tenant="a"), [], {}),
-        (alone, lambda tenant, *args: alone(*args), ["a"], {}),
-        (alone, lambda *args, **kwargs: alone(*args), [], {"dry": True})])
+    inner, wrapper, args, kwargs = rng.choice(
+        [
+            (alone, None, [], {}),
+            (alone, lambda *args: alone(*args), [], {}),
+            (second, lambda *args: second("session", *args), [], {}),
+            (second, lambda value: second("session", value), [], {}),
+            (first, lambda *args: first(*args, tenant="a"), [], {}),
+            (alone, lambda tenant, *args: alone(*args), ["a"], {}),
+            (alone, lambda *args, **kwargs: alone(*args), [], {"dry": True}),
+        ]
+    )
     return functools.wraps(inner)(wrapper) if wrapper else inner, args, kwargs
 
 

@@ -74,6 +74,7 @@ class RealCase(unittest.TestCase):
         from raftnet.client.admin import shards  # the workers need none of these
         from tests.sharding.stores import store_of
         from tests.support.secretfiles import secret_file
+
         clusters = cls.enterClassContext(store_of(2, secret=secret_file()))
         with Client(clusters[0].addresses, secret=secret_file()) as root:
             shards.move(root, [b"shop"], 2)
@@ -83,20 +84,35 @@ class RealCase(unittest.TestCase):
         app.attach(cls.client)
 
     def spawn(self, *arguments, **files):
-        process = self.enterContext(subprocess.Popen(
-            [sys.executable, *arguments], cwd=ROOT, text=True,
-            env=os.environ | {"RAFTNET_SERVERS": self.url}, **files))
+        process = self.enterContext(
+            subprocess.Popen(
+                [sys.executable, *arguments],
+                cwd=ROOT,
+                text=True,
+                env=os.environ | {"RAFTNET_SERVERS": self.url},
+                **files,
+            )
+        )
         self.addCleanup(process.terminate)
         return process
 
     def pool(self, *options):
-        return self.spawn("mqclient.py", "work", f"{__name__}:app", "--processes", "1", *options,
-                          stderr=subprocess.DEVNULL)
+        return self.spawn(
+            "mqclient.py",
+            "work",
+            f"{__name__}:app",
+            "--processes",
+            "1",
+            *options,
+            stderr=subprocess.DEVNULL,
+        )
 
     def notes(self):
         """Wait until the queue is empty, and take the notes."""
+
         def is_empty():
             found = self.queue.describe()
             return not found.ready + found.delayed + found.leased
+
         wait_until(is_empty, LIMIT_S, "the jobs are done")
         return [each.json() for each in self.client.queue("shop/notes").dequeue_many(1000)]

@@ -51,12 +51,15 @@ class AppCase(unittest.TestCase):
 
 class DeclaringTest(AppCase):
     def test_importing_raftnet_loads_nothing_until_app_is_used(self):
-        program = ("import sys, raftnet; print([m for m in sys.modules if 'raftnet.' in m]); "
-                   "from raftnet import App; App('a', 'not an address').task(print); "
-                   "print([m for m in sys.modules if 'machine' in m.split('.') or 'django' in m "
-                   "or 'asyncio' in m])")
-        self.assertEqual(subprocess.check_output([sys.executable, "-c", program], cwd=ROOT),
-                         b"[]\n[]\n")
+        program = (
+            "import sys, raftnet; print([m for m in sys.modules if 'raftnet.' in m]); "
+            "from raftnet import App; App('a', 'not an address').task(print); "
+            "print([m for m in sys.modules if 'machine' in m.split('.') or 'django' in m "
+            "or 'asyncio' in m])"
+        )
+        self.assertEqual(
+            subprocess.check_output([sys.executable, "-c", program], cwd=ROOT), b"[]\n[]\n"
+        )
         self.assertIs(raftnet.App, App)
 
     def test_a_task_is_still_its_function(self):
@@ -76,30 +79,33 @@ class DeclaringTest(AppCase):
 
         app, note = self.app, self.note
         for text, mistake in (
-                ("two tasks are named note", lambda: app.task(name="note")(print)),
-                ("pass options by name", lambda: app.task("mail")),
-                ("is a generator", lambda: app.task(generator)),
-                ("unknown option max_retries", lambda: app.task(max_retries=3)(print)),
-                ("unknown option delay", lambda: app.task(delay=3)(print)),
-                ("retries must be", lambda: app.task(retries=-1)(print)),
-                ("time_limit must be", lambda: app.task(time_limit=0)(print)),
-                ("^keep: ", lambda: app.task(keep="long")(print)),
-                ("unknown option countdown", lambda: note.using(countdown=5)),
-                ("with a time zone", lambda: note.using(at=datetime(2030, 1, 1))),
-                ("either delay or at", lambda: note.using(at=datetime.now(UTC), delay=1)),
-                ("queue name must be", lambda: note.using(queue="")),
-                ("priority", lambda: note.using(priority=8).enqueue()),
-                ("maximum delay", lambda: note.using(delay="31d").enqueue()),
-                ("do not fit note", lambda: note.enqueue(1, 2)),
-                ("too large", lambda: note.enqueue("x" * (1 << 20))),
-                (r"write task.bind", lambda: app.enqueue([note])),
-                ("expected a list of calls", lambda: app.enqueue(note.bind())),
-                (r"write task.bind", lambda: app.schedule(note, every=5)),
-                ("cannot have a delay", lambda: app.schedule(note.using(delay=1).bind(), every=5)),
-                ("unknown setting 'speed'", lambda: app.configure(speed=1)),
-                ("no task is running", current)):
-            with self.subTest(text), self.assertRaisesRegex(
-                    (TypeError, RuntimeError, RaftnetError), text) as caught:
+            ("two tasks are named note", lambda: app.task(name="note")(print)),
+            ("pass options by name", lambda: app.task("mail")),
+            ("is a generator", lambda: app.task(generator)),
+            ("unknown option max_retries", lambda: app.task(max_retries=3)(print)),
+            ("unknown option delay", lambda: app.task(delay=3)(print)),
+            ("retries must be", lambda: app.task(retries=-1)(print)),
+            ("time_limit must be", lambda: app.task(time_limit=0)(print)),
+            ("^keep: ", lambda: app.task(keep="long")(print)),
+            ("unknown option countdown", lambda: note.using(countdown=5)),
+            ("with a time zone", lambda: note.using(at=datetime(2030, 1, 1))),
+            ("either delay or at", lambda: note.using(at=datetime.now(UTC), delay=1)),
+            ("queue name must be", lambda: note.using(queue="")),
+            ("priority", lambda: note.using(priority=8).enqueue()),
+            ("maximum delay", lambda: note.using(delay="31d").enqueue()),
+            ("do not fit note", lambda: note.enqueue(1, 2)),
+            ("too large", lambda: note.enqueue("x" * (1 << 20))),
+            (r"write task.bind", lambda: app.enqueue([note])),
+            ("expected a list of calls", lambda: app.enqueue(note.bind())),
+            (r"write task.bind", lambda: app.schedule(note, every=5)),
+            ("cannot have a delay", lambda: app.schedule(note.using(delay=1).bind(), every=5)),
+            ("unknown setting 'speed'", lambda: app.configure(speed=1)),
+            ("no task is running", current),
+        ):
+            with (
+                self.subTest(text),
+                self.assertRaisesRegex((TypeError, RuntimeError, RaftnetError), text) as caught,
+            ):
                 mistake()
             self.assertNotIn("\n", str(caught.exception))
         self.assertEqual(self.cluster.queued(), [])
@@ -148,15 +154,17 @@ class OptionsTest(AppCase):
             self.app.enqueue(calls)
         self.assertEqual((self.cluster.queued(), self.app.enqueue([])), ([], []))
         jobs = self.app.enqueue(iter(calls[:2]))
-        self.assertEqual([(job.queue, job.id) for job in jobs], [
-            (name, self.messages(name)[0].id) for name in ("shop", "shop/small")])
+        self.assertEqual(
+            [(job.queue, job.id) for job in jobs],
+            [(name, self.messages(name)[0].id) for name in ("shop", "shop/small")],
+        )
 
     def test_the_limits_of_a_list(self):
         def grouped(count):
             return [self.note.using(group=number).bind() for number in range(count)]
 
         with self.assertRaisesRegex(RefusedError, "at most 10000 calls"):
-            self.app.enqueue(iter(self.note.bind, None))        # endless
+            self.app.enqueue(iter(self.note.bind, None))  # endless
         with self.assertRaisesRegex(RefusedError, "at most 990 calls with different options"):
             self.app.enqueue(grouped(991))
         self.assertEqual(len(self.app.enqueue(grouped(990))), 990)
@@ -182,13 +190,20 @@ class DeploymentTest(AppCase):
 
         self.client.queue("shop").schedule("manual", "x", every_s=9)
         manual = ("shop", "manual", "every 9s", None)
-        self.assertEqual(self.deploy(first), [
-            manual, ("shop", "task:night", "0 3 * * *", "g"),
-            ("shop", "task:note", "every 60s", "task:note"),
-            ("shop/old", "task:note", "every 5s", "task:note")])
+        self.assertEqual(
+            self.deploy(first),
+            [
+                manual,
+                ("shop", "task:night", "0 3 * * *", "g"),
+                ("shop", "task:note", "every 60s", "task:note"),
+                ("shop/old", "task:note", "every 5s", "task:note"),
+            ],
+        )
         with self.assertLogs("raftnet") as logs:
-            self.assertEqual(self.deploy(lambda app, note: app.schedule(note.bind(), every=2)),
-                             [manual, ("shop", "task:note", "every 2s", "task:note")])
+            self.assertEqual(
+                self.deploy(lambda app, note: app.schedule(note.bind(), every=2)),
+                [manual, ("shop", "task:note", "every 2s", "task:note")],
+            )
             self.assertEqual((self.deploy(lambda *_: None), list(self.client.kv)), ([manual], []))
         self.assertEqual(sum("removed the schedule 'task:n" in line for line in logs.output), 3)
 
@@ -244,8 +259,13 @@ class RunningTest(AppCase):
             self.note.enqueue("plain")
             then(self.note.bind("follow-up"))
 
-        self.app.around.append(lambda job: contextlib.nullcontext(bodies.extend(
-            json.loads(each.message) for each in self.messages() if each.id == job.id)))
+        self.app.around.append(
+            lambda job: contextlib.nullcontext(
+                bodies.extend(
+                    json.loads(each.message) for each in self.messages() if each.id == job.id
+                )
+            )
+        )
         bodies = []
         self.client.queue("shop").enqueue(json={"task": "parent", "traceparent": TRACE})
         self.cluster.run()
@@ -352,8 +372,9 @@ class RealNodeTest(unittest.TestCase):
             self.assertEqual({error.reason for error in await waits}, {"cancelled"})
             self.assertLessEqual(threading.active_count(), threads)
 
-        with mock.patch.object(AsyncClient, "close", autospec=True,
-                               side_effect=AsyncClient.close) as close:
+        with mock.patch.object(
+            AsyncClient, "close", autospec=True, side_effect=AsyncClient.close
+        ) as close:
             asyncio.run(wait())
             asyncio.run(wait())
         self.assertEqual(close.call_count, 2)

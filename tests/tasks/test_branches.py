@@ -55,13 +55,19 @@ async def in_background(first, second):
     await task
 
 
-WAYS = {each.__name__: each for each in (in_group, in_body, gathered, settled, waited, as_completed,
-                                         in_background)} | {
+WAYS = {
+    each.__name__: each
+    for each in (in_group, in_body, gathered, settled, waited, as_completed, in_background)
+} | {
     "in the parent": lambda first, second: in_body(second, first),
     "nested": lambda first, second: in_group(gathered(in_group(first)), gathered(second)),
-    "wait_for": lambda first, second: in_group(asyncio.wait_for(first, HOUR), second)}
-DECORATORS = {"none": lambda function: function, "plain": lambda function: lambda: function(),
-              "own loop": lambda function: lambda: asyncio.run(function())}
+    "wait_for": lambda first, second: in_group(asyncio.wait_for(first, HOUR), second),
+}
+DECORATORS = {
+    "none": lambda function: function,
+    "plain": lambda function: lambda: function(),
+    "own loop": lambda function: lambda: asyncio.run(function()),
+}
 
 
 class BranchCase(AppCase):
@@ -78,8 +84,9 @@ class BranchCase(AppCase):
         except asyncio.CancelledError:
             self.seen.append("cancelled")
             raise
-        await astep(f"after {hours}", self.seen.append,
-                    round((self.cluster.now() - self.began) / HOUR))
+        await astep(
+            f"after {hours}", self.seen.append, round((self.cluster.now() - self.began) / HOUR)
+        )
 
     def pay_and_mail(self, failures=2, seconds=0.01):
         """Return two steps. The second fails while the first is running."""
@@ -105,6 +112,7 @@ class BranchCase(AppCase):
 
     def each_way(self, two):
         """Yield a job for each way to run two coroutines in parallel."""
+
         async def body(way):
             await WAYS[way](*two())
 
@@ -141,11 +149,13 @@ class FailureTest(BranchCase):
         async def body(limit, is_outside):
             pay, mail = self.pay_and_mail(seconds=60)
             with contextlib.suppress(ExceptionGroup, TimeoutError, asyncio.CancelledError):
-                await asyncio.create_task(limit(in_group(pay, mail)) if is_outside
-                                          else in_group(limit(pay), mail))
+                await asyncio.create_task(
+                    limit(in_group(pay, mail)) if is_outside else in_group(limit(pay), mail)
+                )
 
         for case in itertools.product(
-                (limited, cancelled, functools.partial(asyncio.wait_for, timeout=0.2)), (0, 1)):
+            (limited, cancelled, functools.partial(asyncio.wait_for, timeout=0.2)), (0, 1)
+        ):
             self.seen.clear()
             self.start(functools.partial(body, *case))
             virtualloop.run(self.app(*self.client.queue("shop").lease(60)))
@@ -182,8 +192,11 @@ class FailureTest(BranchCase):
         self.assertIs(job.result(), True)
 
     def test_a_step_is_stored_although_its_neighbour_is_too_large(self):
-        job = self.start(lambda: settled(astep("slow", asyncio.sleep, 0.02),
-                                         astep("large", str, "x" * (1 << 20))))
+        job = self.start(
+            lambda: settled(
+                astep("slow", asyncio.sleep, 0.02), astep("large", str, "x" * (1 << 20))
+            )
+        )
         self.cluster.run(raises=False)
         self.assertEqual(job.state(), "failed")
         self.assertIn("step slow", self.client.kv_get(f"shop/steps/{job.id}").json())
@@ -309,7 +322,7 @@ class WaitingTest(BranchCase):
     def test_waits_end_while_a_step_runs(self):
         async def body():
             async def slow():
-                while not self.client.kv_get(f"shop/steps/{job.id}"):       # with the deadline
+                while not self.client.kv_get(f"shop/steps/{job.id}"):  # with the deadline
                     await asyncio.sleep(0.01)
                 self.client.set_time(self.client.time_ms + 5000)
                 job.send("paid")
@@ -342,8 +355,9 @@ class WaitingTest(BranchCase):
         with mock.patch.object(branches, "HOLD_S", 0.01), self.assertLogs("raftnet") as logs:
             for case, job in self.each_way(lambda: (asleep("nap", HOUR), stuck())):
                 self.cluster.run("10m")
-                self.assertEqual((self.seen, job.state(), job.progress().attempt),
-                                 (["free"], "pending", 0), case)
+                self.assertEqual(
+                    (self.seen, job.state(), job.progress().attempt), (["free"], "pending", 0), case
+                )
                 job.cancel()
         self.assertRegex(logs.output[0], r"outside a step \(.*test_branches.py:\d+\)")
 
@@ -359,9 +373,12 @@ class WaitingTest(BranchCase):
 
     def test_without_the_private_names_of_asyncio_it_is_only_slower(self):
         job = self.start(lambda: settled(in_group(asleep("a", 60)), asleep("b", 120)))
-        with (mock.patch.multiple(branches, HOLD_S=0.01,
-                                  awaited_by=lambda *_: introspection.Awaited([])),
-              self.assertLogs("raftnet")):
+        with (
+            mock.patch.multiple(
+                branches, HOLD_S=0.01, awaited_by=lambda *_: introspection.Awaited([])
+            ),
+            self.assertLogs("raftnet"),
+        ):
             self.cluster.run(120)
         self.assertEqual(job.state(), "done")
 

@@ -24,14 +24,16 @@ class Share:
 
 def adding(*first, **more):
     return lambda function: functools.wraps(function)(
-        lambda *args, **kwargs: function(*first, *args, **kwargs, **more))
+        lambda *args, **kwargs: function(*first, *args, **kwargs, **more)
+    )
 
 
 class WrapperTest(AppCase):
     def submit(self, *args, **kwargs):
         """Call the task `mail` as another language or an older producer does."""
         job = self.client.queue("shop").submit(
-            json={"task": "mail", "args": args, "kwargs": kwargs})
+            json={"task": "mail", "args": args, "kwargs": kwargs}
+        )
         self.cluster.run(raises=False)
         return job
 
@@ -89,8 +91,9 @@ class WrapperTest(AppCase):
 
 class AdviceTest(AppCase):
     def test_a_default_of_none_allows_none(self):
-        def greet(name: str = None, tags: list[str] = None):    # noqa: RUF013
+        def greet(name: str = None, tags: list[str] = None):  # noqa: RUF013
             self.seen.append((name, tags))
+
         self.app.task(greet).enqueue(None, tags=None)
         self.cluster.run()
         self.assertEqual(self.seen, [(None, None)])
@@ -109,13 +112,14 @@ class AdviceTest(AppCase):
     def test_the_spellings_of_other_task_queues(self):
         job = self.note.enqueue()
         for call, error, text in (
-                (lambda: self.note.delay(), AttributeError, r"write \.enqueue\("),
-                (lambda: self.note.other, AttributeError, "no attribute 'other'$"),
-                (lambda: job.get(), AttributeError, r"write \.result\("),
-                (lambda: job.result(timeout=1), TypeError, r"write result\(timeout_s="),
-                (lambda: asyncio.run(job.aresult(timeout=1)), TypeError, "timeout_s="),
-                (lambda: self.note.enqueue(1, delay=5), TypeError, r"using\(delay=...\).enqueue"),
-                (lambda: self.note.enqueue(1, eta=5), TypeError, r"using\(at=")):
+            (lambda: self.note.delay(), AttributeError, r"write \.enqueue\("),
+            (lambda: self.note.other, AttributeError, "no attribute 'other'$"),
+            (lambda: job.get(), AttributeError, r"write \.result\("),
+            (lambda: job.result(timeout=1), TypeError, r"write result\(timeout_s="),
+            (lambda: asyncio.run(job.aresult(timeout=1)), TypeError, "timeout_s="),
+            (lambda: self.note.enqueue(1, delay=5), TypeError, r"using\(delay=...\).enqueue"),
+            (lambda: self.note.enqueue(1, eta=5), TypeError, r"using\(at="),
+        ):
             self.assertRaisesRegex(error, text, call)
 
     def test_a_step_that_gets_a_result_fails_without_a_retry(self):

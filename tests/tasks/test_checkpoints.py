@@ -51,6 +51,7 @@ class FaultCase(AppCase):
 
     def run_until_killed(self, at):
         """Kill the worker before that command, and return whether it got so far."""
+
         def kill(number):
             if number >= at:
                 raise Killed
@@ -74,8 +75,10 @@ class CrashTest(FaultCase):
         @self.app.task
         def parent() -> list[int]:
             first = step("first", lambda: self.seen.append("step") or -1)
-            found = gather("all", [child.using(queue=f"shop/{number % 2}").bind(number)
-                                   for number in range(count)])
+            found = gather(
+                "all",
+                [child.using(queue=f"shop/{number % 2}").bind(number) for number in range(count)],
+            )
             sleep("pause", 1)
             then(self.note.using(keep=0).bind("follow-up"))
             return [first, *found]
@@ -90,8 +93,11 @@ class CrashTest(FaultCase):
             was_killed = self.run_until_killed(at)
             self.cluster.run("10m")
             self.assertEqual(job.result(), [-1, 0, 1, 2], at)
-            self.assertEqual((self.seen.count("step"), self.seen.count("follow-up"),
-                              len(set(self.seen))), (2 if at == 2 else 1, 1, 5), at)
+            self.assertEqual(
+                (self.seen.count("step"), self.seen.count("follow-up"), len(set(self.seen))),
+                (2 if at == 2 else 1, 1, 5),
+                at,
+            )
             self.client.kv_delete(f"shop/jobs/{job.id}")
             self.assertEqual((list(self.client.kv), self.cluster.queued()), ([], []), at)
             if not was_killed:
@@ -107,8 +113,10 @@ class CrashTest(FaultCase):
                 self.seen.append("killed")
                 raise Killed
 
-        with (mock.patch("raftnet.tasks.workflows.children.OPERATIONS_MAX", 2),
-              mock.patch.object(checkpoints, "OPERATIONS_MAX", 2)):
+        with (
+            mock.patch("raftnet.tasks.workflows.children.OPERATIONS_MAX", 2),
+            mock.patch.object(checkpoints, "OPERATIONS_MAX", 2),
+        ):
             with self.before_requests(kill), self.assertRaises(Killed):
                 self.cluster.run()
             self.cluster.run("2m")
@@ -116,15 +124,16 @@ class CrashTest(FaultCase):
 
     def test_children_of_a_parent_that_is_cancelled_while_it_starts_them_never_run(self):
         parent = self.family(3)
-        for at in (4, 5):       # before their ids are stored, and before they are promoted
+        for at in (4, 5):  # before their ids are stored, and before they are promoted
             job = parent.enqueue()
             self.assertTrue(self.run_until_killed(at))
             self.assertEqual(len(self.cluster.queued()), 4)
             self.expire_leases()
             self.assertTrue(job.cancel())
             self.cluster.run("31d")
-            self.assertEqual((set(self.seen), self.cluster.queued(), self.cluster.dead()),
-                             ({"step"}, [], []))
+            self.assertEqual(
+                (set(self.seen), self.cluster.queued(), self.cluster.dead()), ({"step"}, [], [])
+            )
             self.assertEqual([key for key in self.client.kv if "/jobs/" in key], [])
         self.cluster.run("365d")
         self.assertEqual(list(self.client.kv), [])
@@ -139,7 +148,8 @@ class CrashTest(FaultCase):
         held = self.note.using(queue="shop/held")
         self.client.queue("shop/held").configure(rate="1/d")
         job = self.app.task(name="parent")(
-            lambda: gather("all", [child.bind(), *[held.bind("held")] * 35])).enqueue()
+            lambda: gather("all", [child.bind(), *[held.bind("held")] * 35])
+        ).enqueue()
         self.cluster.run()
         self.assertTrue(job.cancel())
         self.cluster.run("100d")
@@ -160,9 +170,12 @@ class CrashTest(FaultCase):
 
 class StallTest(FaultCase):
     def test_a_worker_without_its_lease_changes_nothing(self):
-        actions = {"step": lambda: step("late", int), "sleep": lambda: sleep("late", 5),
-                   "gather": lambda: gather("late", [self.note.bind()]),
-                   "then": lambda: then(self.note.bind())}
+        actions = {
+            "step": lambda: step("late", int),
+            "sleep": lambda: sleep("late", 5),
+            "gather": lambda: gather("late", [self.note.bind()]),
+            "then": lambda: then(self.note.bind()),
+        }
 
         @self.app.task(retries=0)
         def stalling(action):
@@ -177,8 +190,10 @@ class StallTest(FaultCase):
                 with self.assertRaisesRegex(StateRefusedError, "lease has ended"):
                     cluster.run()
                 self.assertEqual(cluster.queued(), [stalling.bind(action)])
-                self.assertEqual(self.client.kv_get(f"shop/steps/{job.id}").json(),
-                                 {"step first": [0], "time step first": mock.ANY})
+                self.assertEqual(
+                    self.client.kv_get(f"shop/steps/{job.id}").json(),
+                    {"step first": [0], "time step first": mock.ANY},
+                )
 
     def test_a_stalled_worker_does_not_begin_a_finished_job_again(self):
         task = self.app.task(name="once")(lambda: step("note", self.seen.append, "step"))
@@ -194,8 +209,12 @@ class StallTest(FaultCase):
         parent = self.app.task(name="parent")(lambda: gather("one", [child.bind()]))
         for at in range(5, 8):
             job = parent.enqueue()
-            with self.before_requests(lambda number, at=at: number == at and [
-                    each.ack() for each in self.client.queue("shop/children").lease(60)]):
+            with self.before_requests(
+                lambda number, at=at: (
+                    number == at
+                    and [each.ack() for each in self.client.queue("shop/children").lease(60)]
+                )
+            ):
                 self.cluster.run()
             self.assertEqual(job.result(), [None])
             self.assertEqual([key for key in self.client.kv if "/jobs/" not in key], [])
@@ -209,8 +228,9 @@ class StallTest(FaultCase):
 
     def test_a_parent_checks_ever_more_rarely(self):
         child = self.app.task(name="child")(lambda: sleep("long", "1d"))
-        self.app.task(name="parent")(lambda: self.seen.append(self.cluster.now())
-                                     or gather("one", [child.bind()])).enqueue()
+        self.app.task(name="parent")(
+            lambda: self.seen.append(self.cluster.now()) or gather("one", [child.bind()])
+        ).enqueue()
         self.cluster.run("3h")
         pauses = [round(later - earlier, 2) for earlier, later in itertools.pairwise(self.seen)]
         self.assertEqual((pauses[:6], pauses[-1]), ([5, 5, 5, 5, 5, 6.25], 600))
@@ -256,8 +276,11 @@ class FailedCheckpointTest(FaultCase):
             self.cluster.run()
             self.assertEqual((job.state(), self.seen), ("done", ["sent"]))
         task.enqueue()
-        with (self.before_requests(refuse), mock.patch.object(checkpoints, "FULL_WAIT_S", 0),
-              self.assertRaisesRegex(RefusedError, "no memory")):
+        with (
+            self.before_requests(refuse),
+            mock.patch.object(checkpoints, "FULL_WAIT_S", 0),
+            self.assertRaisesRegex(RefusedError, "no memory"),
+        ):
             self.cluster.run()
 
     def test_follow_ups_wait_for_room_in_their_queue(self):
@@ -265,7 +288,8 @@ class FailedCheckpointTest(FaultCase):
         small.configure(max_messages=1)
         small.enqueue("x")
         job = self.app.task(name="first", retries=0)(
-            lambda: then(self.note.using(queue="full").bind("next"))).enqueue()
+            lambda: then(self.note.using(queue="full").bind("next"))
+        ).enqueue()
         self.cluster.run(10, raises=False)
         self.assertEqual(job.state(), "pending")
         small.purge()
@@ -281,20 +305,21 @@ class RulesTest(AppCase):
 
         note = self.note
         for text, body in (
-                ("'a' is used twice", lambda: [step("a", int), sleep("a", 0)]),
-                ("must be a name", lambda: step(int, int)),
-                ("await astep", lambda: step("a", later)),
-                ("the result of the step 'a'", lambda: step("a", object)),
-                ("the result of task", object),
-                ("inside a step", lambda: step("a", then, note.bind())),
-                ("sleep needs", lambda: sleep("a", "soon")),
-                ("sleep needs", lambda: sleep("a", datetime(2030, 1, 1))),
-                ("cannot have a delay", lambda: gather("a", [note.using(delay=1).bind()])),
-                ("cannot have a delay", lambda: gather("a", [note.using(dedup=1).bind()])),
-                ("parent's group", lambda: gather("a", [note.using(group=b"7").bind()])),
-                ("at most 10000", lambda: gather("a", iter(note.bind, None))),
-                ("at most 10000", lambda: [then(*[note.bind()] * 6000) for _ in range(2)] and 0),
-                ("priority", lambda: then(note.using(priority=9).bind()))):
+            ("'a' is used twice", lambda: [step("a", int), sleep("a", 0)]),
+            ("must be a name", lambda: step(int, int)),
+            ("await astep", lambda: step("a", later)),
+            ("the result of the step 'a'", lambda: step("a", object)),
+            ("the result of task", object),
+            ("inside a step", lambda: step("a", then, note.bind())),
+            ("sleep needs", lambda: sleep("a", "soon")),
+            ("sleep needs", lambda: sleep("a", datetime(2030, 1, 1))),
+            ("cannot have a delay", lambda: gather("a", [note.using(delay=1).bind()])),
+            ("cannot have a delay", lambda: gather("a", [note.using(dedup=1).bind()])),
+            ("parent's group", lambda: gather("a", [note.using(group=b"7").bind()])),
+            ("at most 10000", lambda: gather("a", iter(note.bind, None))),
+            ("at most 10000", lambda: [then(*[note.bind()] * 6000) for _ in range(2)] and 0),
+            ("priority", lambda: then(note.using(priority=9).bind())),
+        ):
             name = f"task {len(self.cluster.dead())}"
             job = self.app.task(name=name)(lambda body=body: body()).using(group=7).enqueue()
             with self.subTest(text), self.assertRaisesRegex(TaskError, text):
@@ -351,8 +376,11 @@ class RulesTest(AppCase):
                     group.create_task(asleep("one", "1h"))
             finally:
                 await astep("cleanup", asyncio.to_thread, self.seen.append, "cleanup")
-            await asyncio.gather(asleep("two", "2h"), asleep("three", "3h"),
-                                 agather("child", [self.note.bind("child")]))
+            await asyncio.gather(
+                asleep("two", "2h"),
+                asleep("three", "3h"),
+                agather("child", [self.note.bind("child")]),
+            )
             return self.cluster.now()
 
         began, job = self.cluster.now(), grouped.enqueue()

@@ -20,8 +20,9 @@ class OlderCodeTest(AppCase):
     def setUp(self):
         super().setUp()
         self.queue, self.deliveries = self.client.queue("shop"), []
-        self.app.around.append(lambda _: contextlib.nullcontext(
-            self.deliveries.append(self.cluster.now())))
+        self.app.around.append(
+            lambda _: contextlib.nullcontext(self.deliveries.append(self.cluster.now()))
+        )
 
     def call(self, **options):
         return self.queue.submit(json={"task": "new", "args": [1]}, keep_s="9d", **options)
@@ -44,7 +45,7 @@ class OlderCodeTest(AppCase):
             self.seen.clear()
             self.deploy(older, attempts=1)
             job = self.call()
-            self.cluster.run("90m", raises=False)       # more deliveries than a history holds
+            self.cluster.run("90m", raises=False)  # more deliveries than a history holds
             self.deploy(fails_once, attempts=2, retries=1)
             self.cluster.run("2d", raises=False)
             self.assertEqual((job.state(), self.seen, self.leftovers()), ("done", [1, 2], []))
@@ -73,8 +74,10 @@ class OlderCodeTest(AppCase):
         job = self.call()
         self.cluster.run("1h", raises=False)
         now_ms, (message,) = self.queue.inspect(id=job.id)
-        details = perform(self.client, lambda _: jobdetails.details(
-            JobKeys("shop", job.id), message, self.cluster.now()))
+        details = perform(
+            self.client,
+            lambda _: jobdetails.details(JobKeys("shop", job.id), message, self.cluster.now()),
+        )
         for text in job.progress().text, status_text(message, now_ms, details, 0):
             self.assertRegex(text, "waits for a worker .* has no task 'new'")
 
@@ -112,7 +115,7 @@ class ShutdownTest(AppCase):
     def test_a_cancel_that_a_step_raises_counts_as_an_interrupt(self):
         def order():
             self.control = running().control
-            self.control.interrupt = None       # no signal gets there first
+            self.control.interrupt = None  # no signal gets there first
             self.control.stop(Cause.CANCELLED)
             step("ship", self.seen.append, "shipped")
 

@@ -19,21 +19,29 @@ print(app.task(lambda: 1).name, *(name for name in sys.modules if ".integrations
 class DiscoveryTest(ProjectCase):
     def test_a_package_whose_modules_import_each_other(self):
         for path, text in {
-                "shop/__init__": "from raftnet import App\napp = App('shop', qualified_names=True)"
-                                 "\napp.discover('shop.jobs')",
-                "shop/jobs/mail": TASK, "shop/jobs/deep/__init__": "", "main": MAIN,
-                "shop/jobs/deep/sms": f"from shop.jobs.mail import send\n{TASK}",
-                "shop/jobs/__main__": "1 / 0", "shop/jobs/tests": "1 / 0"}.items():
+            "shop/__init__": "from raftnet import App\napp = App('shop', qualified_names=True)"
+            "\napp.discover('shop.jobs')",
+            "shop/jobs/mail": TASK,
+            "shop/jobs/deep/__init__": "",
+            "main": MAIN,
+            "shop/jobs/deep/sms": f"from shop.jobs.mail import send\n{TASK}",
+            "shop/jobs/__main__": "1 / 0",
+            "shop/jobs/tests": "1 / 0",
+        }.items():
             self.write(f"{path}.py", text)
-        self.assertEqual(self.python("main.py").stdout.split(), [
-            "shop.jobs.mail.send", "shop.jobs.mail", "True", "main.<lambda>"])
+        self.assertEqual(
+            self.python("main.py").stdout.split(),
+            ["shop.jobs.mail.send", "shop.jobs.mail", "True", "main.<lambda>"],
+        )
         job = self.client.queue("shop").submit(json={"task": "shop.jobs.deep.sms.send"})
         pool = *WORK, "shop:app", "--burst", "--processes", "1"
         self.python(*pool)
         self.assertEqual(job.result(0), "shop.jobs.deep.sms")
         self.write("shop/jobs/broken.py", "1 / 0")
-        self.assertRegex(self.python(*pool, status=2).stderr,
-                         r"\A.*cannot be loaded: ZeroDivisionError.*broken.py, line 1\)\n\Z")
+        self.assertRegex(
+            self.python(*pool, status=2).stderr,
+            r"\A.*cannot be loaded: ZeroDivisionError.*broken.py, line 1\)\n\Z",
+        )
 
     def test_wrong_arguments(self):
         for wrong in (["shop"], "", ".jobs"):

@@ -10,28 +10,30 @@ from tests.thorough import only_thorough
 from tests.workers.pools import LIMIT_S, PoolCase
 
 QUEUE, OWN, DEAD = "the queue's backoff", "the task's backoff", "dead"
-AGAIN, FREE = "attempt 2", "attempt 1"      # it runs again at once
+AGAIN, FREE = "attempt 2", "attempt 1"  # it runs again at once
 FAILURE = [QUEUE, DEAD, DEAD, OWN, DEAD]
 # The columns: no option; retries=0; attempts=1; attempts=2 with a backoff; retry_on=OSError.
-TABLE = {"return": ["done"] * 5,
-         "exit 0": ["done"] * 5,
-         "bad result": [DEAD] * 5,
-         "Reject": [DEAD] * 5,
-         "OSError": [QUEUE, DEAD, DEAD, OWN, QUEUE],
-         "KeyError": FAILURE,
-         "exit 3": FAILURE,
-         "StopIteration": FAILURE,
-         "own Cancelled": FAILURE,
-         "own CancelledError": FAILURE,
-         "soft limit": FAILURE,
-         "Retry": ["5 s", "5 s", DEAD, "5 s", "5 s"],
-         "full": ["2 s, free", "2 s, free", DEAD, "2 s", "2 s, free"],
-         "cancel": ["cancelled"] * 5,
-         "lost lease": [AGAIN, AGAIN, DEAD, AGAIN, AGAIN],
-         "time limit": [QUEUE, QUEUE, DEAD, OWN, QUEUE],
-         "crash": [QUEUE, QUEUE, DEAD, OWN, QUEUE],
-         "bystander": [FREE, FREE, DEAD, AGAIN, FREE],
-         "shutdown": [AGAIN, AGAIN, DEAD, AGAIN, AGAIN]}
+TABLE = {
+    "return": ["done"] * 5,
+    "exit 0": ["done"] * 5,
+    "bad result": [DEAD] * 5,
+    "Reject": [DEAD] * 5,
+    "OSError": [QUEUE, DEAD, DEAD, OWN, QUEUE],
+    "KeyError": FAILURE,
+    "exit 3": FAILURE,
+    "StopIteration": FAILURE,
+    "own Cancelled": FAILURE,
+    "own CancelledError": FAILURE,
+    "soft limit": FAILURE,
+    "Retry": ["5 s", "5 s", DEAD, "5 s", "5 s"],
+    "full": ["2 s, free", "2 s, free", DEAD, "2 s", "2 s, free"],
+    "cancel": ["cancelled"] * 5,
+    "lost lease": [AGAIN, AGAIN, DEAD, AGAIN, AGAIN],
+    "time limit": [QUEUE, QUEUE, DEAD, OWN, QUEUE],
+    "crash": [QUEUE, QUEUE, DEAD, OWN, QUEUE],
+    "bystander": [FREE, FREE, DEAD, AGAIN, FREE],
+    "shutdown": [AGAIN, AGAIN, DEAD, AGAIN, AGAIN],
+}
 
 
 class EndingsCase(PoolCase):
@@ -49,12 +51,23 @@ class EndingsCase(PoolCase):
                 continue
             with self.subTest(cause):
                 limit = cause if cause in endingtasks.LIMITS else ""
-                (ids,) = self.client.execute([{"enqueue": "jobs", "keep": "1d", "messages": [
-                    self.body(function, f"{number}{limit}", [cause, shares])
-                    for number in range(len(expected))]}])
+                (ids,) = self.client.execute(
+                    [
+                        {
+                            "enqueue": "jobs",
+                            "keep": "1d",
+                            "messages": [
+                                self.body(function, f"{number}{limit}", [cause, shares])
+                                for number in range(len(expected))
+                            ],
+                        }
+                    ]
+                )
                 self.bring_about(cause, ids)
-                self.until(lambda: not ((found := self.queue.describe()).ready or found.leased),
-                           "the attempts end")
+                self.until(
+                    lambda: not ((found := self.queue.describe()).ready or found.leased),
+                    "the attempts end",
+                )
                 self.assertEqual([self.outcome(id) for id in ids], expected)
 
     def pid_of(self, id):
@@ -68,8 +81,12 @@ class EndingsCase(PoolCase):
             self.queue.cancel(ids, running=True)
         elif cause == "lost lease":
             self.client.nack([(each.id, each.delivery) for each in self.queue.leases()[1]])
-            self.until(lambda: sum(each["outcome"] == "lease expired" for each in self.logged())
-                       == len(ids), "the first runs notice it")
+            self.until(
+                lambda: (
+                    sum(each["outcome"] == "lease expired" for each in self.logged()) == len(ids)
+                ),
+                "the first runs notice it",
+            )
         elif cause == "crash":
             for pid in pids:
                 os.kill(pid, getattr(signal, "SIGKILL", signal.SIGTERM))
@@ -90,8 +107,9 @@ class EndingsCase(PoolCase):
             return DEAD if self.client.queue("jobs.dead").inspect(id=id)[1] else data.decode()
         now_ms, (message,) = self.queue.inspect(id=id)
         seconds = (message.due_ms - now_ms) / 1000
-        return (QUEUE if seconds == 3600 else OWN if 60 <= seconds <= 75
-                else f"{seconds:g} s") + ("" if message.deliveries else ", free")
+        return (QUEUE if seconds == 3600 else OWN if 60 <= seconds <= 75 else f"{seconds:g} s") + (
+            "" if message.deliveries else ", free"
+        )
 
 
 class Endings(EndingsCase):

@@ -25,9 +25,14 @@ def received(name="paid", **options):
 class ReceiveTest(FaultCase):
     def test_values_arrive_with_their_types(self):
         bill = Bill(uuid4(), Decimal("1.10"))
-        for value, annotation in ((None, None), ({3: [bill]}, dict[int, list[Bill]]),
-                                  ((Path("a"), b"\xff"), tuple[Path, bytes]), ("", str),
-                                  ({datetime.now(UTC)}, set[datetime]), ("x" * 1_048_000, str)):
+        for value, annotation in (
+            (None, None),
+            ({3: [bill]}, dict[int, list[Bill]]),
+            ((Path("a"), b"\xff"), tuple[Path, bytes]),
+            ("", str),
+            ({datetime.now(UTC)}, set[datetime]),
+            ("x" * 1_048_000, str),
+        ):
             job = self.start(lambda kind=annotation: self.seen.append(receive("it", kind)))
             self.assertTrue(job.send("it", value))
             self.cluster.run()
@@ -46,7 +51,7 @@ class ReceiveTest(FaultCase):
 
         job = self.start(order)
         self.fail_and_redrive(job, "ten")
-        self.fail_and_redrive(job, "10 euros")      # sent before the job has run again
+        self.fail_and_redrive(job, "10 euros")  # sent before the job has run again
         self.cluster.run("9m")
         self.assertTrue(job.send("amount", 10))
         self.cluster.run()
@@ -74,21 +79,29 @@ class ReceiveTest(FaultCase):
     def test_a_bad_event_is_refused_and_stores_nothing(self):
         job, cycle = self.start(received), []
         cycle.append(cycle)
-        for name, value, error in (("", 1, MalformedError), (5, 1, MalformedError),
-                                   ("a" * 250, 1, MalformedError), ("\ud800a", 1, MalformedError),
-                                   ("a", object(), TypeError), ("a", float("nan"), TypeError),
-                                   ("a", cycle, TypeError), ("a", {1: 1, "1": 2}, TypeError),
-                                   ("a", "x" * (1 << 20), RefusedError)):
+        for name, value, error in (
+            ("", 1, MalformedError),
+            (5, 1, MalformedError),
+            ("a" * 250, 1, MalformedError),
+            ("\ud800a", 1, MalformedError),
+            ("a", object(), TypeError),
+            ("a", float("nan"), TypeError),
+            ("a", cycle, TypeError),
+            ("a", {1: 1, "1": 2}, TypeError),
+            ("a", "x" * (1 << 20), RefusedError),
+        ):
             with self.assertRaisesRegex(error, "event"):
                 job.send(name, value)
         self.assertEqual(self.leftovers(), [])
 
     def test_mistakes_make_a_dead_letter_at_once(self):
-        for text, body in (("the event 'paid': 'yes' is not", lambda: receive("paid", int)),
-                           ("timeout=", lambda: receive("paid", "3d")),
-                           ("timeout needs", lambda: receive("a", timeout="soon")),
-                           ("event's name", lambda: receive("")),
-                           ("used twice", lambda: [received("a", timeout=0) for _ in "12"])):
+        for text, body in (
+            ("the event 'paid': 'yes' is not", lambda: receive("paid", int)),
+            ("timeout=", lambda: receive("paid", "3d")),
+            ("timeout needs", lambda: receive("a", timeout="soon")),
+            ("event's name", lambda: receive("")),
+            ("used twice", lambda: [received("a", timeout=0) for _ in "12"]),
+        ):
             job = self.start(body)
             job.send("paid", "yes")
             with self.subTest(text), self.assertRaisesRegex(TaskError, text):
@@ -98,15 +111,26 @@ class ReceiveTest(FaultCase):
     def test_an_uncaught_timeout_makes_a_dead_letter_which_takes_no_event(self):
         job = self.start(lambda: receive("paid", timeout="1h"))
         self.cluster.run("1h")
-        self.assertEqual((job.state(), job.send("other"),
-                          self.client.queue("shop.dead").job(job.id).send("other")),
-                         ("failed", False, False))
+        self.assertEqual(
+            (
+                job.state(),
+                job.send("other"),
+                self.client.queue("shop.dead").job(job.id).send("other"),
+            ),
+            ("failed", False, False),
+        )
         self.client.queue("shop.dead").redrive()
         self.assertEqual((job.send("other"), job.send("paid")), (True, False))
 
     def test_outcomes_and_unread_events_outlast_a_sleep_of_a_year(self):
-        job = self.start(lambda: [received("a"), received("b", timeout=5), sleep("year", "365d"),
-                                  received("c", timeout=0)])
+        job = self.start(
+            lambda: [
+                received("a"),
+                received("b", timeout=5),
+                sleep("year", "365d"),
+                received("c", timeout=0),
+            ]
+        )
         self.assertEqual([job.send("a", 1), job.send("c", 3)], [True, True])
         self.cluster.run("364d")
         self.assertEqual([job.send(name, 0) for name in "abc"], [False] * 3)
@@ -148,8 +172,9 @@ class RaceTest(FaultCase):
         def hooked(method):
             return lambda *arguments: [next(numbers) == at and action(), method(*arguments)][1]
 
-        with mock.patch.multiple(self.client, _send=hooked(self.client._send),
-                                 _ask=hooked(self.client._ask)):
+        with mock.patch.multiple(
+            self.client, _send=hooked(self.client._send), _ask=hooked(self.client._ask)
+        ):
             yield
         if next(numbers) <= at:
             action()
@@ -163,8 +188,9 @@ class RaceTest(FaultCase):
         with self.interrupted(at, sides[not sender_is_interrupted]):
             sides[sender_is_interrupted]()
         self.cluster.run()
-        self.assertEqual((self.seen.pop(), self.cluster.queued()),
-                         ("yes" if sent[0] else "late", []))
+        self.assertEqual(
+            (self.seen.pop(), self.cluster.queued()), ("yes" if sent[0] else "late", [])
+        )
         self.cluster.run("10m")
         self.assertEqual(self.leftovers(), [])
         return sent[0]
@@ -172,8 +198,10 @@ class RaceTest(FaultCase):
     def test_a_job_gets_an_event_at_once_if_and_only_if_it_was_accepted(self):
         for *case, is_sender, has_begun in itertools.product((0, 60), (None, 1), (0, 1), (0, 1)):
             with self.subTest(case, is_sender=is_sender, has_begun=has_begun):
-                found = {self.race(at, *case, is_sender, has_begun)
-                         for at in range(8 if is_sender else 30)}
+                found = {
+                    self.race(at, *case, is_sender, has_begun)
+                    for at in range(8 if is_sender else 30)
+                }
                 self.assertEqual(found, {True, False} if case[1] else {True})
 
 
@@ -197,19 +225,24 @@ class GatherTimeoutTest(FaultCase):
         for at in itertools.count(1):
             job = self.start(parent, keep="1d")
             was_killed = self.run_until_killed(at)
-            self.client.nack([(each.id, each.delivery) for each in self.messages()
-                              if each.state == "leased"] or ["1:0"])    # or it counts as running
+            self.client.nack(
+                [(each.id, each.delivery) for each in self.messages() if each.state == "leased"]
+                or ["1:0"]
+            )  # or it counts as running
             self.cluster.run("2h")
-            self.assertEqual((job.result(), set(self.seen), self.cluster.queued()),
-                             ("late", {1}, []), at)
+            self.assertEqual(
+                (job.result(), set(self.seen), self.cluster.queued()), ("late", {1}, []), at
+            )
             if not was_killed:
                 break
 
     def test_a_running_child_finishes_and_leaves_no_result(self):
         job = self.start(lambda: gather("all", [child.bind()], timeout=5))
         child = self.app.task(name="child")(
-            lambda: self.cluster.run(10) or self.seen.append((job.state(), current().attempt)))
+            lambda: self.cluster.run(10) or self.seen.append((job.state(), current().attempt))
+        )
         self.cluster.run()
         self.assertEqual(self.seen, [("failed", 1)])
-        self.assertEqual([key for key in self.client.kv if "/jobs/" in key],
-                         [f"shop/jobs/{job.id}"])
+        self.assertEqual(
+            [key for key in self.client.kv if "/jobs/" in key], [f"shop/jobs/{job.id}"]
+        )

@@ -53,8 +53,10 @@ class HoldingTest(AppCase):
     def test_an_outage_at_the_commit_loses_nothing(self):
         self.enterContext(mock.patch.object(oncommit, "_PAUSE_S", 0.01))
         both = self.hold(1), self.hold(2)
-        with (mock.patch.object(self.client, "execute", side_effect=NoAnswerError("down", False)),
-              self.assertLogs("raftnet", "ERROR")):
+        with (
+            mock.patch.object(self.client, "execute", side_effect=NoAnswerError("down", False)),
+            self.assertLogs("raftnet", "ERROR"),
+        ):
             for held in both:
                 held.commit()
         wait_until(lambda: len(self.cluster.queued()) == 2, 30, "both are released")
@@ -64,8 +66,10 @@ class HoldingTest(AppCase):
     def test_a_single_commit_in_an_outage_is_repeated(self):
         self.enterContext(mock.patch.object(oncommit, "_PAUSE_S", 0.01))
         held = self.hold(1)
-        with (mock.patch.object(self.client, "execute", side_effect=NoAnswerError("down", False)),
-              self.assertLogs("raftnet", "ERROR")):
+        with (
+            mock.patch.object(self.client, "execute", side_effect=NoAnswerError("down", False)),
+            self.assertLogs("raftnet", "ERROR"),
+        ):
             held.commit()
         wait_until(self.cluster.queued, 30, "it is released")
         self.cluster.run()

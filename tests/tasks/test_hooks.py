@@ -45,11 +45,14 @@ class HookTest(AppCase):
         for name in [self.app.task(each, retries=0).name for each in (plain, awaited)]:
             for hook in (self.swallow, translate):
                 self.app.around, self.seen = [hook], []
-                jobs = [queue.submit(json={"task": task, "args": [value]})
-                        for task, value in ((name, 1), (name, "x"), ("unknown", 2))]
+                jobs = [
+                    queue.submit(json={"task": task, "args": [value]})
+                    for task, value in ((name, 1), (name, "x"), ("unknown", 2))
+                ]
                 self.cluster.run(raises=False)
-                self.assertEqual(self.seen, [((1,), "TaskError"), (("x",), "TypeError"),
-                                             ((2,), "LookupError")])
+                self.assertEqual(
+                    self.seen, [((1,), "TaskError"), (("x",), "TypeError"), ((2,), "LookupError")]
+                )
                 self.assertEqual([job.state() for job in jobs], ["failed", "pending", "pending"])
 
     def test_an_integration_does_not_replace_an_immutable_exception(self):
@@ -108,13 +111,21 @@ class HeadersTest(AppCase):
         asyncio.run(show.aenqueue("async"))
         for name, headers in (("mixed", {"a": 1, "b": ""}), ("wrong", ["a"])):
             self.client.queue("shop").enqueue(
-                json={"task": "show", "args": [name], "raftnet_headers": headers})
+                json={"task": "show", "args": [name], "raftnet_headers": headers}
+            )
         self.cluster.run()
-        self.assertEqual(found, {
-            "child": {"tenant": "web", "a": "1", "b": "é\n"},
-            "then": {"tenant": "web", "b": "é\n"},
-            "inside": {"tenant": "worker", "a": "1", "b": "é\n"}, "list": {"tenant": "own"},
-            "async": {"tenant": "web"}, "mixed": {"b": ""}, "wrong": {}})
+        self.assertEqual(
+            found,
+            {
+                "child": {"tenant": "web", "a": "1", "b": "é\n"},
+                "then": {"tenant": "web", "b": "é\n"},
+                "inside": {"tenant": "worker", "a": "1", "b": "é\n"},
+                "list": {"tenant": "own"},
+                "async": {"tenant": "web"},
+                "mixed": {"b": ""},
+                "wrong": {},
+            },
+        )
 
     def test_anything_but_strings_is_refused(self):
         for wrong in ({"a": 1}, {1: "a"}, "a"):
@@ -134,12 +145,16 @@ class OnFailureTest(AppCase):
         def fail(id: UUID):
             sleep("first", 1)
             raise error
+
         return self.app.task(fail, name=repr(error), **{"on_failure": self.failed} | options)
 
     def test_it_is_called_once_after_the_last_attempt(self):
         for error, options, attempt, reason in (
-                (KeyError(), {"retries": 2}, 3, "KeyError"), (OSError(), {}, 20, "OSError"),
-                (Reject("no"), {}, 1, "no"), (Retry(1), {"attempts": 2}, 2, "retry requested")):
+            (KeyError(), {"retries": 2}, 3, "KeyError"),
+            (OSError(), {}, 20, "OSError"),
+            (Reject("no"), {}, 1, "no"),
+            (Retry(1), {"attempts": 2}, 2, "retry requested"),
+        ):
             self.seen.clear()
             job = self.failing(error, **options).enqueue(UUID(int=1))
             self.cluster.run("1d", raises=False)

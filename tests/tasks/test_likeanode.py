@@ -18,11 +18,30 @@ from tests.tasks.publiccalls import AS_ON_A_NODE, REFUSED, Scene
 
 # The classes whose objects can send requests. Leadership and AsyncTask add no public member, an App
 # offers no AsyncClient, and a test cannot get a Watching.
-CLASSES = (library.Client, library.Queue, library.Consumer, library.LeasedMessage, library.Job,
-           library.Lock, library.KeyMapping, tasks.App, tasks.Task, tasks.TaskJob)
+CLASSES = (
+    library.Client,
+    library.Queue,
+    library.Consumer,
+    library.LeasedMessage,
+    library.Job,
+    library.Lock,
+    library.KeyMapping,
+    tasks.App,
+    tasks.Task,
+    tasks.TaskJob,
+)
 # Fields with a time or a log index. The test compares only whether they are set.
-VARYING = {"deadline_ms", "due_ms", "ended_ms", "expires_ms", "index", "position", "sent",
-           "sent_ms", "taken_ms"}
+VARYING = {
+    "deadline_ms",
+    "due_ms",
+    "ended_ms",
+    "expires_ms",
+    "index",
+    "position",
+    "sent",
+    "sent_ms",
+    "taken_ms",
+}
 # A schedule's next tick is planned by the leader, so it stays None in a test.
 IGNORED = {"next"}
 
@@ -50,8 +69,11 @@ def fields_of(value):
         fields |= value._asdict()
     elif dataclasses.is_dataclass(value):
         fields |= {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
-    return {name: bool(item) if name in VARYING else comparable(item)
-            for name, item in fields.items() if not name.startswith("_") and name not in IGNORED}
+    return {
+        name: bool(item) if name in VARYING else comparable(item)
+        for name, item in fields.items()
+        if not name.startswith("_") and name not in IGNORED
+    }
 
 
 def outcome_of(call, scene):
@@ -67,13 +89,18 @@ def state_of(scene):
     """Return all that the cluster stores under the names of a scene."""
     client = scene.client
     queues = [client.queue(name) for name, _ in client.queues() if name.startswith(scene.name)]
-    return comparable({
-        "settings": {queue.name: queue.describe() for queue in queues},
-        "messages": {queue.name: queue.inspect(100, state="all")[1] for queue in queues},
-        "keys": {key: (version, re.sub(rb"[0-9a-f]{16}", b"NONCE", value))
-                 for key, version, value in client.kv_list(scene.name)},
-        "subscriptions": client.subscriptions(),
-        "schedules": client.schedules()})
+    return comparable(
+        {
+            "settings": {queue.name: queue.describe() for queue in queues},
+            "messages": {queue.name: queue.inspect(100, state="all")[1] for queue in queues},
+            "keys": {
+                key: (version, re.sub(rb"[0-9a-f]{16}", b"NONCE", value))
+                for key, version, value in client.kv_list(scene.name)
+            },
+            "subscriptions": client.subscriptions(),
+            "schedules": client.schedules(),
+        }
+    )
 
 
 class LikeANodeTest(unittest.TestCase):
@@ -100,9 +127,9 @@ class LikeANodeTest(unittest.TestCase):
     def test_each_call_has_the_outcome_and_the_effect_that_it_has_on_a_node(self):
         with no_connections(), self.app.testing():
             in_memory = self.run_all_calls()
-        self.app.deploy()       # as `testing` does
+        self.app.deploy()  # as `testing` does
         on_a_node = self.run_all_calls()
-        for name in AS_ON_A_NODE:       # ids carry a difference along, so stop at the first
+        for name in AS_ON_A_NODE:  # ids carry a difference along, so stop at the first
             self.assertEqual(in_memory[name], on_a_node[name], name)
 
     def test_the_other_calls_are_refused_at_once_with_advice(self):
@@ -129,12 +156,16 @@ class CoverageTest(unittest.TestCase):
 
     def test_the_methods_that_a_test_replaces_have_the_same_parameters(self):
         def parameters(method):
-            return [(each.name, each.kind, each.default)
-                    for each in inspect.signature(method).parameters.values()]
+            return [
+                (each.name, each.kind, each.default)
+                for each in inspect.signature(method).parameters.values()
+            ]
 
         with tasks.App("shop").testing() as cluster:
-            replacements = {library.Client: type(cluster.client),
-                            library.Queue: type(cluster.client.queue())}
+            replacements = {
+                library.Client: type(cluster.client),
+                library.Queue: type(cluster.client.queue()),
+            }
         for kind, replacement in replacements.items():
             for name, method in inspect.getmembers(kind, inspect.isfunction):
                 if name in public_members(kind) and f"{kind.__name__}.{name}" not in REFUSED:

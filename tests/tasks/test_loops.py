@@ -32,7 +32,7 @@ class LoopClientsTest(unittest.TestCase):
                 loop.run_until_complete(self.mail.aenqueue(number))
             del loop
             gc.collect()
-            gc.collect()        # the first one may have run finalizers
+            gc.collect()  # the first one may have run finalizers
         self.assertEqual(list(loops), [])
         self.assertEqual(len(self.cluster.messages(b"shop")), 5)
         for connection in self.node.connections:

@@ -24,12 +24,14 @@ class OfflineCase(AppCase):
 class WaitTest(OfflineCase):
     def test_a_wait_for_a_message_that_is_not_ready_is_refused_and_leaves_no_waiter(self):
         self.queue.enqueue("later", delay_s=5)
-        for wait in (lambda: self.queue.dequeue(wait_s=60),
-                     lambda: self.queue.dequeue_many(2, wait_s=60),
-                     lambda: next(self.queue.dequeue_pieces(wait_s=60)),
-                     lambda: self.queue.lease(30, wait_s=60),
-                     lambda: self.queue.lease(30, wait_s=60, batch_groups=True),
-                     lambda: next(self.queue.lease_pieces(30, wait_s=60))):
+        for wait in (
+            lambda: self.queue.dequeue(wait_s=60),
+            lambda: self.queue.dequeue_many(2, wait_s=60),
+            lambda: next(self.queue.dequeue_pieces(wait_s=60)),
+            lambda: self.queue.lease(30, wait_s=60),
+            lambda: self.queue.lease(30, wait_s=60, batch_groups=True),
+            lambda: next(self.queue.lease_pieces(30, wait_s=60)),
+        ):
             with self.assertRaisesRegex(RaftnetError, r"while a test waits: .*cluster\.run"):
                 wait()
         self.assertEqual(self.queue.waiters(), [])

@@ -23,15 +23,27 @@ class StoredFormTest(FaultCase):
         return self.client.kv_get(f"shop/steps/{job.id}").json()
 
     def test_it_has_the_times_and_the_waits(self):
-        job = self.start(lambda: [step("slow", self.client.set_time, self.client.time_ms + 2000),
-                                  sleep("nap", 5), receive("paid")])
+        job = self.start(
+            lambda: [
+                step("slow", self.client.set_time, self.client.time_ms + 2000),
+                sleep("nap", 5),
+                receive("paid"),
+            ]
+        )
         self.cluster._began = 999.999
         self.cluster.run(10)
-        self.assertEqual(self.stored(job), {
-            "step slow": [None], "time step slow": [1000, 2],
-            "sleep nap": 1007, "time sleep nap": [1002, 5],
-            "receive paid": {"until": None}, "time receive paid": [1007, None],
-            "waits": ["receive paid"]})
+        self.assertEqual(
+            self.stored(job),
+            {
+                "step slow": [None],
+                "time step slow": [1000, 2],
+                "sleep nap": 1007,
+                "time sleep nap": [1002, 5],
+                "receive paid": {"until": None},
+                "time receive paid": [1007, None],
+                "waits": ["receive paid"],
+            },
+        )
 
     def test_ten_times_the_steps_write_at_most_twelve_times_the_bytes(self):
         def written(count, size):
@@ -50,8 +62,13 @@ class StoredFormTest(FaultCase):
 
         for count, end in itertools.product((7, 30), (reject, lambda: sleep("nap", 5))):
             self.client.kv.clear()
-            job = self.start(lambda count=count, end=end: [
-                self.pages(count, 2000), self.seen.append(len(self.leftovers()) > 1), end()])
+            job = self.start(
+                lambda count=count, end=end: [
+                    self.pages(count, 2000),
+                    self.seen.append(len(self.leftovers()) > 1),
+                    end(),
+                ]
+            )
             self.cluster.run()
             self.assertEqual((self.seen[-1], len(self.leftovers())), (count == 30, 1))
             self.assertIn(f"step page {count - 1}", self.stored(job))
@@ -59,8 +76,12 @@ class StoredFormTest(FaultCase):
     def test_large_results_of_children_survive_a_crash_before_any_request(self):
         child = self.app.task(name="child")(lambda number: str(number) * 900_000)
         for at in itertools.count(10):
-            job = self.start(lambda: [[(each[-1], len(each)) for each in gather(
-                "all", map(child.bind, range(5)))], sleep("nap", 1)][0])
+            job = self.start(
+                lambda: [
+                    [(each[-1], len(each)) for each in gather("all", map(child.bind, range(5)))],
+                    sleep("nap", 1),
+                ][0]
+            )
             was_killed = self.run_until_killed(at)
             self.cluster.run("12m")
             self.assertEqual(job.result(), [[digit, 900_000] for digit in "01234"])
@@ -70,8 +91,12 @@ class StoredFormTest(FaultCase):
                 break
 
     def test_results_may_total_64_mib(self):
-        job = self.start(lambda: [self.seen.append(len(step(str(number), str, "x" * 1_048_000)))
-                                  for number in range(70)])
+        job = self.start(
+            lambda: [
+                self.seen.append(len(step(str(number), str, "x" * 1_048_000)))
+                for number in range(70)
+            ]
+        )
         with self.assertRaisesRegex(TaskError, r"too large.*maximum: 67108864"):
             self.cluster.run()
         self.assertEqual((job.state(), len(self.seen)), ("failed", 64))
@@ -79,8 +104,10 @@ class StoredFormTest(FaultCase):
     def test_children_beyond_the_limit_make_a_dead_letter(self):
         child = self.app.task(name="child")(lambda: "x" * 1000)
         self.start(lambda: gather("all", [child.bind()] * 9))
-        with (mock.patch.object(parts, "TOTAL_BYTES_MAX", 8000),
-              self.assertRaisesRegex(TaskError, "children are too large")):
+        with (
+            mock.patch.object(parts, "TOTAL_BYTES_MAX", 8000),
+            self.assertRaisesRegex(TaskError, "children are too large"),
+        ):
             self.cluster.run()
 
     def test_parts_outlast_a_sleep_of_a_year(self):
@@ -108,8 +135,10 @@ class StoredFormTest(FaultCase):
                 self.app(message)
             return read_steps(*arguments)
 
-        with (mock.patch.object(checkpoints, "read_steps", let_another_worker_finish),
-              contextlib.suppress(StateRefusedError)):
+        with (
+            mock.patch.object(checkpoints, "read_steps", let_another_worker_finish),
+            contextlib.suppress(StateRefusedError),
+        ):
             self.cluster.run(5)
         self.assertEqual((job.result(), self.seen), ([600_000, None], [0, 1, 2]))
 
@@ -120,8 +149,16 @@ class StoredFormTest(FaultCase):
 
     def test_a_sweep_of_many_jobs_removes_only_their_keys(self):
         def keys(ids):
-            return sorted(f"shop/{kind}/{id}{rest}" for id in ids for kind, rest in (
-                ("steps", ""), ("steps", "/p0"), ("events", ""), ("events", "/paid")))
+            return sorted(
+                f"shop/{kind}/{id}{rest}"
+                for id in ids
+                for kind, rest in (
+                    ("steps", ""),
+                    ("steps", "/p0"),
+                    ("events", ""),
+                    ("events", "/paid"),
+                )
+            )
 
         for key in keys(range(1, 24)):
             self.client.kv[key] = "x" * 500_000 if key.count("/") == 2 else ""

@@ -12,7 +12,7 @@ from raftnet.tasks import App, TaskJob
 from tests.workers.pools import LIMIT_S, ProgramCase
 
 TOKEN = "5e" * 24
-URL = f"raftnet://shop.{TOKEN}@127.0.0.1:1/{'0' * 32}"      # nothing connects to it
+URL = f"raftnet://shop.{TOKEN}@127.0.0.1:1/{'0' * 32}"  # nothing connects to it
 
 
 def create_app():
@@ -83,8 +83,9 @@ class PicklingTest(unittest.TestCase):
         urgent = mail.using(priority=7, headers={"user": "ada"})
         for duplicate in round_trip, copy.copy, copy.deepcopy:
             other = duplicate(urgent)
-            self.assertEqual((type(other), other.app, other.options),
-                             (type(mail), app, urgent.options))
+            self.assertEqual(
+                (type(other), other.app, other.options), (type(mail), app, urgent.options)
+            )
         self.assertNotIn("priority", mail.options)
 
     def test_a_job_keeps_its_queue_and_the_type_of_its_result(self):
@@ -124,8 +125,10 @@ class PicklingTest(unittest.TestCase):
 
     def test_a_receiver_without_the_task_says_what_to_do(self):
         data = pickle.dumps(price)
-        with (mock.patch.dict(globals(), price=None),
-              self.assertRaisesRegex(AttributeError, "no task .*price: define it at the top")):
+        with (
+            mock.patch.dict(globals(), price=None),
+            self.assertRaisesRegex(AttributeError, "no task .*price: define it at the top"),
+        ):
             pickle.loads(data)
 
     def test_the_job_of_a_client_can_be_copied_but_not_pickled(self):

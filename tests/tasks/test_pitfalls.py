@@ -16,8 +16,9 @@ class ChangedCallsTest(AppCase):
     def gathered(self, first, later, call=None):
         """Return the result of a gather whose items change after the first run."""
         runs = iter([first])
-        job = self.start(lambda: "".join(gather("all", map(call or self.upper.bind,
-                                                           next(runs, later)))))
+        job = self.start(
+            lambda: "".join(gather("all", map(call or self.upper.bind, next(runs, later))))
+        )
         self.cluster.run()
         return job.result()
 
@@ -28,8 +29,9 @@ class ChangedCallsTest(AppCase):
     def test_calls_that_differ_only_in_their_queue(self):
         where = self.app.task(name="where", queue="a")(lambda: current().queue)
         self.app.configure("b")
-        self.assertEqual(self.gathered("ab", "ba", lambda name: where.using(queue=name).bind()),
-                         "ba")
+        self.assertEqual(
+            self.gathered("ab", "ba", lambda name: where.using(queue=name).bind()), "ba"
+        )
 
     def test_a_new_call_that_moves_an_old_one_is_an_error(self):
         for later in ("xabc", "bcx", "bax"):
@@ -51,8 +53,11 @@ class PitfallsTest(AppCase):
             return Decimal(cents) / 100
 
         def body():
-            jobs = [step("one", price.enqueue, 1), step("two", lambda: price.enqueue(2)),
-                    *step("many", self.app.enqueue, [price.bind(3)])]
+            jobs = [
+                step("one", price.enqueue, 1),
+                step("two", lambda: price.enqueue(2)),
+                *step("many", self.app.enqueue, [price.bind(3)]),
+            ]
             foreign = step("other app", other.using(delay="1h").enqueue)
             sleep("nap", 5)
             return repr([sum(job.result(0) for job in jobs), foreign.queue, foreign.cancel()])
@@ -77,10 +82,14 @@ class PitfallsTest(AppCase):
         self.assertEqual(job.state(), "done")
 
     def test_a_redrive_to_another_queue_warns_only_of_stored_steps(self):
-        for body, to, warns in ((int, "shop/slow", False), (lambda: step("a", int), "shop", False),
-                                (lambda: step("a", int), "shop/slow", True)):
-            self.start(lambda body=body: [body(), sleep("bad", "soon")] if body is not int
-                       else object())
+        for body, to, warns in (
+            (int, "shop/slow", False),
+            (lambda: step("a", int), "shop", False),
+            (lambda: step("a", int), "shop/slow", True),
+        ):
+            self.start(
+                lambda body=body: [body(), sleep("bad", "soon")] if body is not int else object()
+            )
             self.cluster.run(raises=False)
             with (self.assertLogs if warns else self.assertNoLogs)("raftnet") as logs:
                 self.assertEqual(self.client.queue("shop.dead").redrive(to), 1)
@@ -104,8 +113,10 @@ class PitfallsTest(AppCase):
 
     def test_a_thread_of_a_task_gets_advice_that_works(self):
         def body():
-            return [str(thread.submit(current).exception()),
-                    thread.submit(contextvars.copy_context().run, step, "a", int).result()]
+            return [
+                str(thread.submit(current).exception()),
+                thread.submit(contextvars.copy_context().run, step, "a", int).result(),
+            ]
 
         thread, job = self.enterContext(ThreadPoolExecutor(1)), self.start(body)
         self.cluster.run()

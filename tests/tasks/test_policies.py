@@ -27,6 +27,7 @@ from tests.workers.test_cancelling import needs_signals
 class Retries(AppCase):
     def times(self, error, **options):
         """Return the times of the attempts of a task that always fails."""
+
         def fail():
             found.append(self.cluster.now())
             raise error
@@ -44,16 +45,25 @@ class Retries(AppCase):
         self.assertEqual(delays[3:], [360, 360])
 
     def test_which_exceptions_are_retried(self):
-        for error, count in ((KeyError(), 1), (ConnectionError(), 3), (Retry(), 3),
-                             (asyncio.CancelledError(), 1),
-                             (ExceptionGroup("", [KeyError(), OSError()]), 3)):
+        for error, count in (
+            (KeyError(), 1),
+            (ConnectionError(), 3),
+            (Retry(), 3),
+            (asyncio.CancelledError(), 1),
+            (ExceptionGroup("", [KeyError(), OSError()]), 3),
+        ):
             self.assertEqual(len(self.times(error, attempts=3, retry_on=(OSError,))), count, error)
 
     def test_defaults_apply_unless_a_task_sets_the_option(self):
         self.app = App("shop", defaults={"attempts": 1, "keep": 0, "queue": "shop/all"})
         self.cluster = self.enterContext(self.app.testing())
-        self.assertEqual([len(self.times(OSError(), **options)) for options in (
-            {}, {"attempts": 2}, {"attempts": None, "retries": 2})], [1, 2, 3])
+        self.assertEqual(
+            [
+                len(self.times(OSError(), **options))
+                for options in ({}, {"attempts": 2}, {"attempts": None, "retries": 2})
+            ],
+            [1, 2, 3],
+        )
         self.assertEqual(self.app.client.queue("shop/all.dead").size().messages, 3)
         self.assertEqual(list(self.app.client.kv), [])
 
@@ -65,33 +75,46 @@ class Retries(AppCase):
 
     def test_a_pool_warns_of_retries_that_another_option_cancels(self):
         for defaults, options, text in (
-                ({"attempts": 1}, {"retries": 3}, "mail: attempts=1 .*retries=3: .*attempts=4"),
-                ({}, {"attempts": 2, "retries": 2}, "task mail: attempts=2 .*retries=2"),
-                ({"attempts": 1, "retries": 3}, {}, "defaults: attempts=1 .*retries=3"),
-                ({"attempts": 1}, {"retry_on": OSError}, "task mail: retry_on .*attempts=1"),
-                ({"retries": 0}, {"retry_on": OSError}, "task mail: retry_on .*retries=0")):
+            ({"attempts": 1}, {"retries": 3}, "mail: attempts=1 .*retries=3: .*attempts=4"),
+            ({}, {"attempts": 2, "retries": 2}, "task mail: attempts=2 .*retries=2"),
+            ({"attempts": 1, "retries": 3}, {}, "defaults: attempts=1 .*retries=3"),
+            ({"attempts": 1}, {"retry_on": OSError}, "task mail: retry_on .*attempts=1"),
+            ({"retries": 0}, {"retry_on": OSError}, "task mail: retry_on .*retries=0"),
+        ):
             with self.subTest(text), self.assertLogs("raftnet") as logs:
                 self.deploy(defaults, options)
                 self.assertEqual(len(logs.output), 1)
                 self.assertRegex(logs.output[0], text)
 
     def test_a_task_may_cancel_a_default_without_a_warning(self):
-        for defaults, options in (({"retries": 3}, {"attempts": 1}),
-                                  ({"retry_on": OSError}, {"retries": 0}),
-                                  ({"retries": 0}, {"retries": 3, "retry_on": OSError}),
-                                  ({"attempts": 1}, {"retries": 3, "attempts": 4}),
-                                  ({"attempts": 1}, {"retries": 3, "attempts": None}),
-                                  ({"attempts": 1}, {"retries": 0})):
+        for defaults, options in (
+            ({"retries": 3}, {"attempts": 1}),
+            ({"retry_on": OSError}, {"retries": 0}),
+            ({"retries": 0}, {"retries": 3, "retry_on": OSError}),
+            ({"attempts": 1}, {"retries": 3, "attempts": 4}),
+            ({"attempts": 1}, {"retries": 3, "attempts": None}),
+            ({"attempts": 1}, {"retries": 0}),
+        ):
             with self.subTest(options=options), self.assertNoLogs("raftnet"):
                 self.deploy(defaults, options)
 
     def test_invalid_options_are_named(self):
-        for name, value in (("attempts", 0), ("attempts", True), ("retry_on", OSError()),
-                            ("retry_on", [int]), ("backoff", "31d"), ("backoff", True),
-                            ("backoff_max", -1), ("soft_limit", 0), ("soft_limit", math.nan),
-                            ("delay", 1)):
-            for declare in (lambda each: App(defaults=each),
-                            lambda each: self.app.task(**each)(print)):
+        for name, value in (
+            ("attempts", 0),
+            ("attempts", True),
+            ("retry_on", OSError()),
+            ("retry_on", [int]),
+            ("backoff", "31d"),
+            ("backoff", True),
+            ("backoff_max", -1),
+            ("soft_limit", 0),
+            ("soft_limit", math.nan),
+            ("delay", 1),
+        ):
+            for declare in (
+                lambda each: App(defaults=each),
+                lambda each: self.app.task(**each)(print),
+            ):
                 with self.subTest(name), self.assertRaisesRegex((TypeError, MalformedError), name):
                     declare({name: value})
         self.assertRaisesRegex(TypeError, "unknown option name", App, defaults={"name": "x"})
@@ -205,12 +228,14 @@ class Reports(AppCase):
 
     def test_a_wrong_value_only_warns(self):
         report("outside a job")
-        job = self.start(lambda: [report(each) for each in (
-            "x" * 1022, "y" * 1023, math.nan, object())])
+        job = self.start(
+            lambda: [report(each) for each in ("x" * 1022, "y" * 1023, math.nan, object())]
+        )
         with self.assertLogs("raftnet") as logs:
             self.cluster.run()
-        self.assertEqual((job.state(), job.progress().value, len(logs.output)),
-                         ("done", "x" * 1022, 1))
+        self.assertEqual(
+            (job.state(), job.progress().value, len(logs.output)), ("done", "x" * 1022, 1)
+        )
 
     def test_a_late_write_does_not_replace_that_of_a_later_run(self):
         job = self.start(lambda: report(2))

@@ -28,7 +28,7 @@ class CellTest(unittest.TestCase):
         self.enterContext(mock.patch("sys.dont_write_bytecode", True))
 
     def run_cell(self, text):
-        exec(compile(text, "<cell>", "exec"), self.variables)      # noqa: S102  # as IPython does
+        exec(compile(text, "<cell>", "exec"), self.variables)  # noqa: S102  # as IPython does
 
     def write_module(self, name, text):
         (self.folder / f"{name}.py").write_text(text)
@@ -96,8 +96,10 @@ class CellTest(unittest.TestCase):
         self.assertEqual(self.result_of(module.total), 5)
         self.assertEqual(self.schedules(), [("notes", "task:total", "every 2s")])
 
-        for noun, text in (("tasks", WRONG),
-                           ("schedules", "from notes_one import total\n" + SCHEDULE.format(3))):
+        for noun, text in (
+            ("tasks", WRONG),
+            ("schedules", "from notes_one import total\n" + SCHEDULE.format(3)),
+        ):
             self.write_module("notes_two", header + text)
             with self.assertRaisesRegex(MalformedError, f"^two {noun} are named"):
                 self.run_cell("import notes_two")
@@ -105,15 +107,24 @@ class CellTest(unittest.TestCase):
 
 class ProgramTest(unittest.TestCase):
     def test_only_the_prompt_of_a_real_python_replaces_a_task(self):
-        program = (f"from raftnet import App\napp = App()\n{WRONG}{RIGHT}"
-                   "with app.testing(eager=True):\n    print(total.enqueue(3, 2).result())\n\n")
+        program = (
+            f"from raftnet import App\napp = App()\n{WRONG}{RIGHT}"
+            "with app.testing(eager=True):\n    print(total.enqueue(3, 2).result())\n\n"
+        )
         folder = Path(self.enterContext(tempfile.TemporaryDirectory()))
         (folder / "script.py").write_text(program)
 
         def run(*arguments):
-            return subprocess.run([sys.executable, *arguments], input=program, capture_output=True,
-                                  text=True, cwd=folder, timeout=120, check=False,
-                                  env=os.environ | {"PYTHONPATH": ROOT})
+            return subprocess.run(
+                [sys.executable, *arguments],
+                input=program,
+                capture_output=True,
+                text=True,
+                cwd=folder,
+                timeout=120,
+                check=False,
+                env=os.environ | {"PYTHONPATH": ROOT},
+            )
 
         self.assertEqual(run("-i").stdout, "5\n")
         for arguments in ["script.py"], ["-m", "script"], ["-c", program]:

@@ -63,8 +63,12 @@ class SkipMissedTest(AppCase):
     def schedule(self, function, skip_missed=True, **options):
         patch = mock.patch.object(skipmissed, "stored_schedule")
         self.stored = self.enterContext(patch).return_value
-        self.app.set_schedule("a", self.app.task(function, name="tick", **options).bind(), every=1,
-                              skip_missed=skip_missed)
+        self.app.set_schedule(
+            "a",
+            self.app.task(function, name="tick", **options).bind(),
+            every=1,
+            skip_missed=skip_missed,
+        )
 
     def tick(self, *times):
         for self.stored.last_s in times:

@@ -43,7 +43,7 @@ def promise() -> Awaitable[UUID]:
 def defined(source: str) -> dict[str, Any]:
     """Run the source as a module without this one's __future__ import."""
     names = {"UUID": UUID, "__name__": __name__}
-    exec(compile(source, "<test>", "exec", dont_inherit=True), names)   # noqa: S102
+    exec(compile(source, "<test>", "exec", dont_inherit=True), names)  # noqa: S102
     return names
 
 
@@ -53,9 +53,12 @@ class SignatureTest(unittest.TestCase):
         for function in (mail, functools.singledispatch(mail)):
             signature = Signature(function, "mail")
             for call, data in (
-                    (([ID, Decimal(2), date.min], {"to": b"a", "share": [1]}),
-                     ([str(ID), "2", "0001-01-01"], {"to": "YQ==", "share": [1]})),
-                    (([ID], {"price": Decimal(2)}), ([str(ID)], {"price": "2"}))):
+                (
+                    ([ID, Decimal(2), date.min], {"to": b"a", "share": [1]}),
+                    ([str(ID), "2", "0001-01-01"], {"to": "YQ==", "share": [1]}),
+                ),
+                (([ID], {"price": Decimal(2)}), ([str(ID)], {"price": "2"})),
+            ):
                 self.assertEqual(signature.encode_arguments(*call), data)
                 self.assertEqual(signature.decode_arguments(*data), call)
             self.assertEqual(signature.encode_result(date.min), "0001-01-01")
@@ -65,9 +68,10 @@ class SignatureTest(unittest.TestCase):
         signature = Signature(mail, "send")
         for convert in (signature.encode_arguments, signature.decode_arguments):
             for args, kwargs, text in (
-                    ([1, 2], {}, "the argument 'to' of send: 1 is not"),
-                    ([1], {}, r"the arguments do not fit send\(to, .*missing.*'price'"),
-                    ([1, 2], {"price": 3}, "the arguments do not fit .*multiple values")):
+                ([1, 2], {}, "the argument 'to' of send: 1 is not"),
+                ([1], {}, r"the arguments do not fit send\(to, .*missing.*'price'"),
+                ([1, 2], {"price": 3}, "the arguments do not fit .*multiple values"),
+            ):
                 with self.assertRaisesRegex(TypeError, f"^{text}"):
                     convert(args, kwargs)
         with self.assertRaisesRegex(TypeError, "^the result of send: 1 is not of type date"):
@@ -84,9 +88,11 @@ class SignatureTest(unittest.TestCase):
 
     @unittest.skipIf(sys.version_info < (3, 14), "needs deferred annotations")
     def test_deferred_annotations(self):
-        names = defined("import dataclasses\n@dataclasses.dataclass\n"
-                        "class Node:\n    id: UUID\n    next: Node | None\n    more: Missing = 1\n"
-                        "def f(a: Node, b: list[Missing]) -> UUID: ...")
+        names = defined(
+            "import dataclasses\n@dataclasses.dataclass\n"
+            "class Node:\n    id: UUID\n    next: Node | None\n    more: Missing = 1\n"
+            "def f(a: Node, b: list[Missing]) -> UUID: ..."
+        )
         signature, node = Signature(names["f"], "f"), names["Node"]
         call = ([node(ID, node(ID, None)), [1]], {})
         self.assertEqual(signature.decode_arguments(*signature.encode_arguments(*call)), call)
@@ -95,8 +101,19 @@ class SignatureTest(unittest.TestCase):
     def test_the_result_of_any_callable(self):
         wrapper = functools.update_wrapper(Shop(), mail)
         for function, expected in (
-                (lambda: 1, Any), (time.time, Any), (len, Any), (uuid4, Any), (Decimal, Decimal),
-                (mail, date), (functools.partial(mail, ID), date), (functools.partial(UUID), UUID),
-                (functools.cache(functools.partial(mail)), date), (wrapper, date), (Shop(), UUID),
-                (Shop().price, Decimal), (Shop.open, Shop), (promise, UUID)):
+            (lambda: 1, Any),
+            (time.time, Any),
+            (len, Any),
+            (uuid4, Any),
+            (Decimal, Decimal),
+            (mail, date),
+            (functools.partial(mail, ID), date),
+            (functools.partial(UUID), UUID),
+            (functools.cache(functools.partial(mail)), date),
+            (wrapper, date),
+            (Shop(), UUID),
+            (Shop().price, Decimal),
+            (Shop.open, Shop),
+            (promise, UUID),
+        ):
             self.assertIs(result_annotation(function), expected, function)

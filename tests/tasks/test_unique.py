@@ -22,8 +22,11 @@ class UniqueTest(AppCase):
 
     def test_a_job_that_has_started_or_gone_is_not_reused(self):
         queue, task = self.client.queue("shop"), self.note.using(unique="a")
-        for change in (lambda job: queue.lease(60), lambda job: queue.lease(60)[0].nack(),
-                       lambda job: job.cancel()):
+        for change in (
+            lambda job: queue.lease(60),
+            lambda job: queue.lease(60)[0].nack(),
+            lambda job: job.cancel(),
+        ):
             change(first := task.enqueue())
             self.assertNotEqual(task.enqueue(), first)
             queue.purge(leased=True)
@@ -56,6 +59,7 @@ class UniqueTest(AppCase):
     def test_a_producer_is_overtaken_or_dies_before_each_of_its_writes(self):
         task, execute = self.note.using(unique="a"), self.client.execute
         for at, dies in itertools.product(range(2), (False, True)):
+
             def interrupted(*args, at=at, dies=dies, **kwargs):
                 if patched.call_count == at + 1:
                     if dies:
@@ -77,8 +81,12 @@ class UniqueTest(AppCase):
 
     def test_refusals(self):
         call = (task := self.note.using(unique="a")).bind()
-        for wrong in (lambda: self.app.enqueue([call]), lambda: self.app.schedule(call, every=1),
-                      lambda: task.using(dedup="b"), lambda: task.using(unique=True)):
+        for wrong in (
+            lambda: self.app.enqueue([call]),
+            lambda: self.app.schedule(call, every=1),
+            lambda: task.using(dedup="b"),
+            lambda: task.using(unique=True),
+        ):
             self.assertRaisesRegex(TypeError, "unique", wrong)
         for function in (lambda: then(call), lambda: gather("all", [call])):
             self.start(function)

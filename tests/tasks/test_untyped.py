@@ -38,12 +38,32 @@ PRICE = Decimal("19.90")
 ORDER = {"id": ID, "lines": [{"price": PRICE, "zip": "10115"}]}
 PRICE_TAG = {"raftnet_type": "Decimal", "value": "19.90"}
 UNCHANGED = [
-    None, True, 10 ** 30, 0.1, "é", str(ID), ID, PRICE, Decimal("NaN"), b"text", b"\xff", ORDER,
-    datetime(2030, 1, 31, 7, 30, 0, 5, UTC), datetime.fromisoformat("2030-01-31T00:00"),
-    date(2030, 1, 31), time(7, 30), timedelta(days=-1, microseconds=1), Path("a/b"),
-    math.nan, -math.inf, "caf\udce9 \\n é", [ID] * 200,
-    PRICE_TAG, {"raftnet_type": "dict", "value": {"raftnet_type": ID}},
-    {"value": 1, "raftnet_notes": "tagged"}]
+    None,
+    True,
+    10**30,
+    0.1,
+    "é",
+    str(ID),
+    ID,
+    PRICE,
+    Decimal("NaN"),
+    b"text",
+    b"\xff",
+    ORDER,
+    datetime(2030, 1, 31, 7, 30, 0, 5, UTC),
+    datetime.fromisoformat("2030-01-31T00:00"),
+    date(2030, 1, 31),
+    time(7, 30),
+    timedelta(days=-1, microseconds=1),
+    Path("a/b"),
+    math.nan,
+    -math.inf,
+    "caf\udce9 \\n é",
+    [ID] * 200,
+    PRICE_TAG,
+    {"raftnet_type": "dict", "value": {"raftnet_type": ID}},
+    {"value": 1, "raftnet_notes": "tagged"},
+]
 
 
 @dataclass
@@ -99,14 +119,15 @@ class ValueTest(UntypedCase):
             pass
 
         for value, expected in (
-                ((1, (ID,)), [1, [ID]]),
-                (collections.namedtuple("Point", "x y")(1, 2), [1, 2]),
-                ({1: ID, None: 2, False: 3, 1.5: 4}, {"1": ID, "null": 2, "false": 3, "1.5": 4}),
-                (collections.OrderedDict(id=ID), {"id": ID}),
-                (enum.IntEnum("Size", "SMALL").SMALL, 1),
-                ({enum.StrEnum("Colour", "RED").RED: 1}, {"red": 1}),
-                (Moment(2030, 1, 31, tzinfo=UTC), datetime(2030, 1, 31, tzinfo=UTC)),
-                ([Money()], [{"amount": PRICE}])):
+            ((1, (ID,)), [1, [ID]]),
+            (collections.namedtuple("Point", "x y")(1, 2), [1, 2]),
+            ({1: ID, None: 2, False: 3, 1.5: 4}, {"1": ID, "null": 2, "false": 3, "1.5": 4}),
+            (collections.OrderedDict(id=ID), {"id": ID}),
+            (enum.IntEnum("Size", "SMALL").SMALL, 1),
+            ({enum.StrEnum("Colour", "RED").RED: 1}, {"red": 1}),
+            (Moment(2030, 1, 31, tzinfo=UTC), datetime(2030, 1, 31, tzinfo=UTC)),
+            ([Money()], [{"amount": PRICE}]),
+        ):
             with self.subTest(value=value):
                 self.assert_arrives_as(value, expected)
 
@@ -126,12 +147,14 @@ class ValueTest(UntypedCase):
 
         cycle = []
         cycle.append(cycle)
-        for value, text in (({"tags": [{1}]}, r"\{1\} at \['tags'\]\[0\] cannot be sent"),
-                            (Payment(ID, PRICE), "cannot be sent with typed=False"),
-                            ({ID: 1}, "cannot be a key"),
-                            ({1: 1, "1": 2}, "two keys that are equal"),
-                            (cycle, "in a cycle"),
-                            (Broken(), "OSError: closed")):
+        for value, text in (
+            ({"tags": [{1}]}, r"\{1\} at \['tags'\]\[0\] cannot be sent"),
+            (Payment(ID, PRICE), "cannot be sent with typed=False"),
+            ({ID: 1}, "cannot be a key"),
+            ({1: 1, "1": 2}, "two keys that are equal"),
+            (cycle, "in a cycle"),
+            (Broken(), "OSError: closed"),
+        ):
             with self.subTest(text):
                 with self.assertRaisesRegex(TypeError, f"^argument 1 of echo: .*{text}") as caught:
                     self.echo.enqueue(value)
@@ -154,6 +177,7 @@ class ValueTest(UntypedCase):
             @functools.wraps(function)
             def call(fields):
                 return function("database", Payment(**fields))
+
             return call
 
         @self.app.task
@@ -167,7 +191,7 @@ class ValueTest(UntypedCase):
 
     def test_a_pool_does_not_warn_of_unresolved_annotations(self):
         @self.app.task
-        def mail(user: "Unknown"):      # noqa: F821
+        def mail(user: "Unknown"):  # noqa: F821
             pass
 
         with self.assertNoLogs("raftnet"):
@@ -202,8 +226,11 @@ class FeatureTest(UntypedCase):
         @self.app.task
         async def flow():
             report(ORDER)
-            return [await astep("load", load), await areceive("go"),
-                    await agather("children", [self.echo.bind(ORDER)])]
+            return [
+                await astep("load", load),
+                await areceive("go"),
+                await agather("children", [self.echo.bind(ORDER)]),
+            ]
 
         job = flow.enqueue()
         self.cluster.run()
@@ -299,10 +326,16 @@ class MessageTest(UntypedCase):
     def test_the_stored_format(self):
         self.echo.enqueue([1, "a"])
         self.echo.enqueue(PRICE)
-        self.assertEqual(self.bodies(), [
-            b'{"task": "echo", "args": [[1, "a"]]}',
-            (b'{"task": "echo", "args": [{"raftnet_type": "Decimal", "value": "19.90"}], '
-             b'"raftnet_notes": "tagged"}')])
+        self.assertEqual(
+            self.bodies(),
+            [
+                b'{"task": "echo", "args": [[1, "a"]]}',
+                (
+                    b'{"task": "echo", "args": [{"raftnet_type": "Decimal", "value": "19.90"}], '
+                    b'"raftnet_notes": "tagged"}'
+                ),
+            ],
+        )
 
     def test_another_program_enqueues_by_name(self):
         self.queue.submit(b'{"task": "echo", "args": [["19.90", 19.90]]}')
@@ -312,11 +345,13 @@ class MessageTest(UntypedCase):
         self.assertEqual(job.result(), PRICE_TAG)
 
     def test_a_job_with_an_invalid_tag_does_not_start(self):
-        for name, content, text in (("os.system", "ls", "not a raftnet_type"),
-                                    (["UUID"], "7", "not a raftnet_type"),
-                                    ("UUID", 7, "not the JSON of a UUID"),
-                                    ("Decimal", "much", "not a valid Decimal"),
-                                    ("TaskJob", {}, "not a valid TaskJob")):
+        for name, content, text in (
+            ("os.system", "ls", "not a raftnet_type"),
+            (["UUID"], "7", "not a raftnet_type"),
+            ("UUID", 7, "not the JSON of a UUID"),
+            ("Decimal", "much", "not a valid Decimal"),
+            ("TaskJob", {}, "not a valid TaskJob"),
+        ):
             with self.subTest(name=name):
                 tag = {"raftnet_type": name, "value": content}
                 job = self.queue.submit(json={"task": "echo", "args": [tag]})

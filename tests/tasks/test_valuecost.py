@@ -22,9 +22,11 @@ def tree(depth, items):
     return Tree(items if depth <= 2 else [tree(depth - 2, items)])
 
 
-SHAPES = {"plain JSON": lambda depth, size: (nested(depth, [1] * 10 * size), Any),
-          "unions": lambda depth, size: (tree(depth, [[n] for n in range(size)]), Tree),
-          "subclasses": lambda depth, size: (tree(depth, [[True] for _ in range(size)]), Tree)}
+SHAPES = {
+    "plain JSON": lambda depth, size: (nested(depth, [1] * 10 * size), Any),
+    "unions": lambda depth, size: (tree(depth, [[n] for n in range(size)]), Tree),
+    "subclasses": lambda depth, size: (tree(depth, [[True] for _ in range(size)]), Tree),
+}
 
 
 def cpu_s(case):
@@ -42,23 +44,30 @@ class CostTest(unittest.TestCase):
             return sum(each.callcount for each in profile.getstats())
 
         for name, make in SHAPES.items():
-            travelled(*make(8, 1))      # builds the converters
-            self.assertLess(calls(96, 400) - calls(96, 200), 1.1 * (calls(8, 400) - calls(8, 200)),
-                            name)
+            travelled(*make(8, 1))  # builds the converters
+            self.assertLess(
+                calls(96, 400) - calls(96, 200), 1.1 * (calls(8, 400) - calls(8, 200)), name
+            )
 
     @timelimits.only_measured
     def test_ten_times_the_size_or_depth(self):
         for name, make in SHAPES.items():
             small = make(9, 1500)
             for what, large, limit in (("size", make(9, 15_000), 12), ("depth", make(90, 1500), 2)):
-                ratio = statistics.median(cpu_s(large) / statistics.mean(map(cpu_s, [small] * 5))
-                                          for _ in range(9))
-                timelimits.at_most(f"CPU time for {name} of ten times the {what}", ratio, limit,
-                                   "times")
+                ratio = statistics.median(
+                    cpu_s(large) / statistics.mean(map(cpu_s, [small] * 5)) for _ in range(9)
+                )
+                timelimits.at_most(
+                    f"CPU time for {name} of ten times the {what}", ratio, limit, "times"
+                )
 
     @timelimits.only_measured
     def test_no_single_depth_is_slow(self):
         for name, make in SHAPES.items():
             times = [min(cpu_s(make(depth, 500)) for _ in range(2)) for depth in range(2, 99)]
-            timelimits.at_most(f"CPU time for {name} at the slowest depth",
-                               max(times) / statistics.median(times), 5, "times the median")
+            timelimits.at_most(
+                f"CPU time for {name} at the slowest depth",
+                max(times) / statistics.median(times),
+                5,
+                "times the median",
+            )

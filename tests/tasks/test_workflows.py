@@ -20,7 +20,7 @@ from tests.tasks import workflows as tasks
 from tests.tasks.workflows import app
 from tools.processes import wait_until
 
-WAIT_S = 120.0          # only a guard against hanging
+WAIT_S = 120.0  # only a guard against hanging
 
 
 class Workflows:
@@ -44,23 +44,32 @@ class Workflows:
 
     def events(self):
         """Return the events, once no job is left."""
+
         def is_idle():
-            return not any(self.client.queue(name).inspect(1, state="all")[1].counts
-                           for name in app.queues)
+            return not any(
+                self.client.queue(name).inspect(1, state="all")[1].counts for name in app.queues
+            )
 
         self.until(is_idle)
         return [message.text for message in self.client.queue(self.log).dequeue_many(1000)]
 
     def new_keys(self):
         """Return the kinds of the new keys, except a pool's tracebacks and figures."""
-        return sorted(key.split("/")[-2] for key in set(self.client.kv) - self.keys
-                      if "/tracebacks/" not in key and "/raftnet.pools/" not in key)
+        return sorted(
+            key.split("/")[-2]
+            for key in set(self.client.kv) - self.keys
+            if "/tracebacks/" not in key and "/raftnet.pools/" not in key
+        )
 
     def sleeper(self):
         """Return the message of the job that sleeps for an hour."""
-        return self.until(lambda: [
-            each for each in self.client.queue("shop").inspect(state="delayed")[1]
-            if b'"sleeping"' in each.message and self.client.kv_get(f"shop/steps/{each.id}")])[0]
+        return self.until(
+            lambda: [
+                each
+                for each in self.client.queue("shop").inspect(state="delayed")[1]
+                if b'"sleeping"' in each.message and self.client.kv_get(f"shop/steps/{each.id}")
+            ]
+        )[0]
 
     def test_arguments_and_results_keep_their_types(self):
         id = uuid4()
@@ -80,8 +89,10 @@ class Workflows:
         self.assertEqual(asyncio.run(results()), [("done", 2.5), ("done", Decimal(16))])
 
     def test_the_last_retry_makes_a_dead_letter_that_names_the_users_line(self):
-        self.assertRegex(self.failure(tasks.failing.enqueue(self.log)),
-                         r"^KeyError: 'to' \(\S*tasks/workflows.py:\d+\)$")
+        self.assertRegex(
+            self.failure(tasks.failing.enqueue(self.log)),
+            r"^KeyError: 'to' \(\S*tasks/workflows.py:\d+\)$",
+        )
         self.assertEqual(self.events(), ["attempt 1", "attempt 2", "attempt 3"])
         (dead,) = self.client.queue("shop.dead").inspect()[1]
         self.assertEqual(len({event.text for event in dead.history}), 1)
@@ -92,11 +103,13 @@ class Workflows:
 
     def test_a_message_that_no_worker_can_run_is_retried_with_the_reason(self):
         for body, reason, backoffs_ms in (
-                ('{"task": "gone"}', "^LookupError: this worker has no task 'gone'$", 50),
-                ('{"task": "failing", "args": [1, 2]}', "^TypeError: .*failing", 50),
-                ('{"task": "bill", "args": ["no uuid", []]}', "^TypeError: .*'id'", 50),
-                ('{"task": "square", "args": 5}', "not a task", 0),
-                ("[" * 100_000, "not a task", 0), (b"\xff", "not a task", 0)):
+            ('{"task": "gone"}', "^LookupError: this worker has no task 'gone'$", 50),
+            ('{"task": "failing", "args": [1, 2]}', "^TypeError: .*failing", 50),
+            ('{"task": "bill", "args": ["no uuid", []]}', "^TypeError: .*'id'", 50),
+            ('{"task": "square", "args": 5}', "not a task", 0),
+            ("[" * 100_000, "not a task", 0),
+            (b"\xff", "not a task", 0),
+        ):
             with self.subTest(body[:50]):
                 self.assertRegex(self.failure(self.client.queue("shop").submit(body)), reason)
                 dead = self.client.queue("shop.dead").inspect()[1][-1]
@@ -130,14 +143,16 @@ class Workflows:
         self.assertEqual(self.events(), ["finally", "behind"])
 
     def test_a_failed_job_has_no_follow_up(self):
-        self.assertEqual(self.failure(tasks.follows_up_and_fails.enqueue(self.log)),
-                         "changed my mind")
+        self.assertEqual(
+            self.failure(tasks.follows_up_and_fails.enqueue(self.log)), "changed my mind"
+        )
         self.assertEqual(self.events(), [])
 
     def test_nested_and_parallel_waits(self):
         job = tasks.nested.enqueue(self.log, [[1, 2], [], [3]])
-        self.assertEqual(self.result(job), repr(([[Decimal(1), Decimal(4)], [], [Decimal(9)]],
-                                                 [0.5, 1.5])))
+        self.assertEqual(
+            self.result(job), repr(([[Decimal(1), Decimal(4)], [], [Decimal(9)]], [0.5, 1.5]))
+        )
         self.assertEqual(self.events(), ["step", "follow-up"])
         self.assertEqual(self.new_keys(), ["jobs", "jobs"])
 
@@ -173,15 +188,21 @@ class Workflows:
         self.assertIsNone(self.result(unpaid))
         self.until(lambda: "waiting" in paid.progress().text)
         bill = tasks.Bill(uuid4(), Decimal("1.10"))
-        self.assertEqual([asyncio.run(paid.asend("unread")), paid.send("paid", bill),
-                          paid.send("paid", bill), unpaid.send("paid", bill)],
-                         [True, True, False, False])
+        self.assertEqual(
+            [
+                asyncio.run(paid.asend("unread")),
+                paid.send("paid", bill),
+                paid.send("paid", bill),
+                unpaid.send("paid", bill),
+            ],
+            [True, True, False, False],
+        )
         self.assertEqual((self.result(paid), self.new_keys()), (bill, ["jobs", "jobs"]))
 
     def test_a_job_that_returns_from_its_first_line_leaves_no_key(self):
         job = tasks.returns_early.enqueue(self.log)
         self.until(lambda: "waiting" in job.progress().text)
-        self.assertGreater(len(self.new_keys()), 3)     # with parts
+        self.assertGreater(len(self.new_keys()), 3)  # with parts
         self.client.kv[f"{self.log}/on"] = ""
         self.assertTrue(job.send("wake"))
         self.assertEqual(self.result(job), "early")
@@ -223,9 +244,12 @@ class InMemoryTest(Workflows, unittest.TestCase):
 @contextlib.contextmanager
 def serve(servers, **options):
     """Connect the app and run a quiet pool. Yields the client."""
-    with (Client(servers, WAIT_S) as client, mock.patch.object(app, "_given"),
-          mock.patch.object(logging.getLogger("raftnet"), "disabled", True),
-          ThreadPoolExecutor() as threads):
+    with (
+        Client(servers, WAIT_S) as client,
+        mock.patch.object(app, "_given"),
+        mock.patch.object(logging.getLogger("raftnet"), "disabled", True),
+        ThreadPoolExecutor() as threads,
+    ):
         app.attach(client)
         pool = WorkerPool(client, app, **{"processes": 1, "setup": tasks.check_often} | options)
         ended = threads.submit(pool.run)
@@ -254,8 +278,10 @@ class RealNodeTest(OnNodes, unittest.TestCase):
         cls.enterClassContext(serve(cluster.endpoint, processes=2))
 
     def test_a_child_that_crashes_on_its_last_attempt_ends_the_wait(self):
-        self.assertRegex(self.result(tasks.watches.enqueue(self.log, "crashes")),
-                         "shop/other: the worker process exited with status 1$")
+        self.assertRegex(
+            self.result(tasks.watches.enqueue(self.log, "crashes")),
+            "shop/other: the worker process exited with status 1$",
+        )
 
 
 class PrefixedTokenTest(OnNodes, unittest.TestCase):

@@ -151,8 +151,10 @@ async def nested(log: str, rows: list[list[int]]) -> str:
 
     found, halves, _, _ = await asyncio.gather(
         agather("rows", [squares.bind(row) for row in rows]),
-        agather("halves", [halve.bind(1), halve.bind(3)]), asleep("pause", SHORT),
-        astep("announce", announce))
+        agather("halves", [halve.bind(1), halve.bind(3)]),
+        asleep("pause", SHORT),
+        astep("announce", announce),
+    )
     then(report.bind(log, "follow-up"))
     return repr((found, halves))
 
@@ -161,14 +163,19 @@ async def nested(log: str, rows: list[list[int]]) -> str:
 def parent(log: str, errors: bool = False) -> list[str]:
     step("begin", note, log, "begin")
     found = gather("all", [square.bind(2), fails_while_on.bind(log, 1)], errors=errors)
-    return [f"{each.state}: {each.reason}" if isinstance(each, JobError) else str(each)
-            for each in found]
+    return [
+        f"{each.state}: {each.reason}" if isinstance(each, JobError) else str(each)
+        for each in found
+    ]
 
 
 @app.task
 def watches(log: str, fate: str) -> str:
-    child = {"cancelled": sleeping.bind(log, 3600), "crashes": crashing.bind(),
-             "expired": sleeping.using(ttl="300ms").bind(log, 3600)}[fate]
+    child = {
+        "cancelled": sleeping.bind(log, 3600),
+        "crashes": crashing.bind(),
+        "expired": sleeping.using(ttl="300ms").bind(log, 3600),
+    }[fate]
     try:
         gather("one", [child])
     except ChildError as error:

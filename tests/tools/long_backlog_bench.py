@@ -10,7 +10,7 @@ import unittest
 from tests.support import timelimits
 from tests.tools.long_workers_bench import COMMIT, bench_against_release
 
-PEAKS_MIB = {"plain": (250, 150), "ttl": (500, 400)}    # of a node, and of its snapshot process
+PEAKS_MIB = {"plain": (250, 150), "ttl": (500, 400)}  # of a node, and of its snapshot process
 RATIOS = {"restart_s": 1.0, "drain_s": 1.6}
 DRAINED_MIB = 200
 DRAINED_RESTART_S = 1
@@ -23,13 +23,17 @@ class BacklogTest(unittest.TestCase):
             line = lines[kind]
             self.assertGreater(line["peak_snapshot_memory_mib"], 0)
             for name, limit in {
-                    "peak_memory_mib": node_mib, "peak_snapshot_memory_mib": snapshot_mib,
-                    "drained_memory_mib": DRAINED_MIB, "drained_files_mib": DRAINED_MIB,
-                    "drained_restart_s": DRAINED_RESTART_S}.items():
+                "peak_memory_mib": node_mib,
+                "peak_snapshot_memory_mib": snapshot_mib,
+                "drained_memory_mib": DRAINED_MIB,
+                "drained_files_mib": DRAINED_MIB,
+                "drained_restart_s": DRAINED_RESTART_S,
+            }.items():
                 timelimits.at_most(f"{kind}: {name}", line[name], limit)
             for name, limit in RATIOS.items():
-                timelimits.at_most(f"{kind}: {name}, relative to {COMMIT}", line["ratios"][name],
-                                   limit)
+                timelimits.at_most(
+                    f"{kind}: {name}, relative to {COMMIT}", line["ratios"][name], limit
+                )
 
 
 if __name__ == "__main__":

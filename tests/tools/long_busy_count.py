@@ -26,8 +26,13 @@ class BusyCountTest(unittest.TestCase):
             found = []
             for name in names:
                 counts, operations = countruns._run_series(cluster, SERIES[name])
-                found.append((operations, sum(each["turns"] for each in counts),
-                              sum(each["count"] for each in counts)))
+                found.append(
+                    (
+                        operations,
+                        sum(each["turns"] for each in counts),
+                        sum(each["count"] for each in counts),
+                    )
+                )
             return found
 
         with MeasuredCluster(ROOT, "calls") as cluster:
@@ -45,13 +50,19 @@ class BusyCountTest(unittest.TestCase):
             self.assertGreater(turns, 0)
             self.assertGreater(calls, operations)
             self.assertEqual(other[:2], (operations, turns))
-            timelimits.at_most(f"change in the calls of {name} beside a busy process",
-                               100 * abs(other[2] - calls) / calls, 3, "%")
+            timelimits.at_most(
+                f"change in the calls of {name} beside a busy process",
+                100 * abs(other[2] - calls) / calls,
+                3,
+                "%",
+            )
 
     def test_bytecodes_and_where_they_are(self):
         series = [SERIES["enqueue"]]
-        with mock.patch.object(countruns, "SERIES", series), mock.patch.object(
-                count, "SERIES", series):
+        with (
+            mock.patch.object(countruns, "SERIES", series),
+            mock.patch.object(count, "SERIES", series),
+        ):
             lines = count.functions(ROOT, 5).splitlines()
         title, total = lines[0].split(": ")
         self.assertEqual((title, len(lines)), ("enqueue, one client", 6))

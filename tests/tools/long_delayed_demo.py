@@ -1,6 +1,6 @@
 """demo.py with a secret over its bad network, whose delay is 1 s; `.ci/measure` calls it.
 
-    python3 -m unittest tests.tools.long_delayed_demo
+python3 -m unittest tests.tools.long_delayed_demo
 """
 
 import unittest

@@ -1,6 +1,6 @@
 """tools/experiment.py as a whole, on real processes; `.ci/measure` calls it.
 
-    python3 -m unittest tests.tools.long_experiment_run
+python3 -m unittest tests.tools.long_experiment_run
 """
 
 import contextlib
@@ -25,7 +25,7 @@ class RunTest(unittest.TestCase):
 
     def setUp(self):
         self.folder = self.enterContext(tempfile.TemporaryDirectory())
-        self.files = os.path.join(self.folder, "files")     # of all nodes
+        self.files = os.path.join(self.folder, "files")  # of all nodes
         self.out = os.path.join(self.folder, "out")
         self.log = os.path.join(self.folder, "log")
         os.mkdir(self.files)
@@ -34,9 +34,20 @@ class RunTest(unittest.TestCase):
         """The command."""
         with open(self.log, "w", encoding="utf-8") as log:
             process = subprocess.Popen(
-                [sys.executable, os.path.join(ROOT, "tools", "experiment.py"), "--quick", "--seed",
-                 "7", "--out", self.out, *words], stdout=log, stderr=log,
-                env=os.environ | {"TMPDIR": self.files})
+                [
+                    sys.executable,
+                    os.path.join(ROOT, "tools", "experiment.py"),
+                    "--quick",
+                    "--seed",
+                    "7",
+                    "--out",
+                    self.out,
+                    *words,
+                ],
+                stdout=log,
+                stderr=log,
+                env=os.environ | {"TMPDIR": self.files},
+            )
         self.addCleanup(process.wait)
         self.addCleanup(process.kill)
         return process
@@ -65,16 +76,22 @@ class RunTest(unittest.TestCase):
         self.assertEqual(len(rows), nodes)
         for row in rows:
             self.assertGreater(row["acknowledged"], 0)
-            self.assertEqual([row[name] for name in (
-                "missing", "unexpected", "different", "queue_differs")], [0, 0, 0, False])
+            self.assertEqual(
+                [row[name] for name in ("missing", "unexpected", "different", "queue_differs")],
+                [0, 0, 0, False],
+            )
 
     def test_everything(self):
         results = self.finish(self.start("--share", "0.1"), 0)
         self.check_consistency(results, 3)
         self.assertEqual(list(results["measurements"]), list(MEASUREMENTS))
         self.assertEqual({row["nodes"] for row in results["rows"]["nodes"]}, {1, 3, 4, 5, 7})
-        for name, column in (("nodes", "per_s"), ("amounts", "everywhere_ms"),
-                             ("recovery", "elected_ms"), ("recovery", "back_ms")):
+        for name, column in (
+            ("nodes", "per_s"),
+            ("amounts", "everywhere_ms"),
+            ("recovery", "elected_ms"),
+            ("recovery", "back_ms"),
+        ):
             self.assertTrue(all(row[column] > 0 for row in results["rows"][name]), name)
         self.assertIn("leader killed", [row["event"] for row in results["rows"]["events"]])
 
@@ -84,6 +101,7 @@ class RunTest(unittest.TestCase):
         def measures() -> bool:
             with open(self.log, encoding="utf-8") as log:
                 return report.TITLES["adding"] in log.read()
+
         wait_until(measures, LIMIT_S, "the second measurement begins")
         process.send_signal(signal.SIGINT)
         results = self.finish(process, 130)
@@ -96,11 +114,13 @@ class RunTest(unittest.TestCase):
                 print(f"{name} is left out: it is not installed")
                 continue
             self.setUp()
-            results = self.finish(self.start("--share", "0.1", "--peer", name, "--only",
-                                             "consistency,recovery"), 0)
+            results = self.finish(
+                self.start("--share", "0.1", "--peer", name, "--only", "consistency,recovery"), 0
+            )
             self.check_consistency(results, 6)
-            self.assertEqual({row["system"] for row in results["rows"]["recovery"]},
-                             {"raftnet", name})
+            self.assertEqual(
+                {row["system"] for row in results["rows"]["recovery"]}, {"raftnet", name}
+            )
 
 
 if __name__ == "__main__":

@@ -13,10 +13,19 @@ from tests.tools.long_workers_bench import bench_against_release, bench_lines
 
 COMMIT = "962a945"
 RATE_MIN = 0.95
-RATES = ("--clients 1 --outstanding 1", "--clients 64 --outstanding 1",
-         "--clients 64 --outstanding 1 --work enq-deq", "--work enq", "--subscribers 10",
-         "--clients 2 --outstanding 20 --batch 100", "--work deq", "--work get", "--work cas",
-         "--work execute --fill 150000", "--work job --fill 200000")
+RATES = (
+    "--clients 1 --outstanding 1",
+    "--clients 64 --outstanding 1",
+    "--clients 64 --outstanding 1 --work enq-deq",
+    "--work enq",
+    "--subscribers 10",
+    "--clients 2 --outstanding 20 --batch 100",
+    "--work deq",
+    "--work get",
+    "--work cas",
+    "--work execute --fill 150000",
+    "--work job --fill 200000",
+)
 
 
 class _Case(unittest.TestCase):
@@ -39,8 +48,9 @@ class _Case(unittest.TestCase):
 
 
 def _name(name: str, line: dict, figure: str) -> str:
-    return (f"{name}: {figure} of {line[figure]:,}, relative to {line['against'][figure]:,} in "
-            f"{COMMIT}")
+    return (
+        f"{name}: {figure} of {line[figure]:,}, relative to {line['against'][figure]:,} in {COMMIT}"
+    )
 
 
 class OperationsTest(_Case):
@@ -59,8 +69,12 @@ class OperationsTest(_Case):
     def test_fork(self):
         line = self.measure_alone("fork", runs=1)
         timelimits.at_least("fork: memory of the node", line["full_memory_mib"], 954, "MiB")
-        timelimits.at_most(f"fork: pause of the event loop ({line['longest_pause_ms']} ms between "
-                           "two answers)", line["fork_ms"], 50, "ms")
+        timelimits.at_most(
+            f"fork: pause of the event loop ({line['longest_pause_ms']} ms between two answers)",
+            line["fork_ms"],
+            50,
+            "ms",
+        )
 
 
 class BacklogTest(_Case):
@@ -68,15 +82,21 @@ class BacklogTest(_Case):
         for kind in ("plain", "ttl"):
             line = self.measure(kind, restart_cpu_s=0.4, join_cpu_s=1)
             for figure, limit in (("full_files_mib", 1.25), ("restart_written_mib", 0.05)):
-                timelimits.at_most(f"{kind}: {figure} of {line[figure]:,}, relative to the bodies",
-                                   line[figure] / line["bodies_mib"], limit)
+                timelimits.at_most(
+                    f"{kind}: {figure} of {line[figure]:,}, relative to the bodies",
+                    line[figure] / line["bodies_mib"],
+                    limit,
+                )
 
     def test_traffic(self):
         line = self.measure_alone("traffic", runs=3)
         for figure, limit in (("cpu_s", 1.15), ("written_mib", 1.4)):
             beside, alone = line[f"beside_{figure}"], line[f"alone_{figure}"]
-            timelimits.at_most(f"traffic: {figure} of {beside:,} beside a backlog, relative to "
-                               f"{alone:,} without", beside / alone, limit)
+            timelimits.at_most(
+                f"traffic: {figure} of {beside:,} beside a backlog, relative to {alone:,} without",
+                beside / alone,
+                limit,
+            )
 
     def test_replay(self):
         self.measure("replay", restart_cpu_s=0.2)

@@ -26,8 +26,11 @@ setUpModule = forks.instead_of_starts
 def run_bench(*words: str) -> tuple[int, str, str]:
     """Return the exit status, stdout and stderr of bench.py."""
     output, errors = io.StringIO(), io.StringIO()
-    with (contextlib.redirect_stdout(output), contextlib.redirect_stderr(errors),
-          mock.patch("sys.argv", ["bench.py", *words])):
+    with (
+        contextlib.redirect_stdout(output),
+        contextlib.redirect_stderr(errors),
+        mock.patch("sys.argv", ["bench.py", *words]),
+    ):
         return bench.main(), output.getvalue(), errors.getvalue()
 
 
@@ -58,21 +61,25 @@ class RunningClusterTest(unittest.TestCase):
     def test_each_source_of_a_credential(self):
         at = ["-s", self.cluster.addresses[0]]
         for words, environment, rights in (
-                (["-s", self.url], {}, "WRITE bench"),
-                ([], {"RAFTNET_URL": self.url}, "WRITE bench"),
-                (at, {"RAFTNET_SECRET_FILE": secret_file()}, "ROOT "),
-                ([*at, "--secret", secret_file()], {"RAFTNET_URL": self.url}, "ROOT ")):
-            with (self.subTest(words=len(words), environment=list(environment)),
-                  mock.patch.dict(os.environ, environment),
-                  mock.patch.object(bench, "measure", report_rights)):
+            (["-s", self.url], {}, "WRITE bench"),
+            ([], {"RAFTNET_URL": self.url}, "WRITE bench"),
+            (at, {"RAFTNET_SECRET_FILE": secret_file()}, "ROOT "),
+            ([*at, "--secret", secret_file()], {"RAFTNET_URL": self.url}, "ROOT "),
+        ):
+            with (
+                self.subTest(words=len(words), environment=list(environment)),
+                mock.patch.dict(os.environ, environment),
+                mock.patch.object(bench, "measure", report_rights),
+            ):
                 self.assertEqual(run_bench(*words), (0, json.dumps({"as": rights}) + "\n", ""))
 
     def test_a_missing_or_unfit_credential_gets_one_line(self):
         for servers, advice in (
-                (self.cluster.addresses[0], "RAFTNET_URL"),
-                (self.root.create_token("shop", prefix="shop."), "--prefix bench"),
-                (self.root.create_token("reader", role="read"), "--prefix bench"),
-                (self.url[:-1], "copy the whole URL")):
+            (self.cluster.addresses[0], "RAFTNET_URL"),
+            (self.root.create_token("shop", prefix="shop."), "--prefix bench"),
+            (self.root.create_token("reader", role="read"), "--prefix bench"),
+            (self.url[:-1], "copy the whole URL"),
+        ):
             with self.subTest(advice):
                 status, output, errors = run_bench("-s", servers)
                 self.assertEqual((status, output, errors.count("\n")), (1, "", 1))
@@ -88,31 +95,54 @@ class RunningClusterTest(unittest.TestCase):
 
 class OwnClusterTest(unittest.TestCase):
     def test_the_runs_alternate_and_ignore_the_environment(self):
-        with (mock.patch.dict(os.environ, RAFTNET_SECRET_FILE=secret_file("other")),
-              mock.patch.object(benchsecured, "LOADS", {"one": (1, 1)}),
-              mock.patch.object(benchsecured, "measure", report_rights),
-              mock.patch.object(benchsecured, "summarize", lambda rounds: rounds[0])):
+        with (
+            mock.patch.dict(os.environ, RAFTNET_SECRET_FILE=secret_file("other")),
+            mock.patch.object(benchsecured, "LOADS", {"one": (1, 1)}),
+            mock.patch.object(benchsecured, "measure", report_rights),
+            mock.patch.object(benchsecured, "summarize", lambda rounds: rounds[0]),
+        ):
             status, output, errors = run_bench("--local", "1", "--versus-plain", "--runs", "1")
         self.assertEqual((status, errors), (0, ""))
-        self.assertEqual(json.loads(output), {
-            "load": "one", "plain": {"as": "plain"}, "root": {"as": "ROOT "},
-            "token": {"as": "WRITE bench"}})
+        self.assertEqual(
+            json.loads(output),
+            {
+                "load": "one",
+                "plain": {"as": "plain"},
+                "root": {"as": "ROOT "},
+                "token": {"as": "WRITE bench"},
+            },
+        )
 
 
 class SummaryTest(unittest.TestCase):
     def summarize(self, *rates: tuple[int, int, int]) -> dict:
-        return benchsecured.summarize([
-            {kind: {"ops_per_s": rate, "p50_ms": 1, "leader_cpu_us_per_op": 1000 / max(rate, 1),
-                    "load_cpu_us_per_op": 1, "errors": 1}
-             for kind, rate in zip(("plain", "root", "token"), each, strict=True)}
-            for each in rates])
+        return benchsecured.summarize(
+            [
+                {
+                    kind: {
+                        "ops_per_s": rate,
+                        "p50_ms": 1,
+                        "leader_cpu_us_per_op": 1000 / max(rate, 1),
+                        "load_cpu_us_per_op": 1,
+                        "errors": 1,
+                    }
+                    for kind, rate in zip(("plain", "root", "token"), each, strict=True)
+                }
+                for each in rates
+            ]
+        )
 
     def test_ratios_are_taken_within_a_round(self):
         summary = self.summarize((100, 80, 50), (200, 20, 100), (1000, 900, 10))
         self.assertEqual((summary["runs"], summary["errors"]), (3, 9))
         self.assertEqual(summary["plain"]["ops_per_s"], 200)
-        self.assertEqual([(summary[kind]["rate_ratio"], summary[kind]["leader_cpu_ratio"])
-                          for kind in ("root", "token")], [(0.8, 1.25), (0.5, 2)])
+        self.assertEqual(
+            [
+                (summary[kind]["rate_ratio"], summary[kind]["leader_cpu_ratio"])
+                for kind in ("root", "token")
+            ],
+            [(0.8, 1.25), (0.5, 2)],
+        )
 
     def test_a_run_without_operations_has_no_ratio(self):
         with self.assertRaisesRegex(RaftnetError, "increase --seconds"):

@@ -17,8 +17,12 @@ setUpModule = forks.instead_of_starts
 def run(*words: str) -> tuple[int, str, str]:
     """The exit status, stdout and stderr."""
     output, errors = io.StringIO(), io.StringIO()
-    with contextlib.redirect_stdout(output), contextlib.redirect_stderr(errors), \
-            mock.patch("sys.argv", ["clientcost.py", *words]), mock.patch("signal.signal"):
+    with (
+        contextlib.redirect_stdout(output),
+        contextlib.redirect_stderr(errors),
+        mock.patch("sys.argv", ["clientcost.py", *words]),
+        mock.patch("signal.signal"),
+    ):
         try:
             status = clientcost.main()
         except SystemExit as end:
@@ -30,21 +34,27 @@ class ClientCostTest(unittest.TestCase):
     """The figures are this machine's: here it is that there are some."""
 
     def test_bad_arguments(self):
-        for words, complaint in ((["--rounds", "0"], "1 or more"), (["--nodes", "0"], "1 or more"),
-                                 (["--count", "100"], "a positive multiple of 64"),
-                                 (["--beside", "redis,etcd"],
-                                  "expected one of redis, nats, got 'etcd'")):
+        for words, complaint in (
+            (["--rounds", "0"], "1 or more"),
+            (["--nodes", "0"], "1 or more"),
+            (["--count", "100"], "a positive multiple of 64"),
+            (["--beside", "redis,etcd"], "expected one of redis, nats, got 'etcd'"),
+        ):
             with self.subTest(words):
                 status, _, errors = run(*words)
                 self.assertEqual(status, 2)
                 self.assertIn(complaint, errors.splitlines()[-1])
 
     def test_what_is_not_installed_is_left_out_by_name(self):
-        for place, why in (("importlib.util.find_spec",
-                            "the Python package nats-py is not installed"),
-                           ("shutil.which", "nats-server is not installed")):
-            with mock.patch("importlib.util.find_spec"), mock.patch(place, return_value=None), \
-                    mock.patch.object(clientcost, "measure", return_value=({}, {})) as measure:
+        for place, why in (
+            ("importlib.util.find_spec", "the Python package nats-py is not installed"),
+            ("shutil.which", "nats-server is not installed"),
+        ):
+            with (
+                mock.patch("importlib.util.find_spec"),
+                mock.patch(place, return_value=None),
+                mock.patch.object(clientcost, "measure", return_value=({}, {})) as measure,
+            ):
                 status, _, errors = run("--beside", "nats")
             self.assertEqual((status, errors), (0, f"skipping nats: {why}\n"))
             self.assertEqual(measure.call_args.args[0], ["raftnet"])

@@ -18,11 +18,21 @@ RATES = {"raftnet": [1_000, 23_456, 99_000], "etcd": [30_000, 40_000, 50_000]}
 class CompareTest(unittest.TestCase):
     def setUp(self):
         self.runs = []
-        peers = {name: peer._replace(start=lambda: contextlib.nullcontext(Cluster("", "1.2")))
-                 for name, peer in compare.PEERS.items()}
-        self.enterContext(mock.patch.multiple(
-            compare, PEERS=peers, run_load=self.run_load, build_generator=mock.DEFAULT,
-            find_program=mock.DEFAULT, describe=lambda: {"cores": "2"}, signal=mock.DEFAULT))
+        peers = {
+            name: peer._replace(start=lambda: contextlib.nullcontext(Cluster("", "1.2")))
+            for name, peer in compare.PEERS.items()
+        }
+        self.enterContext(
+            mock.patch.multiple(
+                compare,
+                PEERS=peers,
+                run_load=self.run_load,
+                build_generator=mock.DEFAULT,
+                find_program=mock.DEFAULT,
+                describe=lambda: {"cores": "2"},
+                signal=mock.DEFAULT,
+            )
+        )
 
     def run_load(self, load, peer, *_):
         per_s = RATES[peer.name][self.runs.count((load, peer.name))]
@@ -32,8 +42,11 @@ class CompareTest(unittest.TestCase):
     def main(self, *words):
         """Return the exit status, the lines of stdout, and the last line of stderr."""
         output, errors = io.StringIO(), io.StringIO()
-        with (contextlib.redirect_stdout(output), contextlib.redirect_stderr(errors),
-              mock.patch("sys.argv", ["compare.py", *words])):
+        with (
+            contextlib.redirect_stdout(output),
+            contextlib.redirect_stderr(errors),
+            mock.patch("sys.argv", ["compare.py", *words]),
+        ):
             try:
                 status = compare.main()
             except SystemExit as end:
@@ -41,15 +54,23 @@ class CompareTest(unittest.TestCase):
         return status, output.getvalue().splitlines(), errors.getvalue().splitlines()[-1]
 
     def test_the_report_has_medians_and_marks_the_best(self):
-        status, lines, _ = self.main("--systems=raftnet,etcd", "--loads=lone,clients,consumers",
-                                     "--rounds=3")
-        self.assertEqual((status, lines[:6]), (0, [
-            "| load | raftnet | etcd |",
-            "|---|---|---|",
-            "| one enqueue at a time, p50 latency | 0.43 ms | **0.25 ms** |",
-            "| one enqueue at a time, p99 latency | **2.35 ms** | 4.00 ms |",
-            "| 64 clients, one enqueue in flight each | 23,500/s | **40,000/s** |",
-            "| 32 producers and 32 consumers, acknowledged messages | **23,500/s** | - |"]))
+        status, lines, _ = self.main(
+            "--systems=raftnet,etcd", "--loads=lone,clients,consumers", "--rounds=3"
+        )
+        self.assertEqual(
+            (status, lines[:6]),
+            (
+                0,
+                [
+                    "| load | raftnet | etcd |",
+                    "|---|---|---|",
+                    "| one enqueue at a time, p50 latency | 0.43 ms | **0.25 ms** |",
+                    "| one enqueue at a time, p99 latency | **2.35 ms** | 4.00 ms |",
+                    "| 64 clients, one enqueue in flight each | 23,500/s | **40,000/s** |",
+                    "| 32 producers and 32 consumers, acknowledged messages | **23,500/s** | - |",
+                ],
+            ),
+        )
         self.assertIn("| raftnet 1.2 | an enqueue | the log, on two of three nodes |", lines)
 
     def test_the_systems_take_turns(self):
@@ -58,9 +79,12 @@ class CompareTest(unittest.TestCase):
 
     def test_nothing_runs_with_bad_arguments_or_a_missing_program(self):
         compare.find_program.side_effect = RaftnetError("etcd is not installed")
-        for words, expected, text in (("--rounds=0", 2, "above 0"), ("--loads=x", 2, "lone, "),
-                                      ("--systems=nats --loads=http", 1, "add raftnet"),
-                                      ("--systems=raftnet,etcd", 1, "not installed")):
+        for words, expected, text in (
+            ("--rounds=0", 2, "above 0"),
+            ("--loads=x", 2, "lone, "),
+            ("--systems=nats --loads=http", 1, "add raftnet"),
+            ("--systems=raftnet,etcd", 1, "not installed"),
+        ):
             status, lines, error = self.main(*words.split())
             self.assertEqual((status, lines, self.runs), (expected, [], []))
             self.assertIn(text, error)

@@ -27,8 +27,13 @@ from tools.processes import ROOT, wait_until
 
 ENDS_S = 120.0
 SERIES = {series.name: series._replace(rounds=5) for series in countruns.SERIES}
-FIGURES = {"nodes.put.turns": 7.0, "nodes.put.calls": 1116.73, "files.enqueue": 10,
-           "nodes.put.syscalls": 33.03, "client.put.socket_bytes": 0.0}
+FIGURES = {
+    "nodes.put.turns": 7.0,
+    "nodes.put.calls": 1116.73,
+    "files.enqueue": 10,
+    "nodes.put.syscalls": 33.03,
+    "client.put.socket_bytes": 0.0,
+}
 TRACE = """\
 10 poll([{fd=900, events=POLLIN}, {fd=6, events=POLLIN}], 2, 85) = 1 ([{fd=900, revents=POLLIN}])
 10 sendto(13, "early", 5, 0, NULL, 0) = 5
@@ -73,14 +78,15 @@ class ArgumentsTest(unittest.TestCase):
     @needs_proc
     def test_bad_arguments(self):
         for words, complaint in (
-                (["--pairs", "2"], "requires --compare"),
-                (["--compare", ROOT, "--pairs", "0"], "1 or more"),
-                (["--compare", os.path.join(ROOT, "tests")], "it has no node.py"),
-                (["--compare", ROOT, "--check", "x"], "not allowed with"),
-                (["--functions", "0"], "1 or more"),
-                (["--functions", "5", "--json"], "--json cannot be used with"),
-                (["--check", "x", "--json"], "--json cannot be used with"),
-                (["--write-bounds", "/nowhere/x"], "the directory of /nowhere/x does not exist")):
+            (["--pairs", "2"], "requires --compare"),
+            (["--compare", ROOT, "--pairs", "0"], "1 or more"),
+            (["--compare", os.path.join(ROOT, "tests")], "it has no node.py"),
+            (["--compare", ROOT, "--check", "x"], "not allowed with"),
+            (["--functions", "0"], "1 or more"),
+            (["--functions", "5", "--json"], "--json cannot be used with"),
+            (["--check", "x", "--json"], "--json cannot be used with"),
+            (["--write-bounds", "/nowhere/x"], "the directory of /nowhere/x does not exist"),
+        ):
             with self.subTest(words):
                 status, line = self.refuse(*words)
                 self.assertEqual(status, 2)
@@ -89,10 +95,17 @@ class ArgumentsTest(unittest.TestCase):
     def test_only_a_bounds_file_is_overwritten(self):
         with open(os.path.join(ROOT, "tools", "count-bounds.json"), encoding="utf-8") as file:
             bounds = file.read()
-        for text, is_ours in (("notes", False), ('{"port": 1}', False), (bounds, True),
-                              (bounds.replace("\n", "\n<<<<<<< HEAD\n", 1), True)):
-            with (self.subTest(text[:20]), tempfile.NamedTemporaryFile("w+") as file,
-                  mock.patch.object(count, "count", return_value=(FIGURES, ""))):
+        for text, is_ours in (
+            ("notes", False),
+            ('{"port": 1}', False),
+            (bounds, True),
+            (bounds.replace("\n", "\n<<<<<<< HEAD\n", 1), True),
+        ):
+            with (
+                self.subTest(text[:20]),
+                tempfile.NamedTemporaryFile("w+") as file,
+                mock.patch.object(count, "count", return_value=(FIGURES, "")),
+            ):
                 file.write(text)
                 file.flush()
                 with contextlib.suppress(count.RaftnetError):
@@ -102,16 +115,22 @@ class ArgumentsTest(unittest.TestCase):
 
     @needs_proc
     def test_files_that_are_no_bounds(self):
-        for text, complaint in (("{", "is not JSON"), ("{}", "contains no bounds"),
-                                ("[1]", "no bounds"), ('{"a": "b"}', "contains no bounds")):
+        for text, complaint in (
+            ("{", "is not JSON"),
+            ("{}", "contains no bounds"),
+            ("[1]", "no bounds"),
+            ('{"a": "b"}', "contains no bounds"),
+        ):
             with self.subTest(text), tempfile.NamedTemporaryFile("w") as file:
                 file.write(text)
                 file.flush()
                 status, line = self.refuse("--check", file.name)
                 self.assertEqual(status, 1)
                 self.assertIn(complaint, line)
-        self.assertEqual(self.refuse("--check", os.path.join(ROOT, "nothing")),
-                         (1, f"count.py: {ROOT}/nothing: No such file or directory"))
+        self.assertEqual(
+            self.refuse("--check", os.path.join(ROOT, "nothing")),
+            (1, f"count.py: {ROOT}/nothing: No such file or directory"),
+        )
 
 
 class BoundsTest(unittest.TestCase):
@@ -138,15 +157,25 @@ class BoundsTest(unittest.TestCase):
 
     def test_each_that_is_above(self):
         figures = FIGURES | {"nodes.put.turns": 8.0, "files.enqueue": 11}
-        self.assertEqual(self.check(figures), (1, [
-            "files.enqueue is 11, above its bound of 10.40",
-            "nodes.put.turns is 8, above its bound of 7.280"]))
+        self.assertEqual(
+            self.check(figures),
+            (
+                1,
+                [
+                    "files.enqueue is 11, above its bound of 10.40",
+                    "nodes.put.turns is 8, above its bound of 7.280",
+                ],
+            ),
+        )
 
     def test_without_strace(self):
-        figures = {name: value for name, value in FIGURES.items()
-                   if not name.endswith(countruns.TRACED)}
-        self.assertEqual(self.check(figures, "no strace"), (0, [
-            "skipped: no strace", "3 counts are within their bounds"]))
+        figures = {
+            name: value for name, value in FIGURES.items() if not name.endswith(countruns.TRACED)
+        }
+        self.assertEqual(
+            self.check(figures, "no strace"),
+            (0, ["skipped: no strace", "3 counts are within their bounds"]),
+        )
         self.assertEqual(self.check(figures)[0], 1)
 
     def test_bounds_and_figures_that_do_not_belong_together(self):
@@ -181,9 +210,13 @@ class TraceTest(unittest.TestCase):
     """strace's output, and strace itself."""
 
     def test_what_is_counted(self):
-        self.assertEqual(read_trace(TRACE), {
-            "one": {"syscalls": 4, "socket_bytes": 244, "file_bytes": 208},
-            "end": {"syscalls": 1, "file_bytes": 4}})
+        self.assertEqual(
+            read_trace(TRACE),
+            {
+                "one": {"syscalls": 4, "socket_bytes": 244, "file_bytes": 208},
+                "end": {"syscalls": 1, "file_bytes": 4},
+            },
+        )
 
     def test_room_in_a_log_is_not_counted(self):
         self.assertEqual(read_trace(LOG_TRACE), {"log": {"syscalls": 3, "file_bytes": 500}})
@@ -199,8 +232,10 @@ class TraceTest(unittest.TestCase):
             with open(refusing, "w", encoding="ascii") as file:
                 file.write("#!/bin/sh\necho 'attach: Operation not permitted' >&2\nexit 1\n")
             os.chmod(refusing, 0o755)
-            with (mock.patch("shutil.which", return_value=refusing),
-                  self.assertRaisesRegex(NoTraceError, "Operation not permitted")):
+            with (
+                mock.patch("shutil.which", return_value=refusing),
+                self.assertRaisesRegex(NoTraceError, "Operation not permitted"),
+            ):
                 Trace(os.getpid(), os.devnull)
 
 
@@ -213,7 +248,7 @@ class ClusterTest(unittest.TestCase):
         with MeasuredCluster(ROOT, "steps") as cluster:
             cluster.begin()
             with countruns._client(cluster) as pid:
-                for _ in range(8):      # where it finds the process differs
+                for _ in range(8):  # where it finds the process differs
                     try:
                         with countruns._traced(cluster, pid) as trace:
                             countruns._ask_client(cluster, pid, "kv_put", 2)
@@ -233,7 +268,10 @@ class ClusterTest(unittest.TestCase):
         with tempfile.TemporaryDirectory() as folder:
             process = subprocess.Popen(
                 [sys.executable, os.path.join(ROOT, "tools", "count.py")],
-                env=os.environ | {"TMPDIR": folder}, stdout=subprocess.PIPE, stderr=subprocess.PIPE)
+                env=os.environ | {"TMPDIR": folder},
+                stdout=subprocess.PIPE,
+                stderr=subprocess.PIPE,
+            )
             try:
                 wait_until(lambda: len(process_of(folder)) == 3, ENDS_S, "three nodes run")
                 process.send_signal(number)
@@ -247,8 +285,10 @@ class ClusterTest(unittest.TestCase):
         with tempfile.TemporaryDirectory() as folder:
             with open(os.path.join(folder, "node.py"), "w", encoding="ascii") as file:
                 file.write("raise SystemExit('this version is broken')\n")
-            with (self.assertRaisesRegex(RaftnetError, "this version is broken"),
-                  MeasuredCluster(folder, "calls") as cluster):
+            with (
+                self.assertRaisesRegex(RaftnetError, "this version is broken"),
+                MeasuredCluster(folder, "calls") as cluster,
+            ):
                 cluster.begin()
 
 
@@ -256,18 +296,27 @@ class TableTest(unittest.TestCase):
     """What is printed."""
 
     def test_a_line_an_operation(self):
-        lines = count.table({"nodes.put.turns": 7.0, "nodes.put.calls": 1116.73,
-                             "files.enqueue": 10, "files.membership": 21}).splitlines()
+        lines = count.table(
+            {
+                "nodes.put.turns": 7.0,
+                "nodes.put.calls": 1116.73,
+                "files.enqueue": 10,
+                "files.membership": 21,
+            }
+        ).splitlines()
         self.assertEqual(len(lines), 1 + len(countruns.SERIES) + 3 + 2)
         put = next(line for line in lines if line.startswith("key put"))
         self.assertEqual(put.split()[-7:], ["7", "1117", "-", "-", "-", "-", "-"])
 
     def test_ratios(self):
         old, new = {"files.enqueue": 10, "a": 2.0, "gone": 1.0}, {"files.enqueue": 5, "a": 3.0}
-        cpu = iter([{"cpu": 1.0}, {"cpu": 2.0}, {"cpu": 9.0}, {"cpu": 3.0}, {"cpu": 1.0},
-                    {"cpu": 4.0}])      # old new, new old, old new
-        with (mock.patch.object(count, "count", side_effect=[(old, ""), (new, "")]),
-              mock.patch.object(count, "again", side_effect=lambda *_: next(cpu))):
+        cpu = iter(
+            [{"cpu": 1.0}, {"cpu": 2.0}, {"cpu": 9.0}, {"cpu": 3.0}, {"cpu": 1.0}, {"cpu": 4.0}]
+        )  # old new, new old, old new
+        with (
+            mock.patch.object(count, "count", side_effect=[(old, ""), (new, "")]),
+            mock.patch.object(count, "again", side_effect=lambda *_: next(cpu)),
+        ):
             ratios, _ = count.compare("/old", 3)
         self.assertEqual(ratios, {"files.enqueue": 0.5, "a": 1.5, "cpu": 3.0})
         json.dumps(ratios)

@@ -21,10 +21,12 @@ from tools.decoding.statetext import snapshot_lines
 from tools.processes import LocalCluster
 
 COUNT = 3 * BATCH
-PAGED = 2 * BATCH       # the number of a body that is in a page; its id is one more
+PAGED = 2 * BATCH  # the number of a body that is in a page; its id is one more
 PAGED_TEXT = f"<jobs {PAGED}>"
-WITHOUT_PAGES = ("pages-1: the file is missing, but the snapshot needs it: use a copy of the whole "
-                 "data directory, or a file made by the backup command")
+WITHOUT_PAGES = (
+    "pages-1: the file is missing, but the snapshot needs it: use a copy of the whole "
+    "data directory, or a file made by the backup command"
+)
 ALONE = "a page file holds only message bodies, and cannot be read alone: use the whole data"
 
 
@@ -42,13 +44,15 @@ class PagedDirectory(unittest.TestCase):
 
     @classmethod
     def setUpClass(cls):
-        cluster = cls.enterClassContext(LocalCluster(
-            1, arguments=["--memory", "80M", "--keep-log", "4K"])).start(LIMIT_S)
+        cluster = cls.enterClassContext(
+            LocalCluster(1, arguments=["--memory", "80M", "--keep-log", "4K"])
+        ).start(LIMIT_S)
         node, cls.backup = cluster.nodes[0], Path(cluster.directory, "backup")
         with Client(cluster.addresses, LIMIT_S) as client:
             for first in range(0, COUNT, BATCH):
-                client.queue("jobs").enqueue_batch(bodies("jobs", first, first + BATCH),
-                                                   ttl_s=86_400 if first == PAGED else 0)
+                client.queue("jobs").enqueue_batch(
+                    bodies("jobs", first, first + BATCH), ttl_s=86_400 if first == PAGED else 0
+                )
             wait_saved(client, node, "jobs", COUNT - 1_000)
             cls.held = client.backup(str(cls.backup))
             client.queue("jobs").dequeue_many(PAGED + 1)
@@ -85,33 +89,45 @@ class PagedDirectory(unittest.TestCase):
 
 class Decode(PagedDirectory):
     def test_the_state_and_the_life_of_a_message(self):
-        self.assertIn(f"digest {self.status.digest:08x}",
-                      self.decoded("log", self.data, "--at", self.status.applied_index))
+        self.assertIn(
+            f"digest {self.status.digest:08x}",
+            self.decoded("log", self.data, "--at", self.status.applied_index),
+        )
         self.assertIn(PAGED_TEXT, self.decoded("log", self.data, "--message", PAGED + 1))
 
     def test_a_message_with_a_time_to_live_still_waits(self):
-        self.assertRegex(self.decoded("log", self.data, "--message", PAGED + 3),
-                         f"waits after entry .* queue jobs place 2 of {BATCH - 1}")
+        self.assertRegex(
+            self.decoded("log", self.data, "--message", PAGED + 3),
+            f"waits after entry .* queue jobs place 2 of {BATCH - 1}",
+        )
 
     def test_a_snapshot_has_a_page_table_and_the_state_of_its_backup(self):
         lines = self.decoded("snapshot", self.data, "--all").splitlines()
         rows = [line for line in lines if line.startswith("    page ")]
-        self.assertIn(f"{os.path.getsize(self.data / 'snapshot')} bytes, checksum "
-                      f"{self.held.checksum:08x}", lines[0])
-        self.assertRegex(lines[3], rf"^page table: {len(rows)} pages with \d+ bytes in pages-1; .* "
-                                   f"which has {self.held.size} bytes$")
+        self.assertIn(
+            f"{os.path.getsize(self.data / 'snapshot')} bytes, checksum {self.held.checksum:08x}",
+            lines[0],
+        )
+        self.assertRegex(
+            lines[3],
+            rf"^page table: {len(rows)} pages with \d+ bytes in pages-1; .* "
+            f"which has {self.held.size} bytes$",
+        )
         self.assertRegex(rows[0], r"page 0: pages-1 offset \d+ bytes \d+ checksum [0-9a-f]{8}$")
-        state = lines[4 + len(rows):]
+        state = lines[4 + len(rows) :]
         self.assertEqual(sum("<jobs " in line for line in state), COUNT)
         self.assertEqual(self.decoded("snapshot", self.backup, "--all").splitlines()[3:], state)
-        self.assertEqual(self.decoded("snapshot", self.data).splitlines()[4:15],
-                         [*rows[:10], f"    ... ({len(rows) - 10} more)"])
+        self.assertEqual(
+            self.decoded("snapshot", self.data).splitlines()[4:15],
+            [*rows[:10], f"    ... ({len(rows) - 10} more)"],
+        )
 
     def test_files_that_were_set_aside(self):
         self.set_aside()
         self.assertIn("page table", self.decoded("snapshot", self.data / "damaged-1.snapshot"))
-        self.assertIn(PAGED_TEXT, self.decoded("log", self.data / "damaged-1.log", "--message",
-                                               PAGED + 1))
+        self.assertIn(
+            PAGED_TEXT, self.decoded("log", self.data / "damaged-1.log", "--message", PAGED + 1)
+        )
 
     def test_a_damaged_page(self):
         self.flip_page()
@@ -135,8 +151,9 @@ class Decode(PagedDirectory):
             next(lines)
             os.rename(shutil.copy(self.data / "snapshot", self.folder), self.data / "snapshot")
             free()
-            self.assertRaisesRegex(StorageError, "pages-1: the node replaced its snapshot .* retry",
-                                   list, lines)
+            self.assertRaisesRegex(
+                StorageError, "pages-1: the node replaced its snapshot .* retry", list, lines
+            )
 
 
 class Restore(PagedDirectory):
@@ -148,14 +165,17 @@ class Restore(PagedDirectory):
     def test_a_snapshot_that_was_set_aside_with_its_pages(self):
         self.set_aside()
         self.restore(self.data / "damaged-1.snapshot")
-        self.assertEqual(self.decoded("snapshot", self.folder / "new", "--all").count("<jobs "),
-                         COUNT)
+        self.assertEqual(
+            self.decoded("snapshot", self.folder / "new", "--all").count("<jobs "), COUNT
+        )
 
     def test_incomplete_or_damaged_sources_are_refused(self):
         self.flip_page()
-        for source, expected in ((shutil.copy(self.data / "snapshot", self.folder), WITHOUT_PAGES),
-                                 (self.data / "pages-1", ALONE),
-                                 (self.data, "pages-1: damaged at byte")):
+        for source, expected in (
+            (shutil.copy(self.data / "snapshot", self.folder), WITHOUT_PAGES),
+            (self.data / "pages-1", ALONE),
+            (self.data, "pages-1: damaged at byte"),
+        ):
             with self.subTest(source):
                 self.assertRaisesRegex(StorageError, expected, self.restore, source)
                 self.assertFalse((self.folder / "new" / "identity").exists())

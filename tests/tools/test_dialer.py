@@ -39,8 +39,9 @@ class DialTest(unittest.TestCase):
                 return stream.read()
 
     def test_a_node_is_greeted_without_waiting_for_its_reply(self):
-        self.assertEqual(self.sent_by_dial(lambda address: Marked((address,))),
-                         Marked(()).greeting())
+        self.assertEqual(
+            self.sent_by_dial(lambda address: Marked((address,))), Marked(()).greeting()
+        )
 
     def test_another_program_is_not_greeted(self):
         self.assertEqual(self.sent_by_dial(str), b"")
@@ -51,13 +52,14 @@ class EveryConnectionTest(unittest.TestCase):
 
     def setUp(self):
         self.enterContext(mock.patch("raftnet.localcluster.processes.Endpoint", Marked))
-        self.first_frames = {}      # by reader: each connection has its own
+        self.first_frames = {}  # by reader: each connection has its own
 
         def feed(reader, data, real=FrameReader.feed):
             frames = real(reader, data)
             if frames:
                 self.first_frames.setdefault(reader, frames[0][:2])
             return frames
+
         self.enterContext(mock.patch.object(FrameReader, "feed", feed))
 
     def assert_all_marked(self):

@@ -44,14 +44,18 @@ class ReportTest(Folder):
             text = self.read(os.path.basename(report.write(found, self.folder)))
             for title in report.TITLES.values():
                 self.assertIn(f"\n## {title}\n", text)
-            for words in (("All 3 nodes hold the same data, which matches the acknowledged writes "
-                           "exactly."),
-                          "2 x kill -9 of the leader", "| cores | 2 |", "seed 7",
-                          "| raftnet | 7 | 2.8 ms | 21 ms | 1,287 | 2.8 ms | 21 ms | 560 us |",
-                          "| 1,000 | 12 / 100 | 1,026 / 1,114 | - |",
-                          "| new leader elected | 20 ms | 22 ms | 24 ms | 24 ms | 5 |",
-                          "The load average was 0.5 before and 1.5 after",
-                          "--quick --only recovery`", "- Amounts of more than 64 MiB."):
+            for words in (
+                ("All 3 nodes hold the same data, which matches the acknowledged writes exactly."),
+                "2 x kill -9 of the leader",
+                "| cores | 2 |",
+                "seed 7",
+                "| raftnet | 7 | 2.8 ms | 21 ms | 1,287 | 2.8 ms | 21 ms | 560 us |",
+                "| 1,000 | 12 / 100 | 1,026 / 1,114 | - |",
+                "| new leader elected | 20 ms | 22 ms | 24 ms | 24 ms | 5 |",
+                "The load average was 0.5 before and 1.5 after",
+                "--quick --only recovery`",
+                "- Amounts of more than 64 MiB.",
+            ):
                 self.assertIn(words, text)
             self.assertEqual("etcd" in text, systems == 2)
             self.assertEqual(json.loads(self.read(report.RESULTS)), found)
@@ -67,23 +71,36 @@ class ReportTest(Folder):
         width, height = (float(root.get(name)) for name in ("width", "height"))
         self.assertIn("@media(prefers-color-scheme:dark)", root.findtext(f"{_SVG}style"))
         self.assertTrue(root.findtext(f"{_SVG}title"))
-        places = [(float(node.get(x)), float(node.get(y))) for node in root.iter()
-                  for x, y in (("x", "y"), ("cx", "cy"), ("x1", "y1"), ("x2", "y2"))
-                  if node.get(x)]
-        places += [tuple(map(float, pair.split(","))) for node in root.iter()
-                   for pair in (node.get("points") or "").split()]
+        places = [
+            (float(node.get(x)), float(node.get(y)))
+            for node in root.iter()
+            for x, y in (("x", "y"), ("cx", "cy"), ("x1", "y1"), ("x2", "y2"))
+            if node.get(x)
+        ]
+        places += [
+            tuple(map(float, pair.split(",")))
+            for node in root.iter()
+            for pair in (node.get("points") or "").split()
+        ]
         self.assertGreater(len(places), 20)
         for x, y in places:
             self.assertTrue(0 <= x <= width and 0 <= y <= height, (x, y))
 
     def test_differences_are_told(self):
-        for column, wrong in (("missing", 1), ("different", 1), ("queue_differs", True),
-                              ("digest", "0")):
+        for column, wrong in (
+            ("missing", 1),
+            ("different", 1),
+            ("queue_differs", True),
+            ("digest", "0"),
+        ):
             found = results()
             found["rows"]["consistency"][1][column] = wrong
             report.write(found, self.folder)
-            self.assertIn("do not match the acknowledged writes, or the digests differ",
-                          self.read(report.REPORT), column)
+            self.assertIn(
+                "do not match the acknowledged writes, or the digests differ",
+                self.read(report.REPORT),
+                column,
+            )
 
     def test_a_busy_machine_is_told(self):
         for percent, is_told in ((3, False), (40, True)):
@@ -106,16 +123,23 @@ class ReportTest(Folder):
 
 class ChartTest(unittest.TestCase):
     def test_axes_have_room_for_all_values_and_round_ticks(self):
-        for values, ticks in (((0, 4697), (0, 1000, 2000, 3000, 4000, 5000)), ((0.0,), None),
-                              ((0.3, 1.1), (0, 0.25, 0.5, 0.75, 1, 1.25))):
+        for values, ticks in (
+            ((0, 4697), (0, 1000, 2000, 3000, 4000, 5000)),
+            ((0.0,), None),
+            ((0.3, 1.1), (0, 0.25, 0.5, 0.75, 1, 1.25)),
+        ):
             axis = chart.linear("s", values)
             self.assertTrue(all(0 <= axis.share(value) <= 1 for value in values))
             self.assertGreaterEqual(axis.high, max(values))
             if ticks:
                 self.assertEqual(axis.ticks, ticks)
-        for values, ticks in (((2, 30_000), (1, 10, 100, 1000, 10_000, 100_000)),
-                              ((3, 40), (2, 5, 10, 20, 50)), ((5, 5), (5, 10)),
-                              ((0.4, 0.9), (0.2, 0.5, 1)), ((0,), (1, 2))):
+        for values, ticks in (
+            ((2, 30_000), (1, 10, 100, 1000, 10_000, 100_000)),
+            ((3, 40), (2, 5, 10, 20, 50)),
+            ((5, 5), (5, 10)),
+            ((0.4, 0.9), (0.2, 0.5, 1)),
+            ((0,), (1, 2)),
+        ):
             axis = chart.logarithmic("ms", values)
             self.assertEqual([round(tick, 9) for tick in axis.ticks], list(ticks), values)
 
@@ -155,10 +179,15 @@ class ConversationsTest(unittest.TestCase):
         self.assertEqual(command(b"DEL", b"a"), b"*2\r\n$3\r\nDEL\r\n$1\r\na\r\n")
 
     def test_etcd(self):
-        for rest in (b"Content-Length: 2\r\n\r\n{}",
-                     b"Transfer-Encoding: chunked\r\n\r\n2\r\n{}\r\n0\r\n\r\n"):
-            self.converse(_Gateway(), b"HTTP/1.1 200 OK\r\n" + rest,
-                          b"HTTP/1.1 503 Service Unavailable\r\nContent-Length: 0\r\n\r\n")
+        for rest in (
+            b"Content-Length: 2\r\n\r\n{}",
+            b"Transfer-Encoding: chunked\r\n\r\n2\r\n{}\r\n0\r\n\r\n",
+        ):
+            self.converse(
+                _Gateway(),
+                b"HTTP/1.1 200 OK\r\n" + rest,
+                b"HTTP/1.1 503 Service Unavailable\r\nContent-Length: 0\r\n\r\n",
+            )
 
 
 class PlanTest(unittest.TestCase):
@@ -176,10 +205,14 @@ class CommandTest(Folder):
     def run_it(self, *words: str, measure=lambda experiment: None) -> tuple[int, str, str]:
         """The exit status, stdout and stderr."""
         output, errors = io.StringIO(), io.StringIO()
-        with (contextlib.redirect_stdout(output), contextlib.redirect_stderr(errors),
-              mock.patch("sys.argv", ["experiment.py", *words]), mock.patch("signal.signal"),
-              mock.patch.object(experiment.machine, "describe", return_value={"cores": "2"}),
-              mock.patch.dict(experiment.MEASUREMENTS, {"recovery": [measure]})):
+        with (
+            contextlib.redirect_stdout(output),
+            contextlib.redirect_stderr(errors),
+            mock.patch("sys.argv", ["experiment.py", *words]),
+            mock.patch("signal.signal"),
+            mock.patch.object(experiment.machine, "describe", return_value={"cores": "2"}),
+            mock.patch.dict(experiment.MEASUREMENTS, {"recovery": [measure]}),
+        ):
             try:
                 status = experiment.main()
             except SystemExit as end:
@@ -189,11 +222,14 @@ class CommandTest(Folder):
     def test_bad_arguments(self):
         path = os.path.join(self.folder, "file")
         for words, complaint in (
-                (["--only", "recovery,all"],
-                 "expected one of consistency, adding, removing, amounts, recovery, got 'all'"),
-                (["--share", "0"], "above 0 and at most 1"),
-                (["--share", "x"], "above 0 and at most"),
-                (["--out", f"{path}/x"], "Not a directory")):
+            (
+                ["--only", "recovery,all"],
+                "expected one of consistency, adding, removing, amounts, recovery, got 'all'",
+            ),
+            (["--share", "0"], "above 0 and at most 1"),
+            (["--share", "x"], "above 0 and at most"),
+            (["--out", f"{path}/x"], "Not a directory"),
+        ):
             with open(path, "w", encoding="utf-8"):
                 status, _, errors = self.run_it(*words)
             self.assertEqual(status, 2)
@@ -230,16 +266,20 @@ class CommandTest(Folder):
 
     def test_ctrl_c_and_failures_leave_a_report_of_what_there_was(self):
         row = results()["rows"]["recovery"][0]
-        for error, status, words in ((KeyboardInterrupt(), 130, "This report is incomplete"),
-                                     (RaftnetError("no leader"), 1,
-                                      "The measurement stopped early:** no leader")):
+        for error, status, words in (
+            (KeyboardInterrupt(), 130, "This report is incomplete"),
+            (RaftnetError("no leader"), 1, "The measurement stopped early:** no leader"),
+        ):
+
             def measure(found, error=error):
                 found.add("recovery", **row)
                 raise error
+
             with tempfile.TemporaryDirectory() as folder:
                 self.folder = folder
-                self.assertEqual(self.run_it("--only", "recovery", "--out", folder,
-                                             measure=measure)[0], status)
+                self.assertEqual(
+                    self.run_it("--only", "recovery", "--out", folder, measure=measure)[0], status
+                )
                 self.assertIn(words, self.read(report.REPORT))
                 self.assertIn("new leader elected | 20 ms", self.read(report.REPORT))
 

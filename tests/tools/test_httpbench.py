@@ -23,8 +23,12 @@ setUpModule = forks.instead_of_starts
 def run(*words: str) -> tuple[int, str, str]:
     """The exit status, stdout and stderr."""
     output, errors = io.StringIO(), io.StringIO()
-    with contextlib.redirect_stdout(output), contextlib.redirect_stderr(errors), \
-            mock.patch("sys.argv", ["httpbench.py", *words]), mock.patch("signal.signal"):
+    with (
+        contextlib.redirect_stdout(output),
+        contextlib.redirect_stderr(errors),
+        mock.patch("sys.argv", ["httpbench.py", *words]),
+        mock.patch("signal.signal"),
+    ):
         try:
             status = httpbench.main()
         except SystemExit as end:
@@ -36,10 +40,13 @@ class HttpBenchTest(unittest.TestCase):
     """The command line."""
 
     def test_bad_arguments(self):
-        for words, complaint in ((["--rounds", "0"], "1 or more"), (["--seconds", "0"], "above 0"),
-                                 (["--clients", "1,x"], "expected positive numbers"),
-                                 (["--clients", "0"], "expected positive numbers"),
-                                 (["--beside", "kafka"], "expected rabbitmq, got 'kafka'")):
+        for words, complaint in (
+            (["--rounds", "0"], "1 or more"),
+            (["--seconds", "0"], "above 0"),
+            (["--clients", "1,x"], "expected positive numbers"),
+            (["--clients", "0"], "expected positive numbers"),
+            (["--beside", "kafka"], "expected rabbitmq, got 'kafka'"),
+        ):
             with self.subTest(words):
                 status, _, errors = run(*words)
                 self.assertEqual(status, 2)
@@ -58,25 +65,46 @@ class HttpBenchTest(unittest.TestCase):
     @needs_proc
     def test_a_short_run_where_nothing_else_is_installed(self):
         with mock.patch("shutil.which", return_value=None):
-            status, output, errors = run("--beside", "rabbitmq", "--clients", "1,3", "--rounds",
-                                         "1", "--seconds", "0.05", "--json")
-        self.assertEqual((status, errors), (
-            0, "skipping rabbitmq: rabbitmq-server is not installed\n"))
+            status, output, errors = run(
+                "--beside",
+                "rabbitmq",
+                "--clients",
+                "1,3",
+                "--rounds",
+                "1",
+                "--seconds",
+                "0.05",
+                "--json",
+            )
+        self.assertEqual(
+            (status, errors), (0, "skipping rabbitmq: rabbitmq-server is not installed\n")
+        )
         self.check(output, servers=1)
 
     def test_a_starting_rabbitmq_is_asked_until_it_is_ready(self):
         process = contextlib.nullcontext(mock.Mock(**{"poll.return_value": None}))
         answers = [ConnectionRefusedError, RaftnetError("500"), {"rabbitmq_version": "4.2"}, {}]
-        with (mock.patch.object(httpbenchrabbitmq, "_process", return_value=process),
-              mock.patch.object(httpbenchrabbitmq, "_ask", side_effect=answers),
-              httpbenchrabbitmq.rabbitmq("bench") as server):
+        with (
+            mock.patch.object(httpbenchrabbitmq, "_process", return_value=process),
+            mock.patch.object(httpbenchrabbitmq, "_ask", side_effect=answers),
+            httpbenchrabbitmq.rabbitmq("bench") as server,
+        ):
             self.assertEqual(server.version, "4.2")
 
     @only_measured
     @unittest.skipIf(httpbenchrabbitmq.missing(), "RabbitMQ is not installed")
     def test_beside_rabbitmq(self):
-        status, output, errors = run("--beside", "rabbitmq", "--clients", "1,3", "--rounds", "1",
-                                     "--seconds", "0.2", "--json")
+        status, output, errors = run(
+            "--beside",
+            "rabbitmq",
+            "--clients",
+            "1,3",
+            "--rounds",
+            "1",
+            "--seconds",
+            "0.2",
+            "--json",
+        )
         self.assertEqual((status, errors), (0, ""))
         self.check(output, servers=2)
 
@@ -87,12 +115,14 @@ class LoadTest(unittest.TestCase):
     def ask(self, *pieces: bytes) -> int:
         """How many answers were counted, of a server that gives this one."""
         with socket.create_server(("127.0.0.1", 0)) as listener:
+
             def serve() -> None:
                 with listener.accept()[0] as client:
                     client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
                     while client.recv(100):
                         for piece in pieces:
                             client.sendall(piece)
+
             thread = threading.Thread(target=serve)
             thread.start()
             try:
@@ -102,8 +132,9 @@ class LoadTest(unittest.TestCase):
                 thread.join()
 
     def test_an_answer_ends_where_its_length_says(self):
-        self.assertEqual(self.ask(b"HTTP/1.1 200 OK\r\ncontent-le", b"ngth: 5\r\n\r", b"\n y",
-                                  b"es\n"), 3)
+        self.assertEqual(
+            self.ask(b"HTTP/1.1 200 OK\r\ncontent-le", b"ngth: 5\r\n\r", b"\n y", b"es\n"), 3
+        )
         self.assertEqual(self.ask(b"HTTP/1.1 204 yes\r\n\r\n"), 3)
 
     def test_another_answer_ends_it(self):

@@ -28,10 +28,17 @@ class PlayedNode:
     def status(self):
         index = next(self._indexes)
         return SimpleNamespace(
-            node_id=self.pid, role=self._role, term=1, founded=True, commit_index=index,
-            applied_index=index - next(self._behind), members=[
+            node_id=self.pid,
+            role=self._role,
+            term=1,
+            founded=True,
+            commit_index=index,
+            applied_index=index - next(self._behind),
+            members=[
                 SimpleNamespace(node_id=place, reachable=True, match_index=index)
-                for place in range(3)])
+                for place in range(3)
+            ],
+        )
 
 
 class UnderLoad(unittest.TestCase):
@@ -40,7 +47,8 @@ class UnderLoad(unittest.TestCase):
         cluster = LocalCluster(0, data=self.enterContext(tempfile.TemporaryDirectory()))
         indexes = itertools.count(1000)
         cluster.nodes = [PlayedNode(0, "leader", indexes, itertools.cycle(leader_behind))] + [
-            PlayedNode(place, "follower", indexes, itertools.repeat(0)) for place in (1, 2)]
+            PlayedNode(place, "follower", indexes, itertools.repeat(0)) for place in (1, 2)
+        ]
         return cluster
 
     def test_a_leader_that_is_always_a_little_behind_is_found(self):
@@ -57,8 +65,10 @@ class UnderLoad(unittest.TestCase):
                 cluster, lines = self.cluster(random.Random(seed).choices((0, 500), k=1000)), []
                 rolling = rollingrestart.Rolling(cluster, lines.append, lambda: None)
                 self.assertTrue(rolling.run(), lines)
-                self.assertEqual([line.split(": ")[1] for line in lines[1:-1]],
-                                 ["restart h:1", "restart h:2", "restart h:0 (the leader)"])
+                self.assertEqual(
+                    [line.split(": ")[1] for line in lines[1:-1]],
+                    ["restart h:1", "restart h:2", "restart h:0 (the leader)"],
+                )
 
 
 if __name__ == "__main__":

@@ -13,16 +13,24 @@ from tools.network.linkprofile import LinkProfile
 from tools.simulation.network import NetworkProfile
 
 REFUSED = ["delay 100", "latency 1.5", "delay 100ms 10", "delay 100ms 10 25%", "loss 1% delay 7"]
-TAKEN = {"delay 0": LinkProfile(), "delay 0 0 5%": LinkProfile(delay_correlation=0.05),
-         "delay 0.0 20ms": LinkProfile(jitter_s=0.02), "delay 100ms 0": LinkProfile(delay_s=0.1),
-         "delay 10ms 2ms 25": LinkProfile(0.01, 0.002, 0.25)}
+TAKEN = {
+    "delay 0": LinkProfile(),
+    "delay 0 0 5%": LinkProfile(delay_correlation=0.05),
+    "delay 0.0 20ms": LinkProfile(jitter_s=0.02),
+    "delay 100ms 0": LinkProfile(delay_s=0.1),
+    "delay 10ms 2ms 25": LinkProfile(0.01, 0.002, 0.25),
+}
 
 
 class WithoutUnit(unittest.TestCase):
     def test_profiles(self):
         for text in REFUSED:
-            with self.subTest(text), self.assertRaisesRegex(
-                    MalformedError, r"\A(delay|latency): '[\d.]+' has no unit, .* write [\d.]+ms"):
+            with (
+                self.subTest(text),
+                self.assertRaisesRegex(
+                    MalformedError, r"\A(delay|latency): '[\d.]+' has no unit, .* write [\d.]+ms"
+                ),
+            ):
                 LinkProfile.parse(text)
         for text, profile in TAKEN.items():
             with self.subTest(text):
@@ -40,21 +48,26 @@ class WithoutUnit(unittest.TestCase):
 
     def test_every_tool_refuses_in_one_line(self):
         for tool, words in (
-                (netem, ["--profile", "delay 100", "--", "true"]),
-                (netem, ["--tc", "lo", "--profile", "delay 100", "--", "true"]),
-                (netem, ["--tc", "lo", "--profile", "delay 1ms slot 5", "--", "true"]),
-                (demo, ["--netem", "delay 100"]),
-                (bench, ["--local", "3", "--delay", "100"]),
-                (simulate, ["--seed", "1", "--profile", "delay 100"])):
+            (netem, ["--profile", "delay 100", "--", "true"]),
+            (netem, ["--tc", "lo", "--profile", "delay 100", "--", "true"]),
+            (netem, ["--tc", "lo", "--profile", "delay 1ms slot 5", "--", "true"]),
+            (demo, ["--netem", "delay 100"]),
+            (bench, ["--local", "3", "--delay", "100"]),
+            (simulate, ["--seed", "1", "--profile", "delay 100"]),
+        ):
             said = io.StringIO()
-            with (self.subTest(tool.__name__, words=words), contextlib.redirect_stderr(said),
-                  mock.patch("subprocess.run", side_effect=AssertionError("something was run")),
-                  mock.patch("sys.argv", ["tool.py", *words]),
-                  self.assertRaises(SystemExit) as end):
+            with (
+                self.subTest(tool.__name__, words=words),
+                contextlib.redirect_stderr(said),
+                mock.patch("subprocess.run", side_effect=AssertionError("something was run")),
+                mock.patch("sys.argv", ["tool.py", *words]),
+                self.assertRaises(SystemExit) as end,
+            ):
                 tool.main(*([words] if tool in (netem, demo) else []))
             self.assertEqual(end.exception.code, 2)
-            self.assertRegex(said.getvalue().splitlines()[-1], "has no unit|expected a time such "
-                             "as")
+            self.assertRegex(
+                said.getvalue().splitlines()[-1], "has no unit|expected a time such as"
+            )
 
 
 if __name__ == "__main__":

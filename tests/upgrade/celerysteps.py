@@ -36,8 +36,9 @@ def publish_countdowns():
     clock is in the past. The messages still wait a day in the cluster."""
     past = datetime.fromtimestamp(PAST_S, UTC)
     with mock.patch.object(app, "now", lambda: past), mock.patch("time.time", lambda: PAST_S):
-        tasks = {name: mail.apply_async([name], countdown=DAY_S).id
-                 for name in ("countdown", "revoked")}
+        tasks = {
+            name: mail.apply_async([name], countdown=DAY_S).id for name in ("countdown", "revoked")
+        }
     app.control.revoke(tasks["revoked"])
     return tasks
 
@@ -57,15 +58,17 @@ def read_results(said):
 def work(*queues):
     """Run a worker until the queues are empty, one after the other."""
     threading.Thread(target=shut_down_when_empty, args=(queues,), daemon=True).start()
-    app.worker_main(["--quiet", "worker", "--pool", "solo", "--without-mingle",
-                     "--queues", ",".join(queues)])
+    app.worker_main(
+        ["--quiet", "worker", "--pool", "solo", "--without-mingle", "--queues", ",".join(queues)]
+    )
 
 
 def shut_down_when_empty(queues):
     try:
         for name in queues:
             queue = client.queue(name)
-            wait_until(lambda queue=queue: queue.describe().held_bytes == 0, ANSWER_S,
-                       f"{name} is empty")
+            wait_until(
+                lambda queue=queue: queue.describe().held_bytes == 0, ANSWER_S, f"{name} is empty"
+            )
     finally:
         os.kill(os.getpid(), signal.SIGTERM)

@@ -21,8 +21,16 @@ from tests.upgrade import programs
 from tests.web.sqs.signing import Peer
 from tools.processes import wait_until
 
-PAGES = ("/", "/status", "/metrics", "/openapi.json", "/queues", "/shards", "/schedules",
-         "/page/events")
+PAGES = (
+    "/",
+    "/status",
+    "/metrics",
+    "/openapi.json",
+    "/queues",
+    "/shards",
+    "/schedules",
+    "/page/events",
+)
 
 
 @programs.for_each([programs.VERSION_0_2_0, programs.RELEASES[-1]])
@@ -44,7 +52,7 @@ class ReplacedCheckoutTest(unittest.TestCase):
     def test_they_keep_working(self):
         queue = self.client.queue("orders")
         queue.enqueue("0")
-        shards.move(self.client, [b"orders"], 2)    # so it is there when shard 1 has been upgraded
+        shards.move(self.client, [b"orders"], 2)  # so it is there when shard 1 has been upgraded
         programs.put_todays(self.root)
 
         for number, node in enumerate([None, *self.nodes], 1):
@@ -63,14 +71,18 @@ class ReplacedCheckoutTest(unittest.TestCase):
 
     def move(self, number):
         """Move the queue to the other shard, unless only its own shard is upgraded."""
-        upgraded = self.clusters[:(number - 1) // 2]
+        upgraded = self.clusters[: (number - 1) // 2]
         for cluster in upgraded:
-            wait_until(lambda each=cluster: each.leader(WAIT_S).status().state_version
-                       == STATE_VERSION, WAIT_S, "the shard raises its state version")
+            wait_until(
+                lambda each=cluster: each.leader(WAIT_S).status().state_version == STATE_VERSION,
+                WAIT_S,
+                "the shard raises its state version",
+            )
         (owner,) = shards.where(self.client, [b"orders"])
         if owner == 1 == len(upgraded) and self.release.state_version < STATE_VERSION:
-            self.assertRaisesRegex(RefusedError, "finish the upgrade", shards.move, self.client,
-                                   [b"orders"], 2)
+            self.assertRaisesRegex(
+                RefusedError, "finish the upgrade", shards.move, self.client, [b"orders"], 2
+            )
         else:
             self.assertEqual(shards.move(self.client, [b"orders"], 3 - owner), [])
             self.assertEqual(shards.where(self.client, [b"orders"]), [3 - owner])
@@ -79,7 +91,7 @@ class ReplacedCheckoutTest(unittest.TestCase):
         """A node exits if its snapshot process arrives at another state than its own."""
         for cluster in self.clusters:
             with Client(cluster.endpoint, WAIT_S) as client:
-                client.queues_page()        # waits for a leader
+                client.queues_page()  # waits for a leader
                 for address, status in cluster.wait_settled(WAIT_S).items():
                     self.assertGreaterEqual(client.snapshot(address).index, status.applied_index)
 
@@ -91,8 +103,15 @@ class ReplacedCheckoutTest(unittest.TestCase):
         peer = Peer(self.web.address, self.token)
         self.addCleanup(peer.http.close)
         # The first schedule imports the rules of cron.
-        self.assertLess(peer.plain("PUT", "/queues/reports/schedules/daily?cron=@daily", "x",
-                                   Authorization=f"Bearer {self.token}").status, 300)
+        self.assertLess(
+            peer.plain(
+                "PUT",
+                "/queues/reports/schedules/daily?cron=@daily",
+                "x",
+                Authorization=f"Bearer {self.token}",
+            ).status,
+            300,
+        )
         peer.ok("CreateQueue", QueueName="sqs")
         peer.ok("SendMessage", "sqs", MessageBody="hello")
         self.assertEqual(peer.ok("ReceiveMessage", "sqs")["Messages"][0]["Body"], "hello")

@@ -85,14 +85,19 @@ class SessionLimitTest(ReleaseCase):
 class LateImportTest(ReleaseCase):
     def test_a_running_program_makes_its_first_async_call(self):
         address = self.enterContext(LocalCluster(1)).start().addresses[0]
-        with subprocess.Popen([sys.executable, "-c", LATE_ASYNCIO, address], cwd=self.root,
-                              stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE,
-                              text=True) as program:
+        with subprocess.Popen(
+            [sys.executable, "-c", LATE_ASYNCIO, address],
+            cwd=self.root,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+            text=True,
+        ) as program:
             self.addCleanup(program.kill)
             self.assertEqual(program.stdout.readline(), "loaded\n")
             programs.put_todays(self.root)
             output, errors = program.communicate("\n", timeout=120)
-        self.assertNotIn("Traceback", errors)       # of a task that renews a lock or a lease
+        self.assertNotIn("Traceback", errors)  # of a task that renews a lock or a lease
         self.assertEqual(output.split(), ["3", "3"])
         self.assertEqual(program.returncode, 0)
 

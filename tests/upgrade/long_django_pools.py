@@ -142,8 +142,9 @@ class UpgradedFolderTest(unittest.TestCase):
         self.cluster = self.enterContext(LocalCluster(1, status_s=LIMIT_S)).start()
         self.client = self.enterContext(Client(self.cluster.addresses, LIMIT_S))
         self.queue = self.client.queue("shop")
-        self.database = self.enterContext(contextlib.closing(
-            sqlite3.connect(self.folder / "db.sqlite3", isolation_level=None)))
+        self.database = self.enterContext(
+            contextlib.closing(sqlite3.connect(self.folder / "db.sqlite3", isolation_level=None))
+        )
         self.database.execute("create table notes (text, pid)")
 
     def test_a_pool_of_an_app(self):
@@ -164,15 +165,27 @@ class UpgradedFolderTest(unittest.TestCase):
         self.check_jobs(old_pid)
         old_worker = self.result_of("describe_worker")
         self.assertNotEqual(old_worker.pop("version"), VERSION)
-        self.assertEqual(old_worker, {"pid": old_pid, "classes named Leaving": 1,
-                                      "has new modules": self.release != programs.VERSION_0_2_0})
+        self.assertEqual(
+            old_worker,
+            {
+                "pid": old_pid,
+                "classes named Leaving": 1,
+                "has new modules": self.release != programs.VERSION_0_2_0,
+            },
+        )
 
         os.kill(old_pid, signal.SIGKILL)
         new_pid = self.next_worker()
         self.check_jobs(new_pid)
-        self.assertEqual(self.result_of("describe_worker"),
-                         {"pid": new_pid, "version": VERSION, "classes named Leaving": 1,
-                          "has new modules": True})
+        self.assertEqual(
+            self.result_of("describe_worker"),
+            {
+                "pid": new_pid,
+                "version": VERSION,
+                "classes named Leaving": 1,
+                "has new modules": True,
+            },
+        )
 
         pool.terminate()
         self.assertEqual(pool.wait(LIMIT_S), 0, self.log())
@@ -180,16 +193,19 @@ class UpgradedFolderTest(unittest.TestCase):
     def check_jobs(self, pid):
         """Run each kind of job, and check that the worker with this process id has run them all."""
         self.assertEqual(self.result_of("workflow"), [pid, pid])
-        self.assertRegex(self.failure_of("workflow_with_rollback"),
-                         f"the step 'lost in {pid}' is stored, but .* was rolled back")
+        self.assertRegex(
+            self.failure_of("workflow_with_rollback"),
+            f"the step 'lost in {pid}' is stored, but .* was rolled back",
+        )
 
         order = self.result_of("order")
         self.assertEqual((order["state before the commit"], order["pid"]), ("delayed", pid))
         self.assertEqual(self.queue.job(order["id"]).result(LIMIT_S), pid)
 
         self.assertEqual(self.result_of("in_event_loop"), pid)
-        self.assertRegex(self.failure_of("fail"),
-                         rf"ValueError: no route in {pid} \(shop/tasks.py:\d+\)")
+        self.assertRegex(
+            self.failure_of("fail"), rf"ValueError: no route in {pid} \(shop/tasks.py:\d+\)"
+        )
 
         self.assertRegex(self.result_of("enqueue_django_task"), r"^other:\d+$")
 
@@ -198,20 +214,37 @@ class UpgradedFolderTest(unittest.TestCase):
 
     def write_project(self, jobs):
         (self.folder / "shop").mkdir()
-        files = {"settings.py": SETTINGS, "workersetup.py": SETUP, "jobs.py": jobs,
-                 "shop/__init__.py": "", "shop/tasks.py": TASKS, "shop/late.py": LATE}
+        files = {
+            "settings.py": SETTINGS,
+            "workersetup.py": SETUP,
+            "jobs.py": jobs,
+            "shop/__init__.py": "",
+            "shop/tasks.py": TASKS,
+            "shop/late.py": LATE,
+        }
         for path, text in files.items():
             (self.folder / path).write_text(text, "utf-8")
 
     def start_pool(self, target):
-        command = [sys.executable, self.checkout / "mqclient.py", "work", target,
-                   "--processes", "1", "--setup", "workersetup:announce"]
-        environment = os.environ | {"PYTHONPATH": str(self.checkout),
-                                    "DJANGO_SETTINGS_MODULE": "settings",
-                                    "RAFTNET_SERVERS": ",".join(self.cluster.addresses)}
+        command = [
+            sys.executable,
+            self.checkout / "mqclient.py",
+            "work",
+            target,
+            "--processes",
+            "1",
+            "--setup",
+            "workersetup:announce",
+        ]
+        environment = os.environ | {
+            "PYTHONPATH": str(self.checkout),
+            "DJANGO_SETTINGS_MODULE": "settings",
+            "RAFTNET_SERVERS": ",".join(self.cluster.addresses),
+        }
         with open(self.folder / "log", "wb") as log:
             pool = self.enterContext(
-                subprocess.Popen(command, cwd=self.folder, stderr=log, env=environment))
+                subprocess.Popen(command, cwd=self.folder, stderr=log, env=environment)
+            )
         # Cleanups run in reverse order. A pool that is terminated reaps its worker.
         self.addCleanup(pool.kill)
         self.addCleanup(pool.wait, LIMIT_S)

@@ -48,20 +48,28 @@ class RollingUpgradeTest(unittest.TestCase):
         self.client = self.enterContext(Client(self.cluster.addresses, WAIT_S))
         self.queue = self.client.queue("shop")
         Path(self.cluster.directory, "shop.py").write_text(SHOP, "utf-8")
-        self.due_ms = {}        # by id
+        self.due_ms = {}  # by id
 
     def start(self, root, *arguments):
         variables = {"PYTHONPATH": root, "RAFTNET_SERVERS": ",".join(self.cluster.addresses)}
-        process = self.enterContext(subprocess.Popen(
-            [sys.executable, *arguments], cwd=self.cluster.directory, env=os.environ | variables,
-            stdin=subprocess.PIPE, stdout=subprocess.PIPE))
+        process = self.enterContext(
+            subprocess.Popen(
+                [sys.executable, *arguments],
+                cwd=self.cluster.directory,
+                env=os.environ | variables,
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+            )
+        )
         self.addCleanup(process.kill)
         return process
 
     def hold(self):
         """Return an old and a new producer, each with an open transaction."""
-        producers = [self.start(self.old, "-c", OLD_IMPORT + PRODUCER),
-                     self.start(ROOT, "-c", NEW_IMPORT + PRODUCER)]
+        producers = [
+            self.start(self.old, "-c", OLD_IMPORT + PRODUCER),
+            self.start(ROOT, "-c", NEW_IMPORT + PRODUCER),
+        ]
         for producer in producers:
             ids, sent_ms = json.loads(producer.stdout.readline())
             self.due_ms |= dict.fromkeys(ids, sent_ms + 1000 * DELAY_S)
@@ -80,14 +88,22 @@ class RollingUpgradeTest(unittest.TestCase):
         for node in self.cluster.nodes:
             node.interrupt(WAIT_S)
             self.cluster.start(WAIT_S)
-        wait_until(lambda: self.client.leader_status().state_version == STATE_VERSION, WAIT_S,
-                   "the cluster raises its state version")
+        wait_until(
+            lambda: self.client.leader_status().state_version == STATE_VERSION,
+            WAIT_S,
+            "the cluster raises its state version",
+        )
         self.commit(still_open)
 
-        errors_s = [(self.queue.job(id).result(WAIT_S) - due_ms) / 1000
-                    for id, due_ms in self.due_ms.items()]
+        errors_s = [
+            (self.queue.job(id).result(WAIT_S) - due_ms) / 1000
+            for id, due_ms in self.due_ms.items()
+        ]
         # A timer follows its producer's clock, which runs on during elections.
         timelimits.at_most("the error of a held call's time", max(map(abs, errors_s)), 5, "s")
-        self.assertGreaterEqual(min(errors_s[-4:]), 0)      # these have no timer
-        wait_until(lambda: len(self.queue.inspect(state="all")[1]) == 4, WAIT_S,
-                   "only the rolled-back calls are left")
+        self.assertGreaterEqual(min(errors_s[-4:]), 0)  # these have no timer
+        wait_until(
+            lambda: len(self.queue.inspect(state="all")[1]) == 4,
+            WAIT_S,
+            "only the rolled-back calls are left",
+        )

@@ -30,7 +30,7 @@ RELEASE = programs.VERSION_3
 UPGRADE = r"\A[^\n]*upgrade raftnet on all nodes[^\n]*\n?\Z"
 WAIT_S = 120.0
 CLIENTS = 4
-READY_ID = 2        # of the message that waits in the queue "held"
+READY_ID = 2  # of the message that waits in the queue "held"
 # Runs with the release's library, and prints what it saw.
 OLD_PROGRAM = """
 import json, sys
@@ -55,10 +55,15 @@ with Client(sys.argv[1], 120) as client:
 
 def new_transactions(receipt):
     """Return transactions with one new operation each, after an operation that every node knows."""
-    return [[{"put": "refused", "value": "x"}, operation] for operation in (
-        {"enqueue": "held", "messages": ["x"], "group": "g"},
-        {"enqueue": "held", "messages": ["x"], "keep": 60}, {"ack": receipt, "result": "x"},
-        {"cancel": "held", "ids": [READY_ID]})]
+    return [
+        [{"put": "refused", "value": "x"}, operation]
+        for operation in (
+            {"enqueue": "held", "messages": ["x"], "group": "g"},
+            {"enqueue": "held", "messages": ["x"], "keep": 60},
+            {"ack": receipt, "result": "x"},
+            {"cancel": "held", "ids": [READY_ID]},
+        )
+    ]
 
 
 def new_calls(client, message):
@@ -81,36 +86,58 @@ def new_calls(client, message):
         "schedule cron": lambda: queue.schedule("s", "x", cron="* * * * *"),
         "unschedule": lambda: queue.unschedule("s"),
         "schedules": client.schedules,
-        "local schedules": lambda: client.schedules(local=node)}
+        "local schedules": lambda: client.schedules(local=node),
+    }
     for option in ({"group": "g"}, {"keep_s": 60}):
-        calls |= {f"enqueue {option}": lambda o=option: queue.enqueue("x", **o),
-                  f"batch {option}": lambda o=option: queue.enqueue_batch(["x", "y"], **o),
-                  f"many {option}": lambda o=option: queue.enqueue_many(["x", "y"], **o),
-                  f"stream {option}": lambda o=option: list(queue.enqueue_stream(["x", "y"], **o))}
+        calls |= {
+            f"enqueue {option}": lambda o=option: queue.enqueue("x", **o),
+            f"batch {option}": lambda o=option: queue.enqueue_batch(["x", "y"], **o),
+            f"many {option}": lambda o=option: queue.enqueue_many(["x", "y"], **o),
+            f"stream {option}": lambda o=option: list(queue.enqueue_stream(["x", "y"], **o)),
+        }
     for name in ("group_limit", "max_leased", "rate"):
         calls[name] = lambda name=name: queue.configure(delivery_limit=9, **{name: 2})
     for steps in new_transactions(receipt):
-        calls |= {f"execute {steps}": lambda steps=steps: client.execute(steps),
-                  f"execute when {steps}": lambda steps=steps: client.execute(
-                      steps, when=[{"leased": receipt}])}
+        calls |= {
+            f"execute {steps}": lambda steps=steps: client.execute(steps),
+            f"execute when {steps}": lambda steps=steps: client.execute(
+                steps, when=[{"leased": receipt}]
+            ),
+        }
     return calls
 
 
 def new_commands(receipt):
     """Return the arguments of each new call of the command line."""
-    on_queue = ("enqueue x --group g", "enqueue - --group g", "enqueue x --keep 1m",
-                "configure --group-limit 2", "configure --max-leased 2", "configure --rate 2",
-                "subscribe topic", "unsubscribe topic", "schedule s x --every 1s", "unschedule s",
-                f"cancel {READY_ID}", f"promote {READY_ID}", "inspect --state delayed")
-    return [*([*line.split(), "-q", "held"] for line in on_queue), ["subscriptions"], ["schedules"],
-            ["ack", receipt, "--result", "x"],
-            *(["execute", json.dumps(steps)] for steps in new_transactions(receipt))]
+    on_queue = (
+        "enqueue x --group g",
+        "enqueue - --group g",
+        "enqueue x --keep 1m",
+        "configure --group-limit 2",
+        "configure --max-leased 2",
+        "configure --rate 2",
+        "subscribe topic",
+        "unsubscribe topic",
+        "schedule s x --every 1s",
+        "unschedule s",
+        f"cancel {READY_ID}",
+        f"promote {READY_ID}",
+        "inspect --state delayed",
+    )
+    return [
+        *([*line.split(), "-q", "held"] for line in on_queue),
+        ["subscriptions"],
+        ["schedules"],
+        ["ack", receipt, "--result", "x"],
+        *(["execute", json.dumps(steps)] for steps in new_transactions(receipt)),
+    ]
 
 
 class RollingUpgradeTest(unittest.TestCase):
     def setUp(self):
-        self.old, self.new = (self.enterContext(tempfile.TemporaryDirectory(prefix="raftnet-"))
-                              for _ in range(2))
+        self.old, self.new = (
+            self.enterContext(tempfile.TemporaryDirectory(prefix="raftnet-")) for _ in range(2)
+        )
         for folder in (self.old, self.new):
             programs.unpack(RELEASE, folder)
         programs.put_todays(self.new)
@@ -127,13 +154,13 @@ class RollingUpgradeTest(unittest.TestCase):
         (message,) = client.queue("held").lease(3600)
         later = client.queue("held").enqueue("later", delay_s=3600)
         for node in self.cluster.nodes:
-            client.snapshot(node.address)       # the upgraded node loads it, and the log after it
+            client.snapshot(node.address)  # the upgraded node loads it, and the log after it
         before = self.stored()
 
         for node in (first, second):
             with self.under_load():
                 self.upgrade(node)
-            for leader in (node, last):         # a new leader, and an old one
+            for leader in (node, last):  # a new leader, and an old one
                 with self.under_load():
                     self.make_leader(leader)
                     self.check_calls_are_refused(message)
@@ -146,9 +173,14 @@ class RollingUpgradeTest(unittest.TestCase):
 
         with self.under_load():
             self.upgrade(last)
-            wait_until(lambda: all(status.state_version == STATE_VERSION
-                                   for status in self.cluster.statuses().values()),
-                       WAIT_S, "the cluster raises its state version")
+            wait_until(
+                lambda: all(
+                    status.state_version == STATE_VERSION
+                    for status in self.cluster.statuses().values()
+                ),
+                WAIT_S,
+                "the cluster raises its state version",
+            )
         self.assertEqual(self.stored(), before)
         self.assertEqual((client.subscriptions(), client.schedules()), ([], []))
         self.check_single_messages(message.id, later)
@@ -163,14 +195,19 @@ class RollingUpgradeTest(unittest.TestCase):
     def under_load(self):
         """Run the crash test's clients before, during and after the block."""
         stop = threading.Event()
-        workers = [Worker(number, self.cluster.addresses, self.history, stop, number, rest_s=0.005)
-                   for number in range(len(self.workers), len(self.workers) + CLIENTS)]
+        workers = [
+            Worker(number, self.cluster.addresses, self.history, stop, number, rest_s=0.005)
+            for number in range(len(self.workers), len(self.workers) + CLIENTS)
+        ]
         self.workers += workers
 
         def wait_for_enqueues():
             target = len(self.history.enqueues) + 50
-            wait_until(lambda: stop.is_set() or len(self.history.enqueues) >= target, WAIT_S,
-                       "the clients get replies")
+            wait_until(
+                lambda: stop.is_set() or len(self.history.enqueues) >= target,
+                WAIT_S,
+                "the clients get replies",
+            )
 
         with contextlib.ExitStack() as stack:
             for worker in workers:
@@ -199,8 +236,13 @@ class RollingUpgradeTest(unittest.TestCase):
         """Return the keys, and all queues except that of the load."""
         queue = self.client.queue("held")
         found = queue.describe()
-        return ([row for row in self.client.queues() if row[0] != QUEUE], queue.peek(10),
-                list(self.client.kv_list()), found.leased, found.settings["delivery_limit"])
+        return (
+            [row for row in self.client.queues() if row[0] != QUEUE],
+            queue.peek(10),
+            list(self.client.kv_list()),
+            found.leased,
+            found.settings["delivery_limit"],
+        )
 
     # --- the mixed cluster
 
@@ -220,19 +262,24 @@ class RollingUpgradeTest(unittest.TestCase):
         """Get the results that version 4 extends. In a transaction they enter the digest, so old
         and new nodes must compute the same bytes."""
         self.client.queue("read").enqueue_batch(["a", "b"])
-        steps = [queuecommands.encode_describe(b"read"), queuecommands.encode_inspect(b"read", 2),
-                 queuecommands.encode_lease(b"read", 60_000)]
+        steps = [
+            queuecommands.encode_describe(b"read"),
+            queuecommands.encode_inspect(b"read", 2),
+            queuecommands.encode_lease(b"read", 60_000),
+        ]
         command = commands.encode_execute([*steps, *map(queuecommands.newest_form, steps)])
         results = self.client._perform(
-            Command(command, lambda _, payload: commands.decode_execute_result(payload)))
+            Command(command, lambda _, payload: commands.decode_execute_result(payload))
+        )
         self.assertEqual([status for status, _ in results], [commands.Status.OK] * 6)
         self.client.queue("read").purge(leased=True)
 
     def check_single_messages(self, leased, delayed):
         """Find and change messages that were loaded from the release's snapshot."""
         queue, ids = self.client.queue("held"), [leased, READY_ID, delayed]
-        self.assertEqual([queue.inspect(id=each)[1][0].state for each in ids],
-                         ["leased", "ready", "delayed"])
+        self.assertEqual(
+            [queue.inspect(id=each)[1][0].state for each in ids], ["leased", "ready", "delayed"]
+        )
         self.assertEqual(list(queue.promote(ids).values()), ["leased", "ready", "promoted"])
         self.assertEqual(list(queue.cancel(ids[:2]).values()), ["leased", "cancelled"])
         self.assertEqual([each.text for each in queue.peek(10)], ["later"])
@@ -250,19 +297,32 @@ class RollingUpgradeTest(unittest.TestCase):
         queue("limited").enqueue_batch(list("12345"))
         job = queue("results").submit("work")
 
-        done = subprocess.run([sys.executable, "-c", OLD_PROGRAM, ",".join(self.cluster.addresses)],
-                              env=os.environ | {"PYTHONPATH": self.old}, cwd=self.old, text=True,
-                              capture_output=True, timeout=WAIT_S, check=False)
+        done = subprocess.run(
+            [sys.executable, "-c", OLD_PROGRAM, ",".join(self.cluster.addresses)],
+            env=os.environ | {"PYTHONPATH": self.old},
+            cwd=self.old,
+            text=True,
+            capture_output=True,
+            timeout=WAIT_S,
+            check=False,
+        )
         self.assertEqual((done.returncode, done.stderr), (0, ""))
         seen = json.loads(done.stdout)
         bills, stock = (queue(name).dequeue_many(10) for name in ("bills", "stock"))
         for copies in (bills, stock):
-            self.assertEqual([message.text for message in copies],
-                             ["single", "batch 1", "batch 2", "stream 1", "stream 2"])
-        self.assertEqual(seen, {
-            "ids": [message.id for message in bills], "loop": ["a1", "b1", "a2", "b2", "a3"],
-            "groups": [["a1", "b1"], ["a2", "b2"], ["a3"]],
-            "limited": [["1", "2"], ["3", "4"], ["5"]]})
+            self.assertEqual(
+                [message.text for message in copies],
+                ["single", "batch 1", "batch 2", "stream 1", "stream 2"],
+            )
+        self.assertEqual(
+            seen,
+            {
+                "ids": [message.id for message in bills],
+                "loop": ["a1", "b1", "a2", "b2", "a3"],
+                "groups": [["a1", "b1"], ["a2", "b2"], ["a3"]],
+                "limited": [["1", "2"], ["3", "4"], ["5"]],
+            },
+        )
         self.assertEqual((job.state(), job.result(0)), ("done", None))
 
     def check_the_released_command_line(self):
@@ -274,9 +334,15 @@ class RollingUpgradeTest(unittest.TestCase):
         queue.schedule("second", "tick", every_s=1, group="g")
         wait_until(lambda: queue.describe().behind, WAIT_S, "three ticks come")
         queue.enqueue("the last one")
-        for line, expected in (("describe -q bills", "ready"), ("inspect -q bills", "tick"),
-                               ("request_log", 'enqueue bills "the last one"'), ("queues", "bills"),
-                               ("why", "all is well"), ("stats", "bills"), ("status", "leader")):
+        for line, expected in (
+            ("describe -q bills", "ready"),
+            ("inspect -q bills", "tick"),
+            ("request_log", 'enqueue bills "the last one"'),
+            ("queues", "bills"),
+            ("why", "all is well"),
+            ("stats", "bills"),
+            ("status", "leader"),
+        ):
             with self.subTest(line):
                 done = self.mqclient(self.old, *line.split())
                 self.assertEqual(done.returncode, 0, done.stdout + done.stderr)

@@ -32,7 +32,7 @@ from tests.upgrade import programs
 from tools.processes import HOST, LocalCluster, free_ports, wait_until
 
 WAIT_S = 60.0
-OLD, TODAYS = "old", "todays"       # two folders of each release, with a program each
+OLD, TODAYS = "old", "todays"  # two folders of each release, with a program each
 FOLDER = ""
 
 
@@ -60,8 +60,10 @@ class MixedCase(unittest.TestCase):
 
 
 # A healthy `why` in the released README, and today. Scripts may rely only on "all is well".
-HEALTHY = ("leads in term ..., 3 of 3 voters are reachable, 1 more may fail;",
-           "is the leader in term ..., 3 of 3 voters are reachable (tolerates 1 failure),")
+HEALTHY = (
+    "leads in term ..., 3 of 3 voters are reachable, 1 more may fail;",
+    "is the leader in term ..., 3 of 3 voters are reachable (tolerates 1 failure),",
+)
 
 
 @programs.for_each(programs.MIXED)
@@ -79,15 +81,16 @@ class ReadmeTest(MixedCase):
                         text = block.text if client == OLD else block.text.replace(*HEALTHY)
                         terminal.read(block._replace(language=blocks.CONSOLE, text=text))
             if client == OLD:
-                return          # another test runs the Python with the same library and nodes
+                return  # another test runs the Python with the same library and nodes
             with Terminal() as terminal:
                 terminal.run_python("client.queue('a').enqueue_many(map(str, range(25)))")
                 for block in found:
                     if block.language == blocks.PYTHON:
                         terminal.read(block)
-                if self.release.commit == "ea093b1":        # its example prints nothing
-                    self.assertEqual(terminal.run_python("print(client.kv_get('sum').value)"),
-                                     "b'300'\n")
+                if self.release.commit == "ea093b1":  # its example prints nothing
+                    self.assertEqual(
+                        terminal.run_python("print(client.kv_get('sum').value)"), "b'300'\n"
+                    )
 
     def test_an_old_client(self):
         self.read(OLD, TODAYS)
@@ -104,9 +107,14 @@ class OldProgramTest(MixedCase):
     """The release's crash test. It uses raftnet.client, raftnet.errors and tools.processes."""
 
     def test_it_holds(self):
-        done = subprocess.run([sys.executable, "-m", "tests.crash", "--rounds", "3", "--seed", "1"],
-                              text=True, cwd=self.folder(TODAYS), stdout=subprocess.PIPE,
-                              stderr=subprocess.STDOUT, check=False)
+        done = subprocess.run(
+            [sys.executable, "-m", "tests.crash", "--rounds", "3", "--seed", "1"],
+            text=True,
+            cwd=self.folder(TODAYS),
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            check=False,
+        )
         self.assertEqual(done.returncode, 0, done.stdout)
 
 
@@ -133,11 +141,15 @@ class SnapshotsTest(MixedCase):
                 node = cluster.add(address, [address, "--join", first.address])
                 with programs.nodes_of(self.folder(newcomer)):
                     node.start()
-                wait_until(lambda: [m.voter for m in client.members()] == [True] * 3, WAIT_S,
-                           "the newcomer is a voter")
+                wait_until(
+                    lambda: [m.voter for m in client.members()] == [True] * 3,
+                    WAIT_S,
+                    "the newcomer is a voter",
+                )
             statuses = cluster.wait_settled()
-            self.assertEqual([statuses[node.address].snapshot_index for node in (first, node)],
-                             [index, index])
+            self.assertEqual(
+                [statuses[node.address].snapshot_index for node in (first, node)], [index, index]
+            )
 
     def test_from_an_old_leader(self):
         self.join(OLD, TODAYS)
@@ -169,8 +181,11 @@ class RestoredTest(MixedCase):
                 cluster.add(first, [first]).start().wait_ready(WAIT_S)
             cluster.add(second, [second, "--join", first]).start()
             with Client(first, WAIT_S) as client:
-                wait_until(lambda: [m.voter for m in client.members()] == [True] * 2, WAIT_S,
-                           "today's node is a voter")
+                wait_until(
+                    lambda: [m.voter for m in client.members()] == [True] * 2,
+                    WAIT_S,
+                    "today's node is a voter",
+                )
                 new = client.queue("jobs").enqueue("new")
                 self.assertGreater(new, lost)
                 client.transfer(second)
@@ -181,17 +196,21 @@ class RestoredTest(MixedCase):
 class NewerEntriesTest(MixedCase):
     """An old client, and a log with operations that it does not know."""
 
-    release = programs.VERSION_3        # the first with `request_log`
+    release = programs.VERSION_3  # the first with `request_log`
 
     def test_its_commands_work(self):
         with LocalCluster(1, status_s=WAIT_S) as cluster, Client(cluster.addresses) as client:
             cluster.start()
             client._perform(Command(tokens.encode_token_put("shop", 2, b"", 0, 7), lambda *_: None))
             self.assertTrue(client.revoke_token("shop"))
-            for words, expected in ((["enqueue", "after"], "1"), (["dequeue"], "after"),
-                                    (["status"], "leader"), (["why"], ""),
-                                    (["log"], "unknown command 30"),
-                                    (["request_log"], 'enqueue default "after"')):
+            for words, expected in (
+                (["enqueue", "after"], "1"),
+                (["dequeue"], "after"),
+                (["status"], "leader"),
+                (["why"], ""),
+                (["log"], "unknown command 30"),
+                (["request_log"], 'enqueue default "after"'),
+            ):
                 done = launch.mqclient(cluster.addresses, *words, root=self.folder(OLD))
                 self.assertEqual(done.returncode, 0, done.stderr)
                 self.assertIn(expected, done.stdout)
@@ -207,8 +226,10 @@ class LoadTest(MixedCase):
         history, stop, steps = History(), threading.Event(), []
         with programs.nodes_of(folder), LocalCluster(3, status_s=WAIT_S) as cluster:
             cluster.start()
-            workers = [Worker(number, cluster.addresses, history, stop, number)
-                       for number in range(CLIENTS)]
+            workers = [
+                Worker(number, cluster.addresses, history, stop, number)
+                for number in range(CLIENTS)
+            ]
             for worker in workers:
                 worker.start()
             try:

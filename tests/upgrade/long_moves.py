@@ -1,6 +1,6 @@
 """A move between two shards of a release is unfinished while one of them is upgraded.
 
-    python3 -m unittest tests.upgrade.long_moves
+python3 -m unittest tests.upgrade.long_moves
 """
 
 import contextlib
@@ -18,11 +18,10 @@ from tests.support import forks
 from tests.upgrade import programs
 from tools.processes import wait_until
 
-RELEASE = programs.VERSION_4      # the first with shards
+RELEASE = programs.VERSION_4  # the first with shards
 
 
 class UnfinishedMoveTest(StoreCase):
-
     def setUp(self):
         self.old = self.enterContext(tempfile.TemporaryDirectory(prefix="raftnet-"))
         programs.unpack(RELEASE, self.old)
@@ -35,15 +34,21 @@ class UnfinishedMoveTest(StoreCase):
         self.client.queue("mail").enqueue_batch(["one", "two"])
         self.target.kill()
         with contextlib.closing(Talk(self.source.addresses[0])) as talk:
-            ((status, payload),) = results(talk.ask([request(
-                moves.encode_pack(shards.set_of([slot_of(b"mail")]), 2, 0, 1 << 30))]))
+            ((status, payload),) = results(
+                talk.ask(
+                    [request(moves.encode_pack(shards.set_of([slot_of(b"mail")]), 2, 0, 1 << 30))]
+                )
+            )
         self.assertEqual((status, moves.decode_packed(payload).obstacles), (Status.OK, []))
         self.source.kill()
 
     def finish(self, upgraded, other):
         upgraded.start(WAIT_S)
-        wait_until(lambda: upgraded.leader(WAIT_S).status().state_version == STATE_VERSION, WAIT_S,
-                   "the shard raises its state version")
+        wait_until(
+            lambda: upgraded.leader(WAIT_S).status().state_version == STATE_VERSION,
+            WAIT_S,
+            "the shard raises its state version",
+        )
         with programs.nodes_of(self.old):
             other.start(WAIT_S)
         found = self.new_client(2).queue("mail").dequeue_many(9)

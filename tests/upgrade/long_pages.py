@@ -1,6 +1,6 @@
 """A rolling upgrade of a cluster with a backlog, from the last release without page files.
 
-    python3 -m unittest tests.upgrade.long_pages
+python3 -m unittest tests.upgrade.long_pages
 """
 
 import os
@@ -66,7 +66,7 @@ class RollingUpgradeTest(PagedCase):
         self.cluster.wait_settled(LIMIT_S)
         wait_until(lambda: page_files(directory_of(node)), LIMIT_S, "it pages the backlog")
         held = self.client.snapshot(node.address)
-        snapshot, = contents(node, "snapshot")
+        (snapshot,) = contents(node, "snapshot")
         self.assertEqual((page_table(node), len(snapshot)), ([], held.size))
         self.assertTrue(all(body in snapshot for body in bodies("jobs", COUNT // 2, COUNT)[::500]))
 
@@ -82,8 +82,9 @@ class RollingUpgradeTest(PagedCase):
     def a_rollback_leaves_no_page_file(self, node):
         self.assertTrue(page_files(directory_of(node)))
         self.restart(node, is_old=True).wait_ready(LIMIT_S)
-        self.assertEqual(sorted(os.listdir(directory_of(node))),
-                         ["identity", "lock", "log", "meta", "snapshot"])
+        self.assertEqual(
+            sorted(os.listdir(directory_of(node))), ["identity", "lock", "log", "meta", "snapshot"]
+        )
         self.cluster.wait_settled(LIMIT_S)
         self.assert_holds(node, "jobs", 0, COUNT)
 
@@ -92,19 +93,26 @@ class RollingUpgradeTest(PagedCase):
             self.assertLess(first.wait_ready(LIMIT_S).state_version, PAGES_SINCE)
             self.restart(node).wait_ready(LIMIT_S)
         for node in self.cluster.nodes:
-            wait_until(lambda node=node: node.wait_ready(LIMIT_S).state_version >= PAGES_SINCE
-                       and Path(directory_of(node), "pages-1").exists(), LIMIT_S, "the switch")
-            self.page(node.address, node)       # so the backlog before it is written too
+            wait_until(
+                lambda node=node: (
+                    node.wait_ready(LIMIT_S).state_version >= PAGES_SINCE
+                    and Path(directory_of(node), "pages-1").exists()
+                ),
+                LIMIT_S,
+                "the switch",
+            )
+            self.page(node.address, node)  # so the backlog before it is written too
             self.client.snapshot(node.address)
             self.assertTrue(page_table(node))
-            self.assertNotIn(*bodies("jobs", COUNT // 2, COUNT // 2 + 1),
-                             *contents(node, "snapshot"))
+            self.assertNotIn(
+                *bodies("jobs", COUNT // 2, COUNT // 2 + 1), *contents(node, "snapshot")
+            )
 
     def an_old_client_makes_a_backup(self):
         path = os.path.join(self.cluster.directory, "backup")
         done = launch.mqclient(self.cluster.addresses, "backup", path, root=self.old)
         self.assertEqual(done.returncode, 0, done.stderr)
-        restored, = self.new_cluster(1, "--restore", path).nodes
+        (restored,) = self.new_cluster(1, "--restore", path).nodes
         self.assertIn("upgrade raftnet", self.last_words(self.restart(restored, is_old=True)))
         self.restart(restored).wait_ready(LIMIT_S)
         self.assert_holds(restored, "jobs", 0, COUNT)

@@ -61,17 +61,27 @@ class OlderNodesCase(unittest.TestCase):
     def setUp(self):
         self.folder = Path(self.enterContext(tempfile.TemporaryDirectory(prefix="raftnet-")))
         (self.folder / "jobs.py").write_text(JOBS, "utf-8")
-        self.first, self.second = (self.client.queue(f"{self._testMethodName}.{number}")
-                                   for number in (1, 2))
+        self.first, self.second = (
+            self.client.queue(f"{self._testMethodName}.{number}") for number in (1, 2)
+        )
         for name in ("seen", "go", "moved"):
             self.client.queue(name).dequeue_many(100)
 
     def start(self, root, *arguments):
         """Start a program with the library in `root`."""
         with open(self.folder / "log", "wb") as log:
-            pool = self.enterContext(subprocess.Popen(
-                [sys.executable, *arguments], cwd=self.folder, stderr=log, env=os.environ | {
-                    "PYTHONPATH": str(root), "RAFTNET_SERVERS": ",".join(self.cluster.addresses)}))
+            pool = self.enterContext(
+                subprocess.Popen(
+                    [sys.executable, *arguments],
+                    cwd=self.folder,
+                    stderr=log,
+                    env=os.environ
+                    | {
+                        "PYTHONPATH": str(root),
+                        "RAFTNET_SERVERS": ",".join(self.cluster.addresses),
+                    },
+                )
+            )
         self.addCleanup(pool.kill)
         return pool
 
@@ -87,8 +97,12 @@ class OlderNodesCase(unittest.TestCase):
     def counts(self, queue):
         """Return the numbers of ready, delayed, leased and dead messages."""
         found = queue.describe()
-        return (found.ready, found.delayed, found.leased,
-                self.client.queue(f"{queue.name}.dead").size().messages)
+        return (
+            found.ready,
+            found.delayed,
+            found.leased,
+            self.client.queue(f"{queue.name}.dead").size().messages,
+        )
 
     def stop(self, pool):
         pool.terminate()
@@ -97,8 +111,19 @@ class OlderNodesCase(unittest.TestCase):
 
 class TodaysPoolTest(OlderNodesCase):
     def work(self, *options):
-        return self.start(ROOT, os.path.join(ROOT, "mqclient.py"), "work", "jobs:run", "-q",
-                          self.first.name, "-q", self.second.name, "--processes", "1", *options)
+        return self.start(
+            ROOT,
+            os.path.join(ROOT, "mqclient.py"),
+            "work",
+            "jobs:run",
+            "-q",
+            self.first.name,
+            "-q",
+            self.second.name,
+            "--processes",
+            "1",
+            *options,
+        )
 
     def test_it_serves_two_queues(self):
         self.first.enqueue_batch(["a", "b"])
@@ -116,7 +141,7 @@ class TodaysPoolTest(OlderNodesCase):
         self.assertEqual(self.counts(self.first), (0, 1, 0, 0))
 
     def test_a_stop_returns_prefetched_messages(self):
-        self.first.enqueue_batch(["a"] * 5 + ["wait", "b", "c", "d"])   # prefetching grows with "a"
+        self.first.enqueue_batch(["a"] * 5 + ["wait", "b", "c", "d"])  # prefetching grows with "a"
         pool = self.work("--prefetch", "5", "--lease", "10m", "--grace", "10m")
         wait_until(lambda: self.counts(self.first) == (0, 0, 4, 0), LIMIT_S, "all are leased")
         self.assertEqual([self.next_seen()[0] for _ in range(6)], ["a"] * 5 + ["wait"])
@@ -132,16 +157,21 @@ class TodaysPoolTest(OlderNodesCase):
         for queue in queues:
             queue.configure(delivery_limit=1)
         pool = self.work("--lease", "6s")
-        wait_until(lambda: all(queue.describe().waiting for queue in queues), LIMIT_S,
-                   "the pool waits on both queues")
-        self.client.execute([{"enqueue": queue.name, "messages": [f"wait {queue.name}"]}
-                             for queue in queues])
+        wait_until(
+            lambda: all(queue.describe().waiting for queue in queues),
+            LIMIT_S,
+            "the pool waits on both queues",
+        )
+        self.client.execute(
+            [{"enqueue": queue.name, "messages": [f"wait {queue.name}"]} for queue in queues]
+        )
         running, _ = self.next_seen()
         (surplus,) = (queue for queue in queues if running != f"wait {queue.name}")
 
         def expiry():
             (lease,) = surplus.leases()[1]
             return lease.deadline_ms
+
         # The pool tries to release the surplus long before it has extended the lease twice.
         for _ in range(2):
             before = expiry()
@@ -152,7 +182,7 @@ class TodaysPoolTest(OlderNodesCase):
         self.assertEqual(self.counts(self.first) + self.counts(self.second), (0,) * 8)
 
 
-@programs.for_each([each for each in programs.MIXED if each.state_version >= 3])     # with a pool
+@programs.for_each([each for each in programs.MIXED if each.state_version >= 3])  # with a pool
 class UpgradedFolderTest(OlderNodesCase):
     def check(self, *arguments):
         root = self.folder / "program"
@@ -175,8 +205,9 @@ class UpgradedFolderTest(OlderNodesCase):
         self.assertEqual(self.client.queue("moved").size().messages, 1)
 
     def test_the_command_line_replaces_a_worker(self):
-        self.check("program/mqclient.py", "work", "jobs:run", "-q", self.first.name,
-                   "--processes", "1")
+        self.check(
+            "program/mqclient.py", "work", "jobs:run", "-q", self.first.name, "--processes", "1"
+        )
 
     def test_a_program_replaces_a_worker(self):
         self.check("jobs.py", self.first.name)
@@ -185,8 +216,16 @@ class UpgradedFolderTest(OlderNodesCase):
         programs.unpack(self.release, root := self.folder / "program")
         self.first.configure(backoff="1h", backoff_max="1h")
         self.first.enqueue("plain")
-        pool = self.start(root, "program/mqclient.py", "work", "jobs:run_either", "-q",
-                          self.first.name, "--processes", "1")
+        pool = self.start(
+            root,
+            "program/mqclient.py",
+            "work",
+            "jobs:run_either",
+            "-q",
+            self.first.name,
+            "--processes",
+            "1",
+        )
         _, pid = self.next_seen()
         programs.put_todays(root)
         self.first.enqueue_batch(["fail", "a"])

@@ -25,7 +25,7 @@ SEED = 1
 KEYED = [route for route in ROUTES if IDEMPOTENCY_KEY in route.headers]
 ENQUEUE, EXECUTE, SETTINGS = "POST /queues/{queue}", "POST /execute", "PUT /queues/{queue}"
 RUN = "POST /queues/{queue}/schedules/{name}/run"
-DETECTED = (ENQUEUE, EXECUTE, SETTINGS)     # 0.3.0 may refuse an equal repeat of these
+DETECTED = (ENQUEUE, EXECUTE, SETTINGS)  # 0.3.0 may refuse an equal repeat of these
 
 
 class Asked(NamedTuple):
@@ -46,10 +46,17 @@ class Answered(NamedTuple):
             return []
         document = json.loads(self.body)
         objects = document if isinstance(document, list) else [document]
-        nested = [each for one in objects for name in ("messages", "outcomes")
-                  if isinstance(one.get(name), list) for each in one[name]]
-        return [*(number for one in objects for number in one.get("ids", ())),
-                *(one["id"] for one in objects + nested if "id" in one)]
+        nested = [
+            each
+            for one in objects
+            for name in ("messages", "outcomes")
+            if isinstance(one.get(name), list)
+            for each in one[name]
+        ]
+        return [
+            *(number for one in objects for number in one.get("ids", ())),
+            *(one["id"] for one in objects + nested if "id" in one),
+        ]
 
 
 class Scene:
@@ -64,8 +71,14 @@ class Scene:
         self.queue.schedule("yearly", "tick", cron="0 0 29 2 *")
         self.queue.subscribe(f"{name}/topic")
         client.kv_put(name, "value")
-        self.parts = {"queue": name, "key*": name, "topic": f"{name}%2Ftopic", "name": "yearly",
-                      "receipts": leased.receipt, "id": self.delayed[0]}
+        self.parts = {
+            "queue": name,
+            "key*": name,
+            "topic": f"{name}%2Ftopic",
+            "name": "yearly",
+            "receipts": leased.receipt,
+            "id": self.delayed[0],
+        }
 
     def stored(self):
         """Return the text of each message in the queue, by id."""
@@ -84,9 +97,17 @@ class Scene:
         return {
             ENQUEUE: self.enqueues(counts),
             EXECUTE: self.transactions(counts),
-            SETTINGS: [[Asked("", json.dumps(each)) for each in (
-                {"ttl": 900, "max-leased": 50}, {"ttl": 900},
-                {"ttl": 900, "max-leased": 50, "backoff": 7}, {"ttl": 800})]],
+            SETTINGS: [
+                [
+                    Asked("", json.dumps(each))
+                    for each in (
+                        {"ttl": 900, "max-leased": 50},
+                        {"ttl": 900},
+                        {"ttl": 900, "max-leased": 50, "backoff": 7},
+                        {"ttl": 800},
+                    )
+                ]
+            ],
             "POST /queues/{queue}/take": [takes],
             "POST /queues/{queue}/lease": [takes],
             "POST /ack/{receipts}": [bodies],
@@ -102,7 +123,8 @@ class Scene:
             "PUT /queues/{queue}/topics/{topic}": [no_body],
             "DELETE /queues/{queue}/topics/{topic}": [no_body],
             "PUT /queues/{queue}/schedules/{name}": [
-                [each._replace(query="cron=0+0+29+2+*") for each in bodies]],
+                [each._replace(query="cron=0+0+29+2+*") for each in bodies]
+            ],
             "DELETE /queues/{queue}/schedules/{name}": [no_body],
             RUN: [no_body],
         }[name]
@@ -113,19 +135,26 @@ class Scene:
 
         single, other = Asked("", "new"), Asked("lines", "other\n" * counts[0])
         option = self.chance.choice(("&priority=3", "&group=g", "&dedup=d", "&keep=600"))
-        return [[*lines(""), other, single, *lines(option)], [*lines(option), *lines(""), other],
-                [single, Asked("", "n"), Asked("", "a longer one"), *lines("")]]
+        return [
+            [*lines(""), other, single, *lines(option)],
+            [*lines(option), *lines(""), other],
+            [single, Asked("", "n"), Asked("", "a longer one"), *lines("")],
+        ]
 
     def transactions(self, counts):
         def enqueues(**options):
-            return [[{"enqueue": self.name, "messages": ["new"] * count} | options]
-                    for count in counts]
+            return [
+                [{"enqueue": self.name, "messages": ["new"] * count} | options] for count in counts
+            ]
 
         put, take = {"put": self.name, "value": "x"}, {"dequeue": self.name, "count": 2}
         plain, ranked = enqueues(), enqueues(priority=2)
-        lists = [[*plain, *ranked, [put], [take], plain[0] * 2], [*ranked, *plain],
-                 [[put], *plain, [put, put], [*plain[0], {"size": self.name}]],
-                 [*([take, *each] for each in plain), [*plain[0], take]]]
+        lists = [
+            [*plain, *ranked, [put], [take], plain[0] * 2],
+            [*ranked, *plain],
+            [[put], *plain, [put, put], [*plain[0], {"size": self.name}]],
+            [*([take, *each] for each in plain), [*plain[0], take]],
+        ]
         return [[Asked("", json.dumps(each)) for each in some] for some in lists]
 
 
@@ -138,7 +167,8 @@ class RepeatsTest(unittest.TestCase):
         cls.client = cls.enterClassContext(Client(cluster.addresses, launch.WAIT_S))
         cls.new, cls.other, cls.old = [
             cls.enterClassContext(launch.Web(cluster, **options)).start()
-            for options in ({}, {}, {"root": folder})]
+            for options in ({}, {}, {"root": folder})
+        ]
         cls.names = (f"q{number}" for number in itertools.count())
 
     def tearDown(self):
@@ -152,11 +182,18 @@ class RepeatsTest(unittest.TestCase):
             body = iter([body[:1], body[1:]])
         connection = http.client.HTTPConnection(web.address, timeout=launch.WAIT_S)
         with contextlib.closing(connection):
-            connection.request(route.method, f"{route.path.format(**scene.parts)}?{asked.query}",
-                               body, {IDEMPOTENCY_KEY: scene.name, "Accept": "application/json"})
+            connection.request(
+                route.method,
+                f"{route.path.format(**scene.parts)}?{asked.query}",
+                body,
+                {IDEMPOTENCY_KEY: scene.name, "Accept": "application/json"},
+            )
             response = connection.getresponse()
-            return Answered(response.status, response.read(),
-                            (response.getheader("Receipt"), response.getheader("ETag")))
+            return Answered(
+                response.status,
+                response.read(),
+                (response.getheader("Receipt"), response.getheader("ETag")),
+            )
 
     def scenes(self):
         """Yield the route, its name, a new scene and the requests for it."""

@@ -21,10 +21,13 @@ QUEUE, OLD_QUEUE = "shop.jobs", "old"
 ROUND_1 = "the first round of restarts is not finished"
 ROUND_2 = "restart the listed nodes one at a time"
 READY = f"If these clients have their new URLs, {ROUND_2}"
-TOKENS = {"shop": "--prefix shop.", "reader": "--role read --expires 1h",
-          "operator": "--role admin"}
+TOKENS = {
+    "shop": "--prefix shop.",
+    "reader": "--role read --expires 1h",
+    "operator": "--role admin",
+}
 _REST_S = 0.01
-_PROGRESS = 10      # enqueues after each step
+_PROGRESS = 10  # enqueues after each step
 
 
 class Producer(LoadThread):
@@ -34,7 +37,7 @@ class Producer(LoadThread):
     def __init__(self, servers):
         super().__init__("producer")
         self.servers = servers
-        self.sent = []      # id and text
+        self.sent = []  # id and text
 
     def work(self):
         while not self._stop_event.is_set():
@@ -64,7 +67,8 @@ class SecuringTest(UserCase):
         programs.unpack(RELEASE, self.installed)
         self.enterContext(programs.nodes_of(self.installed))
         self.cluster = self.enterContext(
-            LocalCluster(3, data=str(self.folder / "nodes"), arguments=LOG_ALL, status_s=WAIT_S))
+            LocalCluster(3, data=str(self.folder / "nodes"), arguments=LOG_ALL, status_s=WAIT_S)
+        )
         self.servers = ",".join(self.cluster.start().addresses)
         self.old_enqueue = f"python3 {old}/mqclient.py -s {self.servers} enqueue -q {OLD_QUEUE} x"
         self.old_ids = []
@@ -91,8 +95,11 @@ class SecuringTest(UserCase):
 
     def wait_until_caught_up(self, node):
         index = self.cluster.leader(WAIT_S).status().commit_index
-        wait_until(lambda: is_caught_up(node.status(), self.cluster.leader(WAIT_S).status(), index),
-                   WAIT_S, f"{node.address} has caught up")
+        wait_until(
+            lambda: is_caught_up(node.status(), self.cluster.leader(WAIT_S).status(), index),
+            WAIT_S,
+            f"{node.address} has caught up",
+        )
 
     def why(self, secret, status, *phrases):
         self.type_until(f"{self.root(secret)} why", status, *phrases)
@@ -102,8 +109,9 @@ class SecuringTest(UserCase):
         self.producer.wait_for_progress()
 
     def test_turning_on_and_changing_the_secret(self):
-        first, second = (self.new_secret(f"raftnet secret new {name}.secret")
-                         for name in ("first", "second"))
+        first, second = (
+            self.new_secret(f"raftnet secret new {name}.secret") for name in ("first", "second")
+        )
         urls = self.change_secret(first, second, self.turn_on(first))
         self.producer.end()
         self.assertIsNone(self.producer.error)
@@ -111,8 +119,10 @@ class SecuringTest(UserCase):
         self.use_every_program(urls["shop"], second)
         self.write_everything(self.root(second), "all")
         with Client(urls["operator"], WAIT_S) as client:
-            self.assertEqual([(message.id, message.text) for message in _drain(client, QUEUE)],
-                             self.producer.sent)
+            self.assertEqual(
+                [(message.id, message.text) for message in _drain(client, QUEUE)],
+                self.producer.sent,
+            )
             self.assertEqual([message.id for message in _drain(client, OLD_QUEUE)], self.old_ids)
         self.cluster.wait_settled(WAIT_S)
         self.stop_programs()
@@ -127,8 +137,10 @@ class SecuringTest(UserCase):
             if number < len(self.cluster.nodes):
                 self.why(secret, 1, ROUND_1, "with --secret FILE --insecure")
         self.why(secret, 1, f"; currently connected without TLS: {HOST}", "token create", ROUND_2)
-        urls = {name: self.type(f"{self.root(secret)} token create {name} {options}")
-                for name, options in TOKENS.items()}
+        urls = {
+            name: self.type(f"{self.root(secret)} token create {name} {options}")
+            for name, options in TOKENS.items()
+        }
         self.switch(urls["shop"])
         self.old_ids.append(int(self.type(self.old_enqueue)))
         self.why(secret, 1, f"recently connected without TLS: {HOST}", READY)
@@ -146,8 +158,9 @@ class SecuringTest(UserCase):
             if number < len(self.cluster.nodes):
                 self.why(new, 1, ROUND_1, "with --secret NEW --secret OLD")
             self.check_rights(old_urls)
-        self.why(new, 1, f"; currently connected with the old secret: shop@{HOST}", "token url",
-                 ROUND_2)
+        self.why(
+            new, 1, f"; currently connected with the old secret: shop@{HOST}", "token url", ROUND_2
+        )
         urls = {name: self.type(f"{self.root(new)} token url {name}") for name in old_urls}
         self.switch(urls["shop"])
         self.why(new, 1, "recently connected with the old secret: ", f"shop@{HOST}", READY)
@@ -174,8 +187,14 @@ class SecuringTest(UserCase):
             with Client(url, WAIT_S) as client:
                 grant = client.rights()
             rights[name] = (grant.role.name, grant.prefix, grant.expires_ms > 0)
-        self.assertEqual(rights, {"shop": ("WRITE", b"shop.", False), "reader": ("READ", b"", True),
-                                  "operator": ("ADMIN", b"", False)})
+        self.assertEqual(
+            rights,
+            {
+                "shop": ("WRITE", b"shop.", False),
+                "reader": ("READ", b"", True),
+                "operator": ("ADMIN", b"", False),
+            },
+        )
 
 
 def _drain(client, queue):

@@ -1,6 +1,6 @@
 """Release and reject against a node of a release that knows neither.
 
-    python3 -m unittest tests.upgrade.long_settling
+python3 -m unittest tests.upgrade.long_settling
 """
 
 import asyncio
@@ -19,7 +19,6 @@ UPGRADE = r"\A[^\n]*upgrade raftnet on all nodes[^\n]*\n?\Z"
 
 
 class OlderNodeTest(NodesCase):
-
     @classmethod
     def setUpClass(cls):
         folder = cls.enterClassContext(tempfile.TemporaryDirectory(prefix="raftnet-"))
@@ -64,8 +63,10 @@ class OlderNodeTest(NodesCase):
         steps = f'[{{"put": "k", "value": "v"}}, {{"reject": "{message.receipt}"}}]'
         with self.assertRaisesRegex(RefusedError, UPGRADE):
             message.reject()
-        for answer in (await self.post(f"/reject/{message.receipt}"),
-                       await self.post("/execute", steps)):
+        for answer in (
+            await self.post(f"/reject/{message.receipt}"),
+            await self.post("/execute", steps),
+        ):
             self.assertEqual(answer.status, 501)
             self.assertRegex(answer.detail, UPGRADE)
         for words in (["reject", message.receipt], ["execute", steps]):

@@ -29,8 +29,10 @@ from tests.web.sqs.signing import signed_headers
 UPGRADE = r"\AUnsupportedOperation: [^\n]*upgrade raftnet on all nodes[^\n]*\Z"
 WAIT_S = 120.0
 COLOUR = {"colour": {"DataType": "String", "StringValue": "red"}}
-FIFO = {"QueueName": "new.fifo",
-        "Attributes": {"FifoQueue": "true", "ContentBasedDeduplication": "true"}}
+FIFO = {
+    "QueueName": "new.fifo",
+    "Attributes": {"FifoQueue": "true", "ContentBasedDeduplication": "true"},
+}
 # The queues of Version4Test.
 JOBS, ORDERED, BACKLOG = "shop-jobs", "shop-jobs.fifo", "shop-backlog.fifo"
 HELD, DEAD = ("shop-held", "shop-held.fifo"), {JOBS: "shop-dead", ORDERED: "shop-dead.fifo"}
@@ -47,13 +49,17 @@ class ReleaseCase(unittest.TestCase):
     state_version, nodes, is_secured, token = 0, 1, False, None
 
     def setUp(self):
-        release = next(each for each in programs.RELEASES
-                       if each.state_version == self.state_version)
+        release = next(
+            each for each in programs.RELEASES if each.state_version == self.state_version
+        )
         self.folder = self.enterContext(tempfile.TemporaryDirectory(prefix="raftnet-"))
         programs.unpack(release, self.folder)
         with programs.nodes_of(self.folder):
-            self.served = self.enterContext(Served(
-                self.nodes, status_s=WAIT_S, secret=secret_file() if self.is_secured else None))
+            self.served = self.enterContext(
+                Served(
+                    self.nodes, status_s=WAIT_S, secret=secret_file() if self.is_secured else None
+                )
+            )
         self.web = self.served.web
         self.addCleanup(lambda: self.assertNotIn("Traceback", self.served.web.log_text()))
 
@@ -62,13 +68,23 @@ class ReleaseCase(unittest.TestCase):
         if queue is not None:
             fields["QueueUrl"] = url_of(queue)
         body, address = json.dumps(fields).encode(), self.web.address
-        headers = (signed_headers(self.token, address, operation, body) if self.token
-                   else {"X-Amz-Target": f"AmazonSQS.{operation}"})
+        headers = (
+            signed_headers(self.token, address, operation, body)
+            if self.token
+            else {"X-Amz-Target": f"AmazonSQS.{operation}"}
+        )
         connection = http.client.HTTPConnection(address, timeout=WAIT_S)
         with contextlib.closing(connection):
-            connection.request("POST", "/", body, headers | {
-                "Content-Type": "application/x-amz-json-1.0",
-                "amz-sdk-invocation-id": invocation or str(uuid.uuid4())})
+            connection.request(
+                "POST",
+                "/",
+                body,
+                headers
+                | {
+                    "Content-Type": "application/x-amz-json-1.0",
+                    "amz-sdk-invocation-id": invocation or str(uuid.uuid4()),
+                },
+            )
             response = connection.getresponse()
             answer = json.load(response)
         if response.status != 200:
@@ -77,22 +93,36 @@ class ReleaseCase(unittest.TestCase):
 
     def send(self, queue, *entries, **options):
         """Send a batch, and return its MessageIds."""
-        answer = self.sqs("SendMessageBatch", queue, **options, Entries=[
-            {"Id": str(number), **entry} for number, entry in enumerate(entries)])
+        answer = self.sqs(
+            "SendMessageBatch",
+            queue,
+            **options,
+            Entries=[{"Id": str(number), **entry} for number, entry in enumerate(entries)],
+        )
         self.assertEqual(len(answer["Successful"]), len(entries), answer)
         return [entry["MessageId"] for entry in answer["Successful"]]
 
     def receive(self, queue, **options):
-        return self.sqs("ReceiveMessage", queue, MaxNumberOfMessages=10, AttributeNames=["All"],
-                        MessageAttributeNames=["All"], **options).get("Messages", [])
+        return self.sqs(
+            "ReceiveMessage",
+            queue,
+            MaxNumberOfMessages=10,
+            AttributeNames=["All"],
+            MessageAttributeNames=["All"],
+            **options,
+        ).get("Messages", [])
 
     def delete(self, queue, messages):
         for message in messages:
             self.sqs("DeleteMessage", queue, ReceiptHandle=message["ReceiptHandle"])
 
     def release(self, queue, message):
-        self.sqs("ChangeMessageVisibility", queue, ReceiptHandle=message["ReceiptHandle"],
-                 VisibilityTimeout=0)
+        self.sqs(
+            "ChangeMessageVisibility",
+            queue,
+            ReceiptHandle=message["ReceiptHandle"],
+            VisibilityTimeout=0,
+        )
 
     def attributes(self, queue):
         return self.sqs("GetQueueAttributes", queue, AttributeNames=["All"])["Attributes"]
@@ -100,8 +130,10 @@ class ReleaseCase(unittest.TestCase):
     def counts(self, queue):
         """Return the numbers of messages that are ready, in flight and delayed."""
         found = self.attributes(queue)
-        return [int(found[f"ApproximateNumberOfMessages{kind}"])
-                for kind in ("", "NotVisible", "Delayed")]
+        return [
+            int(found[f"ApproximateNumberOfMessages{kind}"])
+            for kind in ("", "NotVisible", "Delayed")
+        ]
 
     def names(self):
         return [url.rpartition("/")[2] for url in self.sqs("ListQueues").get("QueueUrls", [])]
@@ -120,29 +152,37 @@ class ReleaseCase(unittest.TestCase):
 
     def check_messages(self, queue):
         """Use every operation on messages. It leaves one delayed message in the queue."""
-        entries = ({"MessageBody": "a", "MessageGroupId": "g", "MessageAttributes": COLOUR},
-                   {"MessageBody": "later", "DelaySeconds": 900},
-                   {"MessageBody": "b", "MessageGroupId": "g"})
+        entries = (
+            {"MessageBody": "a", "MessageGroupId": "g", "MessageAttributes": COLOUR},
+            {"MessageBody": "later", "DelaySeconds": 900},
+            {"MessageBody": "b", "MessageGroupId": "g"},
+        )
         invocation = str(uuid.uuid4())
         ids = self.send(queue, *entries, invocation=invocation)
         self.assertEqual(self.send(queue, *entries, invocation=invocation), ids)
         ids.append(self.sqs("SendMessage", queue, MessageBody="c", MessageGroupId="g")["MessageId"])
         first, *others = messages = self.receive(queue, invocation=invocation)
-        self.assertEqual([(each["MessageId"], each["Body"]) for each in messages],
-                         [(ids[0], "a"), (ids[2], "b"), (ids[3], "c")])     # the group is ignored
+        self.assertEqual(
+            [(each["MessageId"], each["Body"]) for each in messages],
+            [(ids[0], "a"), (ids[2], "b"), (ids[3], "c")],
+        )  # the group is ignored
         self.assertEqual(first["MessageAttributes"], COLOUR)
         self.assertEqual(self.receive(queue, invocation=invocation), messages)
         self.assertEqual(self.counts(queue), [0, 3, 1])
         handles = [{"Id": each["Body"], "ReceiptHandle": each["ReceiptHandle"]} for each in others]
-        extended = self.sqs("ChangeMessageVisibilityBatch", queue,
-                            Entries=[each | {"VisibilityTimeout": 600} for each in handles])
+        extended = self.sqs(
+            "ChangeMessageVisibilityBatch",
+            queue,
+            Entries=[each | {"VisibilityTimeout": 600} for each in handles],
+        )
         deleted = self.sqs("DeleteMessageBatch", queue, Entries=handles)
         for answer in (extended, deleted):
             self.assertEqual(answer["Successful"], [{"Id": "b"}, {"Id": "c"}])
         self.release(queue, first)
         (again,) = self.receive(queue, WaitTimeSeconds=20)
-        self.assertEqual((again["Body"], again["Attributes"]["ApproximateReceiveCount"]),
-                         ("a", "2"))
+        self.assertEqual(
+            (again["Body"], again["Attributes"]["ApproximateReceiveCount"]), ("a", "2")
+        )
         self.delete(queue, [again])
         self.assertEqual(self.counts(queue), [0, 0, 1])
 
@@ -178,12 +218,22 @@ class Version3Test(ReleaseCase):
     def test_standard_queues_work_and_an_upgrade_adds_fifo_queues(self):
         self.sqs("CreateQueue", QueueName="dead")
         policy = {"deadLetterTargetArn": self.attributes("dead")["QueueArn"], "maxReceiveCount": 2}
-        self.sqs("CreateQueue", QueueName="kept", tags={"team": "shop"},
-                 Attributes={"VisibilityTimeout": "3600", "RedrivePolicy": json.dumps(policy)})
+        self.sqs(
+            "CreateQueue",
+            QueueName="kept",
+            tags={"team": "shop"},
+            Attributes={"VisibilityTimeout": "3600", "RedrivePolicy": json.dumps(policy)},
+        )
         self.sqs("SetQueueAttributes", "kept", Attributes={"MessageRetentionPeriod": "7200"})
         found = self.attributes("kept")
-        self.assertEqual((found["VisibilityTimeout"], found["MessageRetentionPeriod"],
-                          json.loads(found["RedrivePolicy"])), ("3600", "7200", policy))
+        self.assertEqual(
+            (
+                found["VisibilityTimeout"],
+                found["MessageRetentionPeriod"],
+                json.loads(found["RedrivePolicy"]),
+            ),
+            ("3600", "7200", policy),
+        )
         self.check_messages("kept")
         self.check_redrive()
         self.send("kept", {"MessageBody": "in flight"})
@@ -198,14 +248,19 @@ class Version3Test(ReleaseCase):
             self.check_a_short_lived_queue()
             self.upgrade(node)
             self.assertEqual(self.stored(), before)
-        processes.wait_until(lambda: self.versions() == {STATE_VERSION}, WAIT_S,
-                             "the cluster raises its state version")
+        processes.wait_until(
+            lambda: self.versions() == {STATE_VERSION},
+            WAIT_S,
+            "the cluster raises its state version",
+        )
 
         self.assertEqual(self.send("kept", waiting, invocation="sent-before-the-upgrade"), ids)
         self.assertEqual(self.stored(), before)
         (ready,) = self.receive("kept")
-        self.assertEqual((ready["MessageId"], ready["Body"], ready["MessageAttributes"]),
-                         (ids[0], "ready", COLOUR))
+        self.assertEqual(
+            (ready["MessageId"], ready["Body"], ready["MessageAttributes"]),
+            (ids[0], "ready", COLOUR),
+        )
         self.delete("kept", [ready, *in_flight])
         self.assertEqual(self.counts("kept"), [0, 0, 1])
         self.check_redrive()
@@ -215,8 +270,9 @@ class Version3Test(ReleaseCase):
         self.check_fair("kept")
 
     def stored(self):
-        return {name: (self.attributes(name), self.sqs("ListQueueTags", name))
-                for name in self.names()}
+        return {
+            name: (self.attributes(name), self.sqs("ListQueueTags", name)) for name in self.names()
+        }
 
     def check_a_short_lived_queue(self):
         self.sqs("CreateQueue", QueueName="short")
@@ -236,15 +292,20 @@ class Version3Test(ReleaseCase):
         self.send("kept", {"MessageBody": "bad", "MessageAttributes": COLOUR})
         for _ in range(2):
             self.release("kept", *self.receive("kept", WaitTimeSeconds=20))
-        self.assertEqual(self.receive("kept"), [])      # from version 5 on, this moves it
+        self.assertEqual(self.receive("kept"), [])  # from version 5 on, this moves it
         (dead,) = self.receive("dead", WaitTimeSeconds=20)
         self.assertEqual((dead["Body"], dead["MessageAttributes"]), ("bad", COLOUR))
         self.delete("dead", [dead])
 
     def check_fifo(self):
         self.sqs("CreateQueue", **FIFO)
-        ids = self.send("new.fifo", *({"MessageBody": body, "MessageGroupId": body[0]}
-                                      for body in ("a1", "a2", "b1", "a1")))
+        ids = self.send(
+            "new.fifo",
+            *(
+                {"MessageBody": body, "MessageGroupId": body[0]}
+                for body in ("a1", "a2", "b1", "a1")
+            ),
+        )
         self.assertEqual(ids[3], ids[0])
         for expected in (["a1", "a2", "b1"], []):
             messages = self.receive("new.fifo")
@@ -254,8 +315,10 @@ class Version3Test(ReleaseCase):
     def check_fair(self, queue):
         """Check that a group's messages keep their group, and can be in flight together."""
         self.send(queue, *3 * [{"MessageBody": "x", "MessageGroupId": "tenant"}])
-        self.assertEqual([each["Attributes"].get("MessageGroupId") for each in self.receive(queue)],
-                         3 * ["tenant"])
+        self.assertEqual(
+            [each["Attributes"].get("MessageGroupId") for each in self.receive(queue)],
+            3 * ["tenant"],
+        )
 
 
 @unittest.skipUnless(programs.RELEASES[-1] in programs.MIXED, ".ci/run runs it")
@@ -268,9 +331,10 @@ class Version4Test(ReleaseCase):
         super().setUp()
         cluster = self.served.cluster
         self.admin = self.client = self.enterContext(Client(cluster.endpoint, WAIT_S))
-        if self.is_secured:     # an older leader forbids a token the commands that it does not know
+        if self.is_secured:  # an older leader forbids a token the commands that it does not know
             self.client = self.enterContext(
-                Client(self.admin.create_token("shop", prefix="shop-"), WAIT_S))
+                Client(self.admin.create_token("shop", prefix="shop-"), WAIT_S)
+            )
             keys = aws_variables(self.served, "shop")
             self.token = keys["AWS_ACCESS_KEY_ID"] + keys["AWS_SECRET_ACCESS_KEY"]
         self.new = self.web
@@ -281,8 +345,12 @@ class Version4Test(ReleaseCase):
     def test_receipts_and_queues_work_during_and_after_an_upgrade(self):
         for queue, dead in DEAD.items():
             self.create(dead)
-            self.create(queue, RedrivePolicy=json.dumps(
-                {"deadLetterTargetArn": self.attributes(dead)["QueueArn"], "maxReceiveCount": 2}))
+            self.create(
+                queue,
+                RedrivePolicy=json.dumps(
+                    {"deadLetterTargetArn": self.attributes(dead)["QueueArn"], "maxReceiveCount": 2}
+                ),
+            )
         for queue in (*HELD, BACKLOG):
             self.create(queue)
         self.put(BACKLOG, "1", "2", "3", "4")
@@ -295,7 +363,7 @@ class Version4Test(ReleaseCase):
         self.finish(held)
 
         self.web = self.new
-        self.assertEqual(self.receive(BACKLOG), [])        # the oldest receipt holds its group
+        self.assertEqual(self.receive(BACKLOG), [])  # the oldest receipt holds its group
         self.release(BACKLOG, first)
         batch = self.take(BACKLOG, "1", "2", "3", "4")
         self.web = self.old
@@ -318,25 +386,38 @@ class Version4Test(ReleaseCase):
         yield False
         for node in followers:
             self.upgrade(node)
-            if node is followers[-1]:       # a mixed cluster with a new leader, too
+            if node is followers[-1]:  # a mixed cluster with a new leader, too
                 self.admin.transfer(node.address)
             self.assertIs(cluster.leader(WAIT_S), node if node is followers[-1] else leader)
             self.assertEqual(self.versions(), {self.state_version})
             yield False
         self.upgrade(leader)
-        processes.wait_until(lambda: self.versions() == {STATE_VERSION}, WAIT_S,
-                             "the cluster raises its state version")
+        processes.wait_until(
+            lambda: self.versions() == {STATE_VERSION},
+            WAIT_S,
+            "the cluster raises its state version",
+        )
         yield True
 
     def create(self, queue, **attributes):
         attributes |= {"FifoQueue": "true"} if queue.endswith(".fifo") else {}
-        self.sqs("CreateQueue", QueueName=queue,
-                 Attributes={"VisibilityTimeout": "3600", **attributes})
+        self.sqs(
+            "CreateQueue", QueueName=queue, Attributes={"VisibilityTimeout": "3600", **attributes}
+        )
 
     def put(self, queue, *bodies, group="g"):
-        self.send(queue, *({"MessageBody": body} | (
-            {"MessageGroupId": group, "MessageDeduplicationId": str(next(self.numbers))}
-            if queue.endswith(".fifo") else {}) for body in bodies))
+        self.send(
+            queue,
+            *(
+                {"MessageBody": body}
+                | (
+                    {"MessageGroupId": group, "MessageDeduplicationId": str(next(self.numbers))}
+                    if queue.endswith(".fifo")
+                    else {}
+                )
+                for body in bodies
+            ),
+        )
 
     def take(self, queue, *bodies, **options):
         """Check that one receive returns exactly these bodies, and return its messages."""
@@ -357,8 +438,12 @@ class Version4Test(ReleaseCase):
     def finish(self, held):
         for queue, message, web in held:
             self.web = web
-            self.sqs("ChangeMessageVisibility", queue, ReceiptHandle=message["ReceiptHandle"],
-                     VisibilityTimeout=600)
+            self.sqs(
+                "ChangeMessageVisibility",
+                queue,
+                ReceiptHandle=message["ReceiptHandle"],
+                VisibilityTimeout=600,
+            )
             self.delete(queue, [message])
         for queue in HELD:
             self.assertEqual(self.counts(queue), [0, 0, 0])
@@ -370,7 +455,7 @@ class Version4Test(ReleaseCase):
             self.put(ORDERED, "1", "2")
             for bodies in ["12"] if has_options else ["1", "2"]:
                 self.delete(ORDERED, self.take(ORDERED, *bodies))
-            for queue in DEAD:         # its dead letter stays until the end of the test
+            for queue in DEAD:  # its dead letter stays until the end of the test
                 self.put(queue, "bad")
                 for _ in range(2):
                     self.release(queue, *self.take(queue, "bad"))
@@ -398,12 +483,17 @@ class Version4Test(ReleaseCase):
         letters = self.buried * ["bad"]
         for queue, dead in DEAD.items():
             for message in self.take(dead, *letters):
-                self.assertEqual(message["Attributes"]["DeadLetterQueueSourceArn"],
-                                 self.attributes(queue)["QueueArn"])
+                self.assertEqual(
+                    message["Attributes"]["DeadLetterQueueSourceArn"],
+                    self.attributes(queue)["QueueArn"],
+                )
                 self.release(dead, message)
             self.sqs("StartMessageMoveTask", SourceArn=self.attributes(dead)["QueueArn"])
-            processes.wait_until(lambda queue=queue: self.counts(queue)[0] == len(letters), WAIT_S,
-                                 "the task has moved all messages")
+            processes.wait_until(
+                lambda queue=queue: self.counts(queue)[0] == len(letters),
+                WAIT_S,
+                "the task has moved all messages",
+            )
             self.delete(queue, self.take(queue, *letters))
 
 

@@ -16,8 +16,9 @@ class StoredCeleryTest(Version6Case):
         queue = client.queue("celery")
         odd_members = [f"square {number}" for number in range(1, CHORD_SIZE, 2)]
         even_members = [f"square {number}" for number in range(0, CHORD_SIZE, 2)]
-        self.assertCountEqual(take_notes(client),
-                              ["mail ada", "mail bob", "mail done", "fail", *odd_members])
+        self.assertCountEqual(
+            take_notes(client), ["mail ada", "mail bob", "mail done", "fail", *odd_members]
+        )
 
         # Cluster time stood still while the files were stored, so neither countdown has ended.
         _, countdowns = queue.inspect(state="delayed")
@@ -27,14 +28,17 @@ class StoredCeleryTest(Version6Case):
 
         self.assertCountEqual(take_notes(client), ["mail countdown", "collect", *even_members])
         results = call(client, folder, CELERY_STEPS, "read_results", self.said["log"]["celery"])
-        self.assertEqual(results, {
-            "done": ["SUCCESS", "done"],
-            "failed": ["FAILURE", "KeyError('no such user')"],
-            "group": ["ada", "bob"],
-            "countdown": ["SUCCESS", "countdown"],
-            "revoked": ["REVOKED", "TaskRevokedError('revoked')"],
-            "chord": ["SUCCESS", [number * number for number in range(CHORD_SIZE)]],
-        })
+        self.assertEqual(
+            results,
+            {
+                "done": ["SUCCESS", "done"],
+                "failed": ["FAILURE", "KeyError('no such user')"],
+                "group": ["ada", "bob"],
+                "countdown": ["SUCCESS", "countdown"],
+                "revoked": ["REVOKED", "TaskRevokedError('revoked')"],
+                "chord": ["SUCCESS", [number * number for number in range(CHORD_SIZE)]],
+            },
+        )
         self.assertEqual(queue.inspect(state="all")[1], [])
         (chord_key,) = (key for key, _, _ in client.kv_list("celery/chord-state/"))
         self.assertTrue(chord_key.endswith(b"/state"), chord_key)

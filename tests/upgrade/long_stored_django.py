@@ -19,17 +19,34 @@ class StoredDjangoTest(Version5Case):
         client, folder = self.open("snapshot"), self.cluster.directory
 
         def results():
-            return json.loads(run_python(client, folder, "-c", DJANGO + RESULTS,
-                                         json.dumps(self.said["log"]["django"])))
+            return json.loads(
+                run_python(
+                    client, folder, "-c", DJANGO + RESULTS, json.dumps(self.said["log"]["django"])
+                )
+            )
 
         ended = {"finished": [42, 1, []], "failed": ["FAILED", 1, ["KeyError"]]}
-        self.assertEqual(results(), ended | {"asleep": ["READY", 1, []], "ready": ["READY", 0, []],
-                                             "retried": ["READY", 1, ["KeyError"]]})
+        self.assertEqual(
+            results(),
+            ended
+            | {
+                "asleep": ["READY", 1, []],
+                "ready": ["READY", 0, []],
+                "retried": ["READY", 1, ["KeyError"]],
+            },
+        )
         self.end_delays(client.queue("shop"))
         work(client, folder, DJANGO_APP, "--setup", "django:setup")
         # The task `flaky` returns the status that it had while it ran.
-        self.assertEqual(results(), ended | {"asleep": ["step", 1, []], "ready": [8, 1, []],
-                                             "retried": ["RUNNING", 2, ["KeyError"]]})
+        self.assertEqual(
+            results(),
+            ended
+            | {
+                "asleep": ["step", 1, []],
+                "ready": [8, 1, []],
+                "retried": ["RUNNING", 2, ["KeyError"]],
+            },
+        )
         notes = [each.text for each in client.queue("shop/notes").dequeue_many(100)]
         self.assertEqual(notes.count("step"), 1)
 

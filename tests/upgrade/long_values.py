@@ -1,6 +1,6 @@
 """Values between today's tasks and those of the release with state version 5. It needs pydantic.
 
-    python3 -m unittest tests.upgrade.long_values
+python3 -m unittest tests.upgrade.long_values
 """
 
 import functools
@@ -22,8 +22,22 @@ from tests.upgrade import releasedtasks
 old = None
 # The release reads the fields of Lines as plain JSON, and Model has no ==.
 KINDS = {kind: make for kind, make in LEAVES.items() if kind not in (Lines, Model)}
-FOREIGN = [None, [], {}, 2.0, [2.0], "YQ", "RED", "P1W", "00:01:30", [7, 30], [2030, 1, 31],
-           {"100": None}, {"2.0": 2.0}, {"price": "1", "day": "2030-01-31"}]
+FOREIGN = [
+    None,
+    [],
+    {},
+    2.0,
+    [2.0],
+    "YQ",
+    "RED",
+    "P1W",
+    "00:01:30",
+    [7, 30],
+    [2030, 1, 31],
+    {"100": None},
+    {"2.0": 2.0},
+    {"price": "1", "day": "2030-01-31"},
+]
 
 
 def setUpModule():
@@ -59,6 +73,7 @@ def echo(package, annotation, seen):
         seen.extend([value, package.step("same", same, value)])
         package.sleep("pause", 1)
         return value
+
     return echo
 
 
@@ -83,14 +98,14 @@ class ValueTest(unittest.TestCase):
 
     def test_producers_and_workers_in_any_order(self):
         rng = random.Random(4)
-        self.enterContext(mock.patch("raftnet.tasks.connection.warn"))      # zones in results
+        self.enterContext(mock.patch("raftnet.tasks.connection.warn"))  # zones in results
         for annotation, value, data in accepted(5, 300):
             seen, expected = [], old.values.decode(data, annotation, WHAT)
             tasks = [echo(package, annotation, seen) for package in (old, raftnet.tasks)]
             producer, reader, *workers = rng.choices(tasks, k=4)
             with tasks[1].app.testing() as cluster:
                 tasks[0].app._given = cluster
-                tasks[0].app.describe = tasks[1].app.describe       # for today's TestCluster
+                tasks[0].app.describe = tasks[1].app.describe  # for today's TestCluster
                 id = producer.enqueue(value).id
                 for worker, seconds in zip(workers, (0, 2)):
                     cluster._app = worker.app

@@ -52,7 +52,7 @@ def book(tag: str) -> list[int]:
     return found
 """
 RESULT = [*[9000] * 4, 0, 14, *[9000] * 4, 2, 14, *[9000] * 4]
-release = old = None        # its folder, and its raftnet.tasks
+release = old = None  # its folder, and its raftnet.tasks
 
 
 def setUpModule():
@@ -63,14 +63,19 @@ def setUpModule():
 class GeneratedTest(unittest.TestCase):
     def test_the_generator_finds_the_faults_of_the_release(self):
         branches = {"branches", "waiting branches"}
-        for features, text in (({"reordering"}, "wrong result"),
-                               ({"branches", "flaky"}, "healthy step repeated"),
-                               (branches, "wrong time"),
-                               (branches | {"failing"}, "internal exception returned"),
-                               ({"shortcuts"}, "key left: shop/steps/")):
+        for features, text in (
+            ({"reordering"}, "wrong result"),
+            ({"branches", "flaky"}, "healthy step repeated"),
+            (branches, "wrong time"),
+            (branches | {"failing"}, "internal exception returned"),
+            ({"shortcuts"}, "key left: shop/steps/"),
+        ):
             with self.subTest(text):
-                seed = next(seed for seed in range(300)
-                            if text in str(simulation.problems(seed, features, [old])))
+                seed = next(
+                    seed
+                    for seed in range(300)
+                    if text in str(simulation.problems(seed, features, [old]))
+                )
                 self.assertEqual(simulation.problems(seed, features), [])
 
     def test_old_and_new_workers_share_the_workflows_that_the_release_runs_correctly(self):
@@ -106,16 +111,30 @@ class PoolsTest(unittest.TestCase):
         Path(self.cluster.directory, "shop.py").write_text(SHOP, "utf-8")
 
     def start(self, tags):
-        return [self.client.queue("shop").submit(json={"task": "book", "args": [tag]})
-                for tag in tags]
+        return [
+            self.client.queue("shop").submit(json={"task": "book", "args": [tag]}) for tag in tags
+        ]
 
     def work(self, root, turn, *options, **variables):
         self.client.queue("shop.dead").redrive()
         subprocess.run(
-            [sys.executable, Path(root, "mqclient.py"), "-s", self.cluster.addresses[0], "work",
-             "shop:app", "--burst", "--processes=1", *options], cwd=self.cluster.directory,
+            [
+                sys.executable,
+                Path(root, "mqclient.py"),
+                "-s",
+                self.cluster.addresses[0],
+                "work",
+                "shop:app",
+                "--burst",
+                "--processes=1",
+                *options,
+            ],
+            cwd=self.cluster.directory,
             env=own_environment() | {"TURN": str(turn), "PYTHONPATH": os.fspath(root), **variables},
-            timeout=LIMIT_S, check=True, capture_output=True)
+            timeout=LIMIT_S,
+            check=True,
+            capture_output=True,
+        )
 
     def assert_finished(self, jobs):
         self.assertEqual([job.result(0) for job in jobs], [RESULT] * len(jobs))

@@ -27,10 +27,10 @@ class Release(NamedTuple):
 
     commit: str
     state_version: int
-    archive: str            # made by storing.py
-    commandline: str        # the module with mqclient's `main`
-    state: str              # the module with `encode_state`
-    first_use: str          # the heading of the first commands in its README.md
+    archive: str  # made by storing.py
+    commandline: str  # the module with mqclient's `main`
+    state: str  # the module with `encode_state`
+    first_use: str  # the heading of the first commands in its README.md
 
 
 # fmt: off
@@ -49,25 +49,33 @@ RELEASES = (
             "raftnet.machine.snapshot.state", "Quick start"),
 )
 # fmt: on
-VERSION_3, VERSION_4, VERSION_5 = RELEASES[1:4]     # the first release with each state version
+VERSION_3, VERSION_4, VERSION_5 = RELEASES[1:4]  # the first release with each state version
 VERSION_0_2_0, VERSION_0_3_0 = RELEASES[4:6]
 # The releases whose programs run beside today's: the oldest and the newest one, or those in between
 # for `.ci/measure releases`. The first of them is older than state version 4 either way.
-MIXED = (RELEASES[1:-1] if os.environ.get("RAFTNET_TESTS_RELEASES") == "between"
-         else (RELEASES[0], RELEASES[-1]))
+MIXED = (
+    RELEASES[1:-1]
+    if os.environ.get("RAFTNET_TESTS_RELEASES") == "between"
+    else (RELEASES[0], RELEASES[-1])
+)
 PROGRAM = ("raftnet", "tools", "node.py", "mqclient.py")
 
 
 def for_each(releases: Sequence[Release]) -> Callable[[type], type]:
     """Return a class decorator: the test case gets the first release as `release`, and its module
     gets a subclass for each of the others."""
+
     def decorate(case: type) -> type:
         case.release, *others = releases
         for release in others:
             name = f"{case.__name__}_{release.commit}"
-            setattr(sys.modules[case.__module__], name,
-                    type(name, (case,), {"release": release, "__module__": case.__module__}))
+            setattr(
+                sys.modules[case.__module__],
+                name,
+                type(name, (case,), {"release": release, "__module__": case.__module__}),
+            )
         return case
+
     return decorate
 
 
@@ -76,8 +84,11 @@ def unpack(release: Release, folder: str, *more: str) -> None:
     commit = release.commit
     if not os.path.exists(os.path.join(ROOT, ".git")) or shutil.which("git") is None:
         raise unittest.SkipTest(f"commit {commit} is needed: no repository is here, or no git")
-    done = subprocess.run(["git", "-C", ROOT, "archive", "--format=zip", commit, *PROGRAM, *more],
-                          capture_output=True, check=False)
+    done = subprocess.run(
+        ["git", "-C", ROOT, "archive", "--format=zip", commit, *PROGRAM, *more],
+        capture_output=True,
+        check=False,
+    )
     if done.returncode:
         raise unittest.SkipTest(f"commit {commit} is needed: {done.stderr.decode().strip()}")
     with zipfile.ZipFile(io.BytesIO(done.stdout)) as file:
@@ -107,8 +118,13 @@ def nodes_of(folder: str) -> AbstractContextManager:
 
 if __name__ == "__main__":
     for each in RELEASES:
-        if not shutil.which("git") or subprocess.run(
-                ["git", "-C", ROOT, "cat-file", "-e", each.commit], capture_output=True,
-                check=False).returncode:
-            sys.exit(f"the upgrade checks need commit {each.commit}: use a git clone, and if it is "
-                     "shallow, run `git fetch --unshallow`")
+        if (
+            not shutil.which("git")
+            or subprocess.run(
+                ["git", "-C", ROOT, "cat-file", "-e", each.commit], capture_output=True, check=False
+            ).returncode
+        ):
+            sys.exit(
+                f"the upgrade checks need commit {each.commit}: use a git clone, and if it is "
+                "shallow, run `git fetch --unshallow`"
+            )

@@ -18,5 +18,5 @@ def load():
     for path in (release / "raftnet/tasks").glob("*.py"):
         (package / path.name).write_bytes(path.read_bytes().replace(b"raftnet.tasks", b"oldtasks"))
     with mock.patch.object(sys, "path", [*sys.path, str(package.parent)]):
-        importlib.import_module("oldtasks.testing")     # the package may outlive this folder
+        importlib.import_module("oldtasks.testing")  # the package may outlive this folder
         return release, importlib.import_module("oldtasks")

@@ -8,7 +8,7 @@ from raftnet.tasks import App, receive, sleep, step
 
 app = App("calls", on_commit=True)
 NOTES = "calls/notes"
-CHAPTER_LENGTH = 400_000    # three chapters do not fit into one key
+CHAPTER_LENGTH = 400_000  # three chapters do not fit into one key
 
 
 @dataclass

@@ -56,7 +56,7 @@ def price(item: int) -> Decimal:
 def order(name: str, payment: Payment) -> Payment:
     """The name says where the release leaves the job."""
     paid = step("charge", charge, name, payment)
-    assert step("id", lambda: payment.order) == paid.order      # a result without an annotation
+    assert step("id", lambda: payment.order) == paid.order  # a result without an annotation
     match name:
         case "after a step":
             fail_until_repaired(OSError)

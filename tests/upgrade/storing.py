@@ -31,7 +31,7 @@ from tools.processes import LocalCluster, NodeProcess, free_ports, wait_until
 
 try:
     from raftnet.wire.operations import STATE_VERSION
-except ImportError:     # a release without the table of operations
+except ImportError:  # a release without the table of operations
     from raftnet.wire.commands import STATE_VERSION
 
 # Nobody else is there. A node that has moved still looks for the others where they were.
@@ -40,15 +40,17 @@ ALONE, VERSION_1 = "127.77.0.4:15001", "127.77.0.5:15001"
 CUT_SOON = ["--snapshot-after", "4K", "--keep-log", "4K"]
 DAY_S = 86_400
 LEASE_S = DAY_S / 2
-SESSION = b"kept for resume."       # its first request was "once", to the queue "resumed"
+SESSION = b"kept for resume."  # its first request was "once", to the queue "resumed"
 SHOWN = 1_000
 # The numbers of a queue's settings, by state version.
 SETTINGS = {2: range(1, 10), 3: range(1, 11), 4: range(1, 14), 5: range(1, 15), 6: range(1, 15)}
 ANSWER_S = 60.0
-PLOTTED = ("", "plotted", "Käse/1")                 # "": all queues together
+PLOTTED = ("", "plotted", "Käse/1")  # "": all queues together
 # A node that knows the replicated state only as it was before leases, keys and transactions.
-_NODE_OF_VERSION_1 = ("import sys; from raftnet.wire import commands; commands.STATE_VERSION = 1; "
-                      "from raftnet.nodecommand import main; main()")
+_NODE_OF_VERSION_1 = (
+    "import sys; from raftnet.wire import commands; commands.STATE_VERSION = 1; "
+    "from raftnet.nodecommand import main; main()"
+)
 
 
 # --- what a client sees of the state
@@ -56,34 +58,65 @@ _NODE_OF_VERSION_1 = ("import sys; from raftnet.wire import commands; commands.S
 
 def messages(client: Client) -> dict:
     """All that is ready, by queue: a state of any version tells that."""
-    return {name: [[message.id, message.data.decode("latin-1")]
-                   for message in client.queue(name).peek(SHOWN)] for name, _ in client.queues()}
+    return {
+        name: [
+            [message.id, message.data.decode("latin-1")]
+            for message in client.queue(name).peek(SHOWN)
+        ]
+        for name, _ in client.queues()
+    }
 
 
 def listing(client: Client, version: int = STATE_VERSION) -> dict:
     """Queues and keys with all that is known of them, but for requests that wait: these are given
     up soon after a start. It has only the fields of that state version."""
     queues = {name: _queue(client.queue(name), version) for name, _ in client.queues()}
-    keys = {name.decode("latin-1"): _fields(client.kv_get(name), "version", "expires_ms", "value")
-            for name, _, _ in client.kv_list()}
+    keys = {
+        name.decode("latin-1"): _fields(client.kv_get(name), "version", "expires_ms", "value")
+        for name, _, _ in client.kv_list()
+    }
     return {"messages": messages(client), "queues": queues, "keys": keys}
 
 
 def _queue(queue, version: int) -> dict:
     described = queue.describe()
-    found = _fields(described, "configured", "ready", "ready_bytes", "delayed", "leased",
-                    "held_bytes", "dedup_ids")
+    found = _fields(
+        described,
+        "configured",
+        "ready",
+        "ready_bytes",
+        "delayed",
+        "leased",
+        "held_bytes",
+        "dedup_ids",
+    )
     found["settings"] = [_plain(described.settings[number]) for number in SETTINGS[version]]
-    found["leases"] = [_fields(lease, "id", "delivery", "deadline_ms", "taken_ms", "deliveries",
-                               "consumer") for lease in queue.leases(SHOWN)[1]]
+    found["leases"] = [
+        _fields(lease, "id", "delivery", "deadline_ms", "taken_ms", "deliveries", "consumer")
+        for lease in queue.leases(SHOWN)[1]
+    ]
     names = ["id", "priority", "deliveries", "expires_ms", "origin", "message"]
     if version >= 3:
         names.append("sent_ms")
     found["inspected"] = [
-        _fields(message, *names) | {
-            "history": [_fields(event, "taken_ms", "ended_ms", "index", "deliveries", "reason",
-                                "consumer", "text") for event in message.history]}
-        for message in queue.inspect(SHOWN)[1]]
+        _fields(message, *names)
+        | {
+            "history": [
+                _fields(
+                    event,
+                    "taken_ms",
+                    "ended_ms",
+                    "index",
+                    "deliveries",
+                    "reason",
+                    "consumer",
+                    "text",
+                )
+                for event in message.history
+            ]
+        }
+        for message in queue.inspect(SHOWN)[1]
+    ]
     return found
 
 
@@ -97,8 +130,10 @@ def _plain(value: object) -> object:
 
 def ask(address: str, request: str) -> str:
     """Send the body of a REQUEST to the leader and return the body of its REPLY, both in hex."""
-    with socket.create_connection(parse_address(address), ANSWER_S) as sock, \
-            sock.makefile("rb") as stream:
+    with (
+        socket.create_connection(parse_address(address), ANSWER_S) as sock,
+        sock.makefile("rb") as stream,
+    ):
         sock.sendall(encode_frame(Kind.REQUEST, 1, bytes.fromhex(request)))
         sock.shutdown(socket.SHUT_WR)
         [(kind, _, body)] = FrameReader().feed(stream.read())
@@ -110,10 +145,18 @@ def plot_lines(path: str, now: float) -> dict:
     """Every point of a plots file as seen at that time, by queue and step. Failures are left out
     if there are none, as in the files of 0.1.0."""
     from raftnet.web.page.rings import STEPS, Rings  # ea093b1 has no web process
+
     with Rings(path) as rings:
-        return {name: {str(step): [point and list(point if any(point[4:]) else point[:4])
-                                   for point in rings.line(name.encode(), step, now)]
-                       for step in STEPS} for name in PLOTTED}
+        return {
+            name: {
+                str(step): [
+                    point and list(point if any(point[4:]) else point[:4])
+                    for point in rings.line(name.encode(), step, now)
+                ]
+                for step in STEPS
+            }
+            for name in PLOTTED
+        }
 
 
 # --- a state with something of everything
@@ -124,9 +167,9 @@ def fill(client: Client) -> None:
     jobs = client.queue("jobs")
     jobs.configure(delivery_limit=2, backoff_s=3600, backoff_max_s=7200)
     jobs.enqueue_batch([f"job {number}" for number in range(9)])
-    jobs.lease(0.1, consumer="slow")                # job 0: its lease ends
+    jobs.lease(0.1, consumer="slow")  # job 0: its lease ends
     wait_until(lambda: jobs.describe().leased == 0, 10, "a lease ends")
-    for delay_s in (None, 0, DAY_S):                # backed off; to the dead letters; delayed
+    for delay_s in (None, 0, DAY_S):  # backed off; to the dead letters; delayed
         (taken,) = jobs.lease(LEASE_S, consumer="tired")
         client.nack(taken.receipt, delay_s, "no route")
     first, second, third = jobs.lease(LEASE_S, 3, consumer="Jürgen")
@@ -136,15 +179,16 @@ def fill(client: Client) -> None:
 
     later = client.queue("later")
     later.configure(dedup_window_s=DAY_S, ttl_s=30 * DAY_S)
-    for _ in range(2):                              # the second time it is known
+    for _ in range(2):  # the second time it is known
         later.enqueue("pay", priority=7, delay_s=DAY_S, ttl_s=300 * DAY_S, dedup="order-17")
     later.enqueue_batch(["a", "b"], dedup=["", "order-18"])
     for priority in range(8):
         later.enqueue(f"priority {priority}", priority)
 
     small = client.queue("small")
-    small.configure(messages_max=3, bytes_max=1000, overflow=int(Overflow.DEAD_LETTER),
-                    dead_letter="overflown")
+    small.configure(
+        messages_max=3, bytes_max=1000, overflow=int(Overflow.DEAD_LETTER), dead_letter="overflown"
+    )
     small.enqueue_many(map(str, range(5)))
     small.enqueue("short", ttl_s=0.01)
     wait_until(lambda: small.describe().ready == 2, 10, "a message expires")
@@ -157,9 +201,14 @@ def fill(client: Client) -> None:
         client.kv_put(b"\xff\x00", value, ttl_s=300 * DAY_S)
     client.kv_put("gone", "x")
     client.kv_delete("gone")
-    client.execute([{"ack": third.receipt}, {"enqueue": "b", "messages": ["x"], "priority": 3},
-                    {"put": "sum", "value": "2", "ttl": DAY_S}],
-                   when=[{"kv": "gone", "absent": True}])
+    client.execute(
+        [
+            {"ack": third.receipt},
+            {"enqueue": "b", "messages": ["x"], "priority": 3},
+            {"put": "sum", "value": "2", "ttl": DAY_S},
+        ],
+        when=[{"kv": "gone", "absent": True}],
+    )
 
 
 def fill_version_3(client: Client) -> dict[str, str]:
@@ -196,11 +245,16 @@ def fill_version_3(client: Client) -> dict[str, str]:
     for session in (b"closed", b"reopened"):
         send(session, 1, commands.encode_enqueue(b"sessions", [session]))
         send(session, 2, commands.encode_close())
-    return dict([
-        send(b"reopened", 3, newest(queuecommands.encode_describe(b"fleeting"))),
-        send(b"lease", 1, lease),
-        send(b"lease with", 1, newest(lease)),
-        send(b"transaction", 1, commands.encode_execute([commands.encode_size(b"held"), lease]))])
+    return dict(
+        [
+            send(b"reopened", 3, newest(queuecommands.encode_describe(b"fleeting"))),
+            send(b"lease", 1, lease),
+            send(b"lease with", 1, newest(lease)),
+            send(
+                b"transaction", 1, commands.encode_execute([commands.encode_size(b"held"), lease])
+            ),
+        ]
+    )
 
 
 def keep_a_reply(addresses: list[str]) -> int:
@@ -213,11 +267,12 @@ def keep_a_reply(addresses: list[str]) -> int:
 
 def wait_in_vain(addresses: list[str], leases: bool) -> None:
     """Requests that wait until this process ends."""
+
     def wait(number: int) -> None:
         queue = Client(addresses).queue(f"nobody sends {number}")
         queue.lease(60, 2, 3600, "waiter") if number == 2 else queue.dequeue(3600)
 
-    for number in (1, 2)[:1 + leases]:
+    for number in (1, 2)[: 1 + leases]:
         threading.Thread(target=wait, args=(number,), daemon=True).start()
 
 
@@ -261,8 +316,17 @@ class Making:
             replies = fill_version_3(client) if STATE_VERSION >= 3 else {}
             resumed = keep_a_reply([ALONE])
             wait_in_vain([ALONE], leases=True)
-            wait_until(lambda: sum(client.queue(f"nobody sends {number}").describe().waiting
-                                   for number in (1, 2)) == 2, 10, "two requests wait")
+            wait_until(
+                lambda: (
+                    sum(
+                        client.queue(f"nobody sends {number}").describe().waiting
+                        for number in (1, 2)
+                    )
+                    == 2
+                ),
+                10,
+                "two requests wait",
+            )
             said = self.settle(client, "alone")
             if STATE_VERSION >= 3:
                 shutil.copytree(self.cluster.data_of(ALONE), os.path.join(self.made, "snapshot"))
@@ -281,10 +345,21 @@ class Making:
         self.cluster.add(ALONE, [ALONE])
         self.cluster.start()
         with Client([ALONE]) as client:
-            wait_until(lambda: client.leader_status().state_version == STATE_VERSION, 10,
-                       "the state version is raised")
-            wait_until(lambda: not any(client.queue(f"nobody sends {number}").describe().waiting
-                                       for number in (1, 2)), ANSWER_S, "nobody waits")
+            wait_until(
+                lambda: client.leader_status().state_version == STATE_VERSION,
+                10,
+                "the state version is raised",
+            )
+            wait_until(
+                lambda: (
+                    not any(
+                        client.queue(f"nobody sends {number}").describe().waiting
+                        for number in (1, 2)
+                    )
+                ),
+                ANSWER_S,
+                "nobody waits",
+            )
             client.queue("Käse/1").enqueue("after the upgrade")
             client.snapshot()
             client.queue("Käse/1").enqueue("after the snapshot")
@@ -295,9 +370,13 @@ class Making:
     def plots(self) -> None:
         """A web process watches traffic on two queues for three steps, and a node's restart."""
         from raftnet.localcluster.webprocess import WebProcess  # ea093b1 has none
+
         path = os.path.join(self.made, "plots")
-        with (LocalCluster(3) as cluster, WebProcess(cluster, free_ports(1)[0]) as web,
-              Client(cluster.start().addresses) as client):
+        with (
+            LocalCluster(3) as cluster,
+            WebProcess(cluster, free_ports(1)[0]) as web,
+            Client(cluster.start().addresses) as client,
+        ):
             web.arguments[-1] = path
             web.start()
             wait_until(web.log_text, ANSWER_S, "the web process listens")
@@ -308,7 +387,7 @@ class Making:
             follower = next(node for node in cluster.nodes if node is not cluster.leader())
             with get("stream") as stream:
                 moments = (line for line in stream if line.startswith(b"data:"))
-                for number, _ in zip(range(30), moments):       # one a second
+                for number, _ in zip(range(30), moments):  # one a second
                     for name, count in zip(PLOTTED[1:], (9, 4)):
                         client.queue(name).enqueue_batch(["x"] * count)
                         client.ack(client.queue(name).lease(LEASE_S, count - 2)[1:])
@@ -318,8 +397,12 @@ class Making:
                 events = json.load(answer)
             web.stop()
             now = time.time()
-            self.said["plots"] = {"time": now, "lines": plot_lines(path, now), "events": events,
-                                  "cluster_id": client.leader_status().cluster_id.hex()}
+            self.said["plots"] = {
+                "time": now,
+                "lines": plot_lines(path, now),
+                "events": events,
+                "cluster_id": client.leader_status().cluster_id.hex(),
+            }
 
     def version_1(self) -> None:
         """One node whose state has the first version; its log begins with a snapshot."""
@@ -362,7 +445,8 @@ class Making:
         last = self.cluster.nodes[-1]
         self.end()
         assert b"annulled" in subprocess.check_output(
-            [sys.executable, "-P", "-m", "tools.decode", "log", f"{self.made}/three/1"])
+            [sys.executable, "-P", "-m", "tools.decode", "log", f"{self.made}/three/1"]
+        )
         self.set_aside(last, os.path.join(self.made, "three", "3"))
 
     def overwrite(self, client: Client) -> None:
@@ -384,7 +468,7 @@ class Making:
     def set_aside(self, node: NodeProcess, directory: str) -> None:
         """Flip a bit in the midst of the log and start that node alone."""
         with open(os.path.join(directory, "log"), "r+b") as log:
-            middle = len(log.read().rstrip(b"\0")) // 2      # without the room ahead
+            middle = len(log.read().rstrip(b"\0")) // 2  # without the room ahead
             log.seek(middle)
             (byte,) = log.read(1)
             log.seek(middle)
@@ -430,4 +514,4 @@ def main() -> None:
 if __name__ == "__main__":
     main()
     sys.stdout.flush()
-    os._exit(0)                 # those who wait go on to do so
+    os._exit(0)  # those who wait go on to do so

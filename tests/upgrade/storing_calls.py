@@ -21,13 +21,15 @@ from tests.upgrade.storedcalls import Payment, book, mail, order, square
 from tests.upgrade.storing_version5 import PAST_S, run_python, work
 
 APP = "tests.upgrade.storedcalls:app"
-SQUARES = 300       # enough for several blocks of packed results
+SQUARES = 300  # enough for several blocks of packed results
 
 
 def call_as_producer(client, folder, function, *arguments):
     """Call a function of this module in a process whose app uses the client's cluster."""
-    program = (f"import json; from tests.upgrade.storing_calls import {function.__name__} as call; "
-               f"print(json.dumps(call(*{arguments!r})))")
+    program = (
+        f"import json; from tests.upgrade.storing_calls import {function.__name__} as call; "
+        f"print(json.dumps(call(*{arguments!r})))"
+    )
     return json.loads(run_python(client, folder, "-c", program))
 
 

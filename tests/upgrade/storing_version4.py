@@ -30,11 +30,13 @@ from tools.processes import free_ports, wait_until
 
 ONE, SOURCE, TARGET = (f"127.77.0.{number}:15001" for number in (6, 7, 8))
 SECRET = "cluster.secret"
-BACKLOG = [f"{number:04} ".encode() * 200 for number in range(6_000)]   # paging starts at 4 MiB
-TICKS = "ticks"             # the queue of the schedules; it grows whenever a node runs
+BACKLOG = [f"{number:04} ".encode() * 200 for number in range(6_000)]  # paging starts at 4 MiB
+TICKS = "ticks"  # the queue of the schedules; it grows whenever a node runs
 MOVING, MOVED, STAYING = "moving/", "moved/", "staying/"
-COLOUR = {"colour": {"DataType": "String", "StringValue": "red"},
-          "raw": {"DataType": "Binary", "BinaryValue": "AP8="}}
+COLOUR = {
+    "colour": {"DataType": "String", "StringValue": "red"},
+    "raw": {"DataType": "Binary", "BinaryValue": "AP8="},
+}
 SQS_QUEUES = ("sqs", "sqs-dead", "sqs.fifo")
 
 
@@ -44,34 +46,74 @@ SQS_QUEUES = ("sqs", "sqs-dead", "sqs.fifo")
 def listing(client):
     """Return everything except the ticks of schedules, which follow the wall clock."""
     return {
-        "queues": {name: _queue(client.queue(name)) for name, _ in client.queues()
-                   if name != TICKS},
-        "keys": {_plain(name): _fields(client.kv_get(name), "version", "expires_ms", "value")
-                 for name, _, _ in client.kv_list()},
+        "queues": {
+            name: _queue(client.queue(name)) for name, _ in client.queues() if name != TICKS
+        },
+        "keys": {
+            _plain(name): _fields(client.kv_get(name), "version", "expires_ms", "value")
+            for name, _, _ in client.kv_list()
+        },
         "subscriptions": [list(row) for row in client.subscriptions()],
-        "schedules": [_fields(row, "queue", "name", "rule", "zone", "group", "priority", "ttl_s")
-                      for row in client.schedules()],
-        "tokens": [_fields(row, "name", "id", "role", "prefix", "expires_ms")
-                   for row in client.tokens()]}
+        "schedules": [
+            _fields(row, "queue", "name", "rule", "zone", "group", "priority", "ttl_s")
+            for row in client.schedules()
+        ],
+        "tokens": [
+            _fields(row, "name", "id", "role", "prefix", "expires_ms") for row in client.tokens()
+        ],
+    }
 
 
 def _queue(queue):
     described = queue.describe()
-    return _fields(described, "configured", "ready", "ready_bytes", "delayed", "leased",
-                   "held_bytes", "dedup_ids", "behind", "groups", "subscribers") | {
+    return _fields(
+        described,
+        "configured",
+        "ready",
+        "ready_bytes",
+        "delayed",
+        "leased",
+        "held_bytes",
+        "dedup_ids",
+        "behind",
+        "groups",
+        "subscribers",
+    ) | {
         "settings": [_plain(described.settings[number]) for number in range(1, 14)],
         "messages": [
-            _fields(each, "id", "state", "priority", "deliveries", "expires_ms", "origin",
-                    "sent_ms", "group", "keep_ms", "due_ms", "delivery", "consumer")
-            | {"sha256": hashlib.sha256(each.message).hexdigest(),
-               "history": [_fields(event, "reason", "text") for event in each.history]}
-            for each in queue.inspect(20, state="all")[1]]}
+            _fields(
+                each,
+                "id",
+                "state",
+                "priority",
+                "deliveries",
+                "expires_ms",
+                "origin",
+                "sent_ms",
+                "group",
+                "keep_ms",
+                "due_ms",
+                "delivery",
+                "consumer",
+            )
+            | {
+                "sha256": hashlib.sha256(each.message).hexdigest(),
+                "history": [_fields(event, "reason", "text") for event in each.history],
+            }
+            for each in queue.inspect(20, state="all")[1]
+        ],
+    }
 
 
 def sqs_listing(peer):
     """Return the attributes and tags of the SQS queues."""
-    return {name: [peer.ok("GetQueueAttributes", name, AttributeNames=["All"]),
-                   peer.ok("ListQueueTags", name)] for name in SQS_QUEUES}
+    return {
+        name: [
+            peer.ok("GetQueueAttributes", name, AttributeNames=["All"]),
+            peer.ok("ListQueueTags", name),
+        ]
+        for name in SQS_QUEUES
+    }
 
 
 def with_token(addresses, credential):
@@ -94,10 +136,12 @@ def sqs_peer(cluster, token):
 
 def fill_tokens(client):
     """Return the credential of each token by its name."""
-    urls = {"shop": client.create_token("shop", prefix="shop."),
-            "reader": client.create_token("reader", "read", expires=3000 * DAY_S),
-            "operator": client.create_token("operator", "admin"),
-            "revoked": client.create_token("revoked")}
+    urls = {
+        "shop": client.create_token("shop", prefix="shop."),
+        "reader": client.create_token("reader", "read", expires=3000 * DAY_S),
+        "operator": client.create_token("operator", "admin"),
+        "revoked": client.create_token("revoked"),
+    }
     found = {}
     for name, url in urls.items():
         with Client(url) as user:
@@ -148,17 +192,39 @@ def fill_schedules(client):
 def fill_sqs(peer):
     """Return a message that is in flight, and the ids of those that wait."""
     peer.ok("CreateQueue", QueueName="sqs-dead")
-    peer.ok("CreateQueue", QueueName="sqs", tags={"team": "shop"}, Attributes={
-        "VisibilityTimeout": "43200", "MessageRetentionPeriod": "1209600", "RedrivePolicy": (
-            '{"deadLetterTargetArn": "arn:aws:sqs:local:000000000000:sqs-dead", '
-            '"maxReceiveCount": 2}')})
-    peer.ok("CreateQueue", QueueName="sqs.fifo",
-            Attributes={"FifoQueue": "true", "ContentBasedDeduplication": "true"})
+    peer.ok(
+        "CreateQueue",
+        QueueName="sqs",
+        tags={"team": "shop"},
+        Attributes={
+            "VisibilityTimeout": "43200",
+            "MessageRetentionPeriod": "1209600",
+            "RedrivePolicy": (
+                '{"deadLetterTargetArn": "arn:aws:sqs:local:000000000000:sqs-dead", '
+                '"maxReceiveCount": 2}'
+            ),
+        },
+    )
+    peer.ok(
+        "CreateQueue",
+        QueueName="sqs.fifo",
+        Attributes={"FifoQueue": "true", "ContentBasedDeduplication": "true"},
+    )
     peer.ok("SendMessage", "sqs", MessageBody="in flight")
     (in_flight,) = peer.ok("ReceiveMessage", "sqs")["Messages"]
-    return {"in flight": in_flight, "sent": {
-        queue: peer.ok("SendMessage", queue, MessageBody="Käse", MessageGroupId="g",
-                       MessageAttributes=COLOUR) for queue in ("sqs", "sqs.fifo")}}
+    return {
+        "in flight": in_flight,
+        "sent": {
+            queue: peer.ok(
+                "SendMessage",
+                queue,
+                MessageBody="Käse",
+                MessageGroupId="g",
+                MessageAttributes=COLOUR,
+            )
+            for queue in ("sqs", "sqs.fifo")
+        },
+    }
 
 
 # --- the directories
@@ -219,12 +285,18 @@ class MakingVersion4(Making):
             self.said["store"] = said | {"tokens": tokens}
         target.kill()
         with Client(source.endpoint) as client:
-            client._perform(Command(moves.encode_pack(
-                shards.set_of([slot_of(MOVING.encode())]), 2, 0, 2**24), lambda *_: None))
-            label = client._perform(read(
-                shards.encode_shards(), lambda _, payload: shards.decode_view(payload))).parcel
-            chunk = client._perform(read(moves.encode_parcel(label.entry, 0),
-                                         lambda _, payload: payload))
+            client._perform(
+                Command(
+                    moves.encode_pack(shards.set_of([slot_of(MOVING.encode())]), 2, 0, 2**24),
+                    lambda *_: None,
+                )
+            )
+            label = client._perform(
+                read(shards.encode_shards(), lambda _, payload: shards.decode_view(payload))
+            ).parcel
+            chunk = client._perform(
+                read(moves.encode_parcel(label.entry, 0), lambda _, payload: payload)
+            )
         assert label.chunks == 2
         self.store(source, "shard-1", "shard-1-snapshot")
         source.kill()

@@ -26,11 +26,13 @@ from tests.upgrade.storing import ANSWER_S, DAY_S, LEASE_S
 from tests.upgrade.storing_version4 import BACKLOG, ONE, SECRET, SOURCE, TARGET
 from tools.processes import ROOT, wait_until
 
-PAST_S = 1_600_000_000      # the Unix time of the workers, so that a sleep of days is over in tests
+PAST_S = 1_600_000_000  # the Unix time of the workers, so that a sleep of days is over in tests
 DJANGO_APP = "raftnet.tasks.django:app"
 DJANGO = "import django, json; django.setup(); from tests.tasks.djangoshop.tasks import *\n"
-_SMALL_NODE = (f"import sys; sys.path[0] = {ROOT!r}; from raftnet.server import command; "
-               "command._MEMORY_MIN = 0; command.main()")
+_SMALL_NODE = (
+    f"import sys; sys.path[0] = {ROOT!r}; from raftnet.server import command; "
+    "command._MEMORY_MIN = 0; command.main()"
+)
 _ORDERS = """import json, sys; from storedtasks import *
 print(json.dumps({
     name: (async_order if name == "async" else order).enqueue(name, payment=PAYMENT).id
@@ -44,19 +46,40 @@ def run_python(client, folder, *arguments, **variables):
     """Run Python in this directory as a client of the same cluster, and return its output. `folder`
     has the secret file."""
     done = subprocess.run(
-        [sys.executable, *arguments], cwd=os.path.dirname(os.path.abspath(__file__)), text=True,
-        capture_output=True, timeout=2 * ANSWER_S, check=False, env=os.environ | variables | {
-            "PYTHONPATH": ROOT, "RAFTNET_SERVERS": ",".join(client.servers),
-            "RAFTNET_SECRET_FILE": os.path.join(folder, SECRET), "SHOP_FOLDER": folder,
-            "DJANGO_SETTINGS_MODULE": "tests.tasks.djangoshop.settings"})
+        [sys.executable, *arguments],
+        cwd=os.path.dirname(os.path.abspath(__file__)),
+        text=True,
+        capture_output=True,
+        timeout=2 * ANSWER_S,
+        check=False,
+        env=os.environ
+        | variables
+        | {
+            "PYTHONPATH": ROOT,
+            "RAFTNET_SERVERS": ",".join(client.servers),
+            "RAFTNET_SECRET_FILE": os.path.join(folder, SECRET),
+            "SHOP_FOLDER": folder,
+            "DJANGO_SETTINGS_MODULE": "tests.tasks.djangoshop.settings",
+        },
+    )
     assert done.returncode == 0, done.stderr
     return done.stdout
 
 
 def work(client, folder, app, *options, **variables):
     """Run a pool until no job is ready."""
-    run_python(client, folder, os.path.join(ROOT, "mqclient.py"), "work", app, "--burst",
-               "--processes", "1", *options, **variables)
+    run_python(
+        client,
+        folder,
+        os.path.join(ROOT, "mqclient.py"),
+        "work",
+        app,
+        "--burst",
+        "--processes",
+        "1",
+        *options,
+        **variables,
+    )
 
 
 def set_up_worker():
@@ -66,6 +89,7 @@ def set_up_worker():
 
 def fill_tasks(client, folder):
     """Return the ids of the app's jobs and of Django's results, by the state that they are in."""
+
     def enqueue(*arguments):
         return json.loads(run_python(client, folder, "-c", *arguments))
 
@@ -74,8 +98,17 @@ def fill_tasks(client, folder):
 
     for name in ("orders", "shop"):
         client.queue(name).configure(backoff="1h", backoff_max="1h")
-    jobs = enqueue(_ORDERS, "finished", "after a step", "dead", "asleep", "asleep for long",
-                   "in a gather", "after a gather", "async")
+    jobs = enqueue(
+        _ORDERS,
+        "finished",
+        "after a step",
+        "dead",
+        "asleep",
+        "asleep for long",
+        "in a gather",
+        "after a gather",
+        "async",
+    )
     run_pool("storedtasks:app", 0)
     # After an hour, a parent checks its children only every ten minutes: it stays delayed in tests.
     client.queue("orders").promote(jobs["in a gather"])
@@ -101,19 +134,26 @@ def fill_queues(client):
 def fill_sqs(peer):
     """Return the receipt handles by body. That of "late" is past its visibility timeout, and the
     FIFO queue has one group with two messages in flight."""
+
     def receive(queue, count, seconds):
-        return {each["Body"]: each["ReceiptHandle"] for each in peer.ok(
-            "ReceiveMessage", queue, MaxNumberOfMessages=count, VisibilityTimeout=seconds
-        )["Messages"]}
+        return {
+            each["Body"]: each["ReceiptHandle"]
+            for each in peer.ok(
+                "ReceiveMessage", queue, MaxNumberOfMessages=count, VisibilityTimeout=seconds
+            )["Messages"]
+        }
 
     peer.ok("CreateQueue", QueueName="sqs")
-    peer.ok("CreateQueue", QueueName="sqs.fifo",
-            Attributes={"FifoQueue": "true", "ContentBasedDeduplication": "true"})
+    peer.ok(
+        "CreateQueue",
+        QueueName="sqs.fifo",
+        Attributes={"FifoQueue": "true", "ContentBasedDeduplication": "true"},
+    )
     for body in ("deleted", "in flight", "late"):
         peer.ok("SendMessage", "sqs", MessageBody=body)
     for body in ("first", "second", "third"):
         peer.ok("SendMessage", "sqs.fifo", MessageBody=body, MessageGroupId="g")
-    peer.ok("DeleteMessage", "sqs", ReceiptHandle=receive("sqs", 1, 0)["deleted"])     # a SETTLE
+    peer.ok("DeleteMessage", "sqs", ReceiptHandle=receive("sqs", 1, 0)["deleted"])  # a SETTLE
     return receive("sqs", 1, 40_000) | receive("sqs", 1, 1) | receive("sqs.fifo", 2, 40_000)
 
 
@@ -145,8 +185,11 @@ class MakingVersion5(version4.MakingVersion4):
             lost.kill()
             shards.give_up(client, [2], [])
         node.kill()
-        with mock.patch.object(type(node), "command", [
-                sys.executable, "-c", _SMALL_NODE, *node.arguments, "--memory", "16M"]):
+        with mock.patch.object(
+            type(node),
+            "command",
+            [sys.executable, "-c", _SMALL_NODE, *node.arguments, "--memory", "16M"],
+        ):
             node.start()
         node.wait_ready()
         with Client(node.endpoint) as client:

@@ -25,22 +25,37 @@ from tests.upgrade.storing_version5 import run_python, work
 APP = "tests.upgrade.storedshipping:app"
 CELERY_STEPS = "tests.upgrade.celerysteps"
 THIS_MODULE = "tests.upgrade.storing_version6"
-CHORD_SIZE = 24     # its first 8 members to end use partial counts, and the others its main key
-NEW_DELAYS_S = {"sooner": 3600, "later": 3 * DAY_S}     # both were enqueued with a delay of a day
+CHORD_SIZE = 24  # its first 8 members to end use partial counts, and the others its main key
+NEW_DELAYS_S = {"sooner": 3600, "later": 3 * DAY_S}  # both were enqueued with a delay of a day
 
 
 def call(client, folder, module, function, *arguments):
     """Call a module's function in a process that uses the client's cluster. Return its result."""
-    program = (f"import json, sys; from {module} import {function}; "
-               f"print(json.dumps({function}(*{arguments!r})), file=sys.__stdout__)")
+    program = (
+        f"import json, sys; from {module} import {function}; "
+        f"print(json.dumps({function}(*{arguments!r})), file=sys.__stdout__)"
+    )
     output = run_python(client, folder, "-c", program)
-    return json.loads(output.splitlines()[-1])      # a Celery worker prints other lines before it
+    return json.loads(output.splitlines()[-1])  # a Celery worker prints other lines before it
 
 
 def finished_jobs(client, folder, *options):
     """Return the records that `raftnet inspect` finds in the history."""
-    return json.loads(run_python(client, folder, "-m", "raftnet", "inspect", "-q", "shipping",
-                                 "--state", "finished", "--json", *options))
+    return json.loads(
+        run_python(
+            client,
+            folder,
+            "-m",
+            "raftnet",
+            "inspect",
+            "-q",
+            "shipping",
+            "--state",
+            "finished",
+            "--json",
+            *options,
+        )
+    )
 
 
 def enqueue_orders():

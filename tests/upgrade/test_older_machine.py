@@ -40,12 +40,12 @@ for line in sys.stdin:
 
 @programs.for_each(programs.MIXED)
 class OlderMachineTest(HistoryCase):
-
     def apply(self, *bodies: bytes, at: int | None = None) -> Applied:
         """Noted, with the digest of today's program."""
         payload = commands.encode_batch(self.machine.time_ms if at is None else at, list(bodies))
         applied = self.machine.apply(
-            encode_entry(self.machine.applied_index + 1, 1, EntryKind.BATCH, payload))
+            encode_entry(self.machine.applied_index + 1, 1, EntryKind.BATCH, payload)
+        )
         self.payloads.append(payload.hex())
         self.digests.append(self.machine.digest)
         return applied
@@ -60,19 +60,28 @@ class OlderMachineTest(HistoryCase):
             for _ in range(ENTRIES):
                 self.step(work)
             executor = self.machine.executor
-            wire = {"result_bytes_max": executor.result_bytes_max,
-                    "message_bytes_max": executor.message_bytes_max}
+            wire = {
+                "result_bytes_max": executor.result_bytes_max,
+                "message_bytes_max": executor.message_bytes_max,
+            }
             asked.append(json.dumps([LIMITS, wire, version, self.payloads]))
             expected.append([self.digests, crc32(b"".join(encode_state(self.machine)))])
         with tempfile.TemporaryDirectory() as folder:
             programs.unpack(self.release, folder)
-            done = subprocess.run([sys.executable, "-P", "-c", OLDER, folder, self.release.state],
-                                  input="\n".join(asked), text=True, capture_output=True,
-                                  check=False)
+            done = subprocess.run(
+                [sys.executable, "-P", "-c", OLDER, folder, self.release.state],
+                input="\n".join(asked),
+                text=True,
+                capture_output=True,
+                check=False,
+            )
         self.assertEqual(done.returncode, 0, done.stderr)
         for found, (digests, state) in zip(done.stdout.splitlines(), expected, strict=True):
             theirs, their_state = json.loads(found)
-            differing = [at for at, pair in enumerate(zip(theirs, digests, strict=True), 1)
-                         if pair[0] != pair[1]]
+            differing = [
+                at
+                for at, pair in enumerate(zip(theirs, digests, strict=True), 1)
+                if pair[0] != pair[1]
+            ]
             self.assertEqual(differing[:1], [])
             self.assertEqual(their_state, state)

@@ -28,7 +28,6 @@ pickle.dump(pickle.load(sys.stdin.buffer), sys.stdout.buffer)
 
 @programs.for_each(programs.RELEASES)
 class PicklesTest(unittest.TestCase):
-
     def test_results(self):
         folder = self.enterContext(tempfile.TemporaryDirectory())
         programs.unpack(self.release, folder)
@@ -43,10 +42,13 @@ class TaskExceptionsTest(unittest.TestCase):
         folder = self.enterContext(tempfile.TemporaryDirectory())
         programs.unpack(programs.VERSION_0_2_0, folder)
         errors = [tasks.TaskError("a"), tasks.ChildError("b"), TimedOut("c")]
-        echoed = subprocess.check_output([sys.executable, "-P", "-c", ECHO, folder],
-                                         input=pickle.dumps(errors))
-        self.assertEqual([(type(error), error.reason) for error in pickle.loads(echoed)],
-                         [(type(error), error.reason) for error in errors])
+        echoed = subprocess.check_output(
+            [sys.executable, "-P", "-c", ECHO, folder], input=pickle.dumps(errors)
+        )
+        self.assertEqual(
+            [(type(error), error.reason) for error in pickle.loads(echoed)],
+            [(type(error), error.reason) for error in errors],
+        )
 
 
 if __name__ == "__main__":

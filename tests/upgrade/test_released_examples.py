@@ -35,7 +35,8 @@ class ReleasedExamplesTest(unittest.TestCase):
         self.addCleanup(hurry.join)
         self.addCleanup(self.over.set)
         self.exactly_once, self.tour, *self.consumers = blocks.blocks(
-            _FILE.name, _FILE.read_text("utf-8"))
+            _FILE.name, _FILE.read_text("utf-8")
+        )
 
     def hurry(self) -> None:
         """A second passes in each moment in which somebody waits."""
@@ -50,7 +51,7 @@ class ReleasedExamplesTest(unittest.TestCase):
         text = re.sub(r"127\.0\.0\.1:500\d", lambda _: next(addresses).address, block.text)
         out = io.StringIO()
         with contextlib.redirect_stdout(out):
-            exec(compile(text, _FILE.name, "exec"), {"client": self.client})    # noqa: S102
+            exec(compile(text, _FILE.name, "exec"), {"client": self.client})  # noqa: S102
         return out.getvalue()
 
     def test_exactly_once(self) -> None:

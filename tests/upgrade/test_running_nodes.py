@@ -23,7 +23,7 @@ from tools.processes import LocalCluster, NodeProcess, wait_until
 setUpModule = forks.instead_of_starts
 
 WAIT_S = 60.0
-BEFORE, AFTER = b"leased before...", b"... and after it"       # sessions
+BEFORE, AFTER = b"leased before...", b"... and after it"  # sessions
 # Commands as JSON on stdin, a line each; behind what each prints comes a line with its exit status.
 OLD_MQCLIENT = """
 import importlib, json, sys
@@ -45,16 +45,29 @@ class RunningNodesTest(unittest.TestCase):
         programs.unpack(self.release, self.folder)
         self.enterContext(programs.nodes_of(self.folder))
         with forks.none():
-            self.cluster.nodes[0].start().wait_ready()      # the others need not compile it again
+            self.cluster.nodes[0].start().wait_ready()  # the others need not compile it again
             self.cluster.start()
-            self.old = self.enterContext(subprocess.Popen(
-                [sys.executable, "-P", "-c", OLD_MQCLIENT, self.folder, self.release.commandline],
-                stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
-                env=os.environ | {"RAFTNET_SERVERS": ",".join(self.cluster.addresses)}))
+            self.old = self.enterContext(
+                subprocess.Popen(
+                    [
+                        sys.executable,
+                        "-P",
+                        "-c",
+                        OLD_MQCLIENT,
+                        self.folder,
+                        self.release.commandline,
+                    ],
+                    stdin=subprocess.PIPE,
+                    stdout=subprocess.PIPE,
+                    stderr=subprocess.STDOUT,
+                    text=True,
+                    env=os.environ | {"RAFTNET_SERVERS": ",".join(self.cluster.addresses)},
+                )
+            )
         self.addCleanup(self.old.kill)
         self.client = self.enterContext(Client(self.cluster.addresses))
         self.history = History()
-        self.ask_old("status")          # so it has read all of its modules
+        self.ask_old("status")  # so it has read all of its modules
 
     def work(self) -> None:
         """Two messages come, and one goes."""
@@ -66,9 +79,11 @@ class RunningNodesTest(unittest.TestCase):
 
     def await_working(self, condition, what: str) -> None:
         """Work until that holds."""
+
         def holds() -> bool:
             self.work()
             return condition()
+
         wait_until(holds, WAIT_S, what)
 
     # --- both versions of mqclient
@@ -101,7 +116,7 @@ class RunningNodesTest(unittest.TestCase):
         ask("kv", "put", "key", second)
         self.assertEqual(ask("kv", "get", "key"), f"{second}\n")
         self.assertIn(second, ask("log"))
-        ask("why")              # ends with 0 only where nothing stands still
+        ask("why")  # ends with 0 only where nothing stands still
         for command in ("status", "members"):
             text = ask(command)
             for address in self.cluster.addresses:
@@ -135,6 +150,7 @@ class RunningNodesTest(unittest.TestCase):
             leader, status = self.cluster.find_leader(), node.status()
             led = None if leader is None else leader.status()
             return None not in (status, led) and is_caught_up(status, led, index)
+
         self.await_working(caught_up, f"{node.address} has caught up")
 
     @only_thorough
@@ -152,13 +168,16 @@ class RunningNodesTest(unittest.TestCase):
         self.use(self.ask_old)
         self.restart(second)
         self.ask_old("transfer", leader.address)
-        self.restart(leader)            # it leads, and hands over to a new one
-        wait_until(lambda: self.client.leader_status().state_version == STATE_VERSION, WAIT_S,
-                   "the state gets today's version")
+        self.restart(leader)  # it leads, and hands over to a new one
+        wait_until(
+            lambda: self.client.leader_status().state_version == STATE_VERSION,
+            WAIT_S,
+            "the state gets today's version",
+        )
         after = self.lease(AFTER)
         programs.put_todays(self.folder)
         self.make_snapshots()
-        self.restart(first)             # out of that snapshot
+        self.restart(first)  # out of that snapshot
         self.ask_new("transfer", first.address)
         self.assertEqual([self.lease(BEFORE), self.lease(AFTER)], [before, after])
         self.assertEqual([message.text for message in before + after], ["1", "2", "3", "4"])

@@ -35,7 +35,6 @@ json.dump(found, sys.stdout)
 
 @programs.for_each(programs.MIXED)
 class SameRepliesTest(unittest.TestCase):
-
     def setUp(self):
         self.histories: list[tuple[dict, dict, list[str]]] = []
         self.digests: list[list[int]] = []
@@ -50,9 +49,12 @@ class SameRepliesTest(unittest.TestCase):
             entries.append(entry.data.hex())
             digests.append(machine.digest)
             return applied
+
         machine.apply = recorded
-        wire = {"result_bytes_max": machine.executor.result_bytes_max,
-                "message_bytes_max": machine.executor.message_bytes_max}
+        wire = {
+            "result_bytes_max": machine.executor.result_bytes_max,
+            "message_bytes_max": machine.executor.message_bytes_max,
+        }
         self.histories.append((limits, wire, entries))
         self.digests.append(digests)
 
@@ -71,9 +73,13 @@ class SameRepliesTest(unittest.TestCase):
             for _ in range(200):
                 work.step(random)
                 clients.step()
-        done = subprocess.run([sys.executable, "-P", "-c", OLD_MACHINE, folder, str(version)],
-                              input=json.dumps(self.histories), stdout=subprocess.PIPE, text=True,
-                              check=True)
+        done = subprocess.run(
+            [sys.executable, "-P", "-c", OLD_MACHINE, folder, str(version)],
+            input=json.dumps(self.histories),
+            stdout=subprocess.PIPE,
+            text=True,
+            check=True,
+        )
         for mine, old in zip(self.digests, json.loads(done.stdout), strict=True):
             self.assertEqual(mine, old)
 

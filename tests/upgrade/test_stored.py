@@ -59,7 +59,7 @@ class StoredCase(unittest.TestCase):
 
     def start(self, *names: str) -> list[str]:
         """Nodes with these directories. All have moved, so each is told of another one."""
-        addresses = self.cluster.addresses[:len(names)]
+        addresses = self.cluster.addresses[: len(names)]
         for name, address, other in zip(names, addresses, addresses[1:] + addresses[:1]):
             os.rename(self.path(name), self.cluster.data_of(address))
             self.cluster.add(address, [address, *(["--join", other] if len(names) > 1 else [])])
@@ -76,8 +76,9 @@ class StoredCase(unittest.TestCase):
     def assert_listing(self, addresses: list[str], name: str) -> None:
         """A client sees everything that a client of the release saw."""
         with Client(addresses) as client:
-            self.assertEqual(listing(client, self.release.state_version),
-                             self.said[name]["listing"])
+            self.assertEqual(
+                listing(client, self.release.state_version), self.said[name]["listing"]
+            )
 
     def disk(self, name: str = "") -> Disk:
         """A directory of the archive."""
@@ -104,11 +105,21 @@ class StateTest(StoredCase):
                 with open(self.path(f"{name}/log"), "rb") as log:
                     base_index = decode_header(log.read(HEADER_BYTES), name).base_index
                 self.assertEqual(base_index > 0, is_cut)
-                made = make_snapshot(self.disk(name), Config(), SnapshotOrder(
-                    "again", said["index"], said["term"], said["digest"],
-                    bytes.fromhex(said["cluster_id"])))
-                self.assertEqual({key: getattr(made, key) for key in ("size", "checksum")},
-                                 {key: said[key] for key in ("size", "checksum")})
+                made = make_snapshot(
+                    self.disk(name),
+                    Config(),
+                    SnapshotOrder(
+                        "again",
+                        said["index"],
+                        said["term"],
+                        said["digest"],
+                        bytes.fromhex(said["cluster_id"]),
+                    ),
+                )
+                self.assertEqual(
+                    {key: getattr(made, key) for key in ("size", "checksum")},
+                    {key: said[key] for key in ("size", "checksum")},
+                )
 
     def test_the_backup_holds_the_state_of_the_log(self):
         machine, pieces = self.load("backup")
@@ -143,9 +154,12 @@ class NodesTest(StoredCase):
         self.assertLessEqual(set(ADDRESSES[:2]), set(contacts))
         self.assert_listing(addresses, "three")
         with Client(addresses) as client:
-            if runs(0, 1):      # it looks for the others where they were, and that takes long
-                wait_until(lambda: sum(member.voter for member in client.members()) == 4, HEAL_S,
-                           "the third node is a voter beside its old self")
+            if runs(0, 1):  # it looks for the others where they were, and that takes long
+                wait_until(
+                    lambda: sum(member.voter for member in client.members()) == 4,
+                    HEAL_S,
+                    "the third node is a voter beside its old self",
+                )
                 self.cluster.wait_settled()
 
 
@@ -157,8 +171,11 @@ class Version1Test(StoredCase):
         self.assert_reply_is_kept(addresses, "version-1")
         with Client(addresses) as client:
             self.assertEqual(messages(client), self.said["version-1"]["messages"])
-            wait_until(lambda: client.leader_status().state_version == STATE_VERSION, HEAL_S,
-                       "the state gets today's version")
+            wait_until(
+                lambda: client.leader_status().state_version == STATE_VERSION,
+                HEAL_S,
+                "the state gets today's version",
+            )
             client.queue("old").enqueue("more", priority=1)
             self.assertEqual(client.queue("old").dequeue().text, "more")
 
@@ -181,11 +198,16 @@ class Version3Test(StoredCase):
 
         def watch(_, entry, __) -> None:
             if entry is not None and entry.kind == EntryKind.BATCH:
-                found.update(command[0] for body in commands.decode_batch(entry.payload) for command
-                             in commands.split_commands(body, requests.REQUEST_HEAD_BYTES))
+                found.update(
+                    command[0]
+                    for body in commands.decode_batch(entry.payload)
+                    for command in commands.split_commands(body, requests.REQUEST_HEAD_BYTES)
+                )
+
         self.assert_features(rebuild(self.disk("alone"), Config(), watch=watch).machine)
-        self.assertLessEqual({operation for operation, since in OPERATION_SINCE.items()
-                              if since == 3}, found)
+        self.assertLessEqual(
+            {operation for operation, since in OPERATION_SINCE.items() if since == 3}, found
+        )
 
     def test_the_snapshot_and_the_backup_have_every_section(self):
         for name in ("snapshot/snapshot", "backup"):
@@ -208,17 +230,20 @@ class Version3Test(StoredCase):
             self.assertEqual({message.sent_ms > 0 for message in found}, {True})
         # A history keeps the first event, and is limited by count and by bytes of text.
         for name, kept in ((b"many failures", range(5, 20)), (b"long reasons", range(5, 8))):
-            self.assertEqual([int(event.text.split()[0]) for event in ready(name)[0].history],
-                             [0, *kept])
-        closed = {name.strip(): last
-                  for name, last, _ in map(ROW.unpack, machine.sessions.closed.rows())}
+            self.assertEqual(
+                [int(event.text.split()[0]) for event in ready(name)[0].history], [0, *kept]
+            )
+        closed = {
+            name.strip(): last for name, last, _ in map(ROW.unpack, machine.sessions.closed.rows())
+        }
         self.assertEqual((closed[b"closed"], closed[b"reopened"]), (2, 0))
         for name, status in ((b"lease", 255), (b"lease with", 253), (b"transaction", 254)):
             (reply,) = machine.sessions.by_id[name.ljust(16)].replies
             self.assertTrue(keptleases.is_kept(reply))
             self.assertEqual(reply[keptleases._STATUS_AT], status)
-        self.assertEqual([wait.tells_sent for wait in executor.waits.pending.values()
-                          if wait.lease_ms], [True])
+        self.assertEqual(
+            [wait.tells_sent for wait in executor.waits.pending.values() if wait.lease_ms], [True]
+        )
 
     def test_a_snapshot_beside_the_log(self):
         addresses = self.start("snapshot")
@@ -227,8 +252,9 @@ class Version3Test(StoredCase):
 
     def test_messages_that_are_older_than_version_3(self):
         inspected = self.said["upgraded"]["listing"]["queues"]["Käse/1"]["inspected"]
-        self.assertEqual([message["sent_ms"] > 0 for message in inspected],
-                         [False] * 4 + [True] * 2)
+        self.assertEqual(
+            [message["sent_ms"] > 0 for message in inspected], [False] * 4 + [True] * 2
+        )
         self.assert_listing(self.start("upgraded"), "upgraded")
 
     def test_the_plots(self):
@@ -241,9 +267,13 @@ class Version3Test(StoredCase):
         self.assertEqual(plot_lines(self.path("plots"), said["time"]), said["lines"])
         with Rings(self.path("plots")) as rings:
             self.assertFalse(rings.begin(bytes.fromhex(said["cluster_id"])))
-            self.assertEqual(Events(rings).all, [       # the dashboard rewords stored outages
-                event | {"text": event["text"].replace(" fell silent", " became unreachable")}
-                for event in said["events"]])
+            self.assertEqual(
+                Events(rings).all,
+                [  # the dashboard rewords stored outages
+                    event | {"text": event["text"].replace(" fell silent", " became unreachable")}
+                    for event in said["events"]
+                ],
+            )
 
 
 if __name__ == "__main__":

@@ -51,30 +51,56 @@ class ContinuingTest(StoredCallsCase):
         folder = self.cluster.directory
         queue = client.queue("calls")
         self.assertEqual(version4.listing(client), said["listing"])
-        self.assertEqual([queue.job(job_id).result(0) for job_id in said["squares"]],
-                         [number * number for number in range(SQUARES)])
-        self.assertRegex(run_python(client, folder, "-m", "raftnet", "tasks"),
-                         rf"square\t.*\b{SQUARES}\b")
+        self.assertEqual(
+            [queue.job(job_id).result(0) for job_id in said["squares"]],
+            [number * number for number in range(SQUARES)],
+        )
+        self.assertRegex(
+            run_python(client, folder, "-m", "raftnet", "tasks"), rf"square\t.*\b{SQUARES}\b"
+        )
         self.assertEqual(call_as_producer(client, folder, enqueue_unique), jobs["unique"])
 
         # Only its timer wakes the delayed call, and only its event wakes an order.
-        (timer,) = (message.id for message in queue.inspect(100, state="delayed")[1]
-                    if json.loads(message.message)["task"] == "raftnet.promote")
+        (timer,) = (
+            message.id
+            for message in queue.inspect(100, state="delayed")[1]
+            if json.loads(message.message)["task"] == "raftnet.promote"
+        )
         queue.promote([timer, jobs["book"], jobs["unique"], jobs["rolled back"]])
         call_as_producer(client, folder, pay, jobs["received"], "rest", "10")
         call_as_producer(client, folder, pay, jobs["early"], "deposit", "20")
         work(client, folder, APP)
 
         self.assertEqual(queue.job(jobs.pop("rolled back")).state(), "unknown")
-        self.assertEqual({name: queue.job(job_id).result(0) for name, job_id in jobs.items()},
-                         {"committed": "committed", "delayed": "delayed", "unique": "unique",
-                          "book": [CHAPTER_LENGTH] * 3, "received": "11.10", "early": "22.20"})
-        self.assertCountEqual([note.text for note in client.queue(NOTES).dequeue_many(100)],
-                              ["mail committed", "mail delayed", "mail unique", "write a",
-                               "write b", "write c", "bill received", "bill early"])
+        self.assertEqual(
+            {name: queue.job(job_id).result(0) for name, job_id in jobs.items()},
+            {
+                "committed": "committed",
+                "delayed": "delayed",
+                "unique": "unique",
+                "book": [CHAPTER_LENGTH] * 3,
+                "received": "11.10",
+                "early": "22.20",
+            },
+        )
+        self.assertCountEqual(
+            [note.text for note in client.queue(NOTES).dequeue_many(100)],
+            [
+                "mail committed",
+                "mail delayed",
+                "mail unique",
+                "write a",
+                "write b",
+                "write c",
+                "bill received",
+                "bill early",
+            ],
+        )
         self.assertEqual(queue.inspect(100, state="all")[1], [])
-        self.assertEqual({key.split(b"/")[1] for key, _, _ in client.kv_list("calls/")},
-                         {b"jobs", b"raftnet.pools"})
+        self.assertEqual(
+            {key.split(b"/")[1] for key, _, _ in client.kv_list("calls/")},
+            {b"jobs", b"raftnet.pools"},
+        )
 
     def test_a_log_without_a_snapshot(self):
         self.check(self.open("log"))

@@ -56,12 +56,23 @@ class Version4Case(StoredCase):
 
         def watch(_, entry, __):
             if entry is not None and entry.kind == EntryKind.BATCH:
-                found.update(command[0] for body in commands.decode_batch(entry.payload) for command
-                             in commands.split_commands(body, requests.REQUEST_HEAD_BYTES))
+                found.update(
+                    command[0]
+                    for body in commands.decode_batch(entry.payload)
+                    for command in commands.split_commands(body, requests.REQUEST_HEAD_BYTES)
+                )
+
         for name in logs:
             rebuild(self.disk(name), Config(), watch=watch, whole=True)
-        self.assertEqual({Operation(row.number) for row in ROWS if not row.reads
-                          and row.since == self.release.state_version} - found, set())
+        self.assertEqual(
+            {
+                Operation(row.number)
+                for row in ROWS
+                if not row.reads and row.since == self.release.state_version
+            }
+            - found,
+            set(),
+        )
 
     def check_tokens(self, client, tokens):
         with stored.with_token(client.servers, tokens["shop"]) as shop:
@@ -79,8 +90,9 @@ class Version4Case(StoredCase):
 
         jobs = {name: results.job(number) for name, number in said["jobs"].items()}
         self.assertEqual(client.ack(said["job"], result="late"), [Outcome.DONE])
-        self.assertEqual([jobs[name].result(0) for name in ("done", "leased")],
-                         [{"sum": 6}, "late"])
+        self.assertEqual(
+            [jobs[name].result(0) for name in ("done", "leased")], [{"sum": 6}, "late"]
+        )
         self.assertRaisesRegex(JobError, "no such user", jobs["rejected"].result, 0)
         self.assertRaisesRegex(JobError, "cancelled", jobs["cancelled"].result, 0)
         self.assertEqual(jobs["released"].state(), "pending")
@@ -88,8 +100,10 @@ class Version4Case(StoredCase):
 
         client.queue(f"{root}sales").enqueue("order 18")
         for name in ("bills", "stock"):
-            self.assertEqual([each.text for each in client.queue(f"{root}{name}").dequeue_many(9)],
-                             ["order 17", "shared " * 500, "order 18"])
+            self.assertEqual(
+                [each.text for each in client.queue(f"{root}{name}").dequeue_many(9)],
+                ["order 17", "shared " * 500, "order 18"],
+            )
 
     def check_backlog(self, queue, expected):
         found = [each.data for part in iter(lambda: queue.dequeue_many(1000), []) for each in part]
@@ -106,15 +120,27 @@ class FilesTest(Version4Case):
         for name in LOGS:
             with self.subTest(name):
                 said = self.said[name]
-                made = make_snapshot(self.disk(name), Config(), SnapshotOrder(
-                    "again", said["index"], said["term"], said["digest"],
-                    bytes.fromhex(said["cluster_id"])))
+                made = make_snapshot(
+                    self.disk(name),
+                    Config(),
+                    SnapshotOrder(
+                        "again",
+                        said["index"],
+                        said["term"],
+                        said["digest"],
+                        bytes.fromhex(said["cluster_id"]),
+                    ),
+                )
                 self.assertEqual((made.size, made.checksum), (said["size"], said["checksum"]))
 
     def test_the_snapshots_and_the_backup_load_whole(self):
         sections = set()
-        for name in ("snapshot/snapshot", "backup", "shard-1-snapshot/snapshot",
-                     "shard-2-snapshot/snapshot"):
+        for name in (
+            "snapshot/snapshot",
+            "backup",
+            "shard-1-snapshot/snapshot",
+            "shard-2-snapshot/snapshot",
+        ):
             with self.subTest(name):
                 machine, pieces = self.load(name)
                 self.assertTrue(list(encode_state(machine)) == pieces)
@@ -129,8 +155,9 @@ class FilesTest(Version4Case):
         self.assertTrue(machine.executor.pager.has_pages)
 
     def test_the_move_is_half_done(self):
-        source, target = (self.load(f"shard-{number}-snapshot/snapshot")[0].executor.shards
-                          for number in (1, 2))
+        source, target = (
+            self.load(f"shard-{number}-snapshot/snapshot")[0].executor.shards for number in (1, 2)
+        )
         self.assertEqual(len(source.parcel.chunks), 2)
         self.assertEqual(target.incoming[1].chunks, source.parcel.chunks[:1])
 
@@ -147,7 +174,7 @@ class OneClusterTest(Version4Case):
 
         ticks = client.queue(TICKS)
         ticks.unschedule("morning")
-        for _ in range(runs(1, 2)):     # the stored tick; the next one is retried every 10 s
+        for _ in range(runs(1, 2)):  # the stored tick; the next one is retried every 10 s
             self.assertRegex(ticks.dequeue(HEAL_S).text, r"\Atick \d+\Z")
 
         del self.cluster.addresses[1:]
@@ -157,15 +184,30 @@ class OneClusterTest(Version4Case):
     def check_sqs(self, peer, said):
         self.assertEqual(stored.sqs_listing(peer), said["sqs"])
         peer.ok("DeleteMessage", "sqs", ReceiptHandle=said["in flight"]["ReceiptHandle"])
-        self.assertEqual(stored.sqs_listing(peer)["sqs"][0]["Attributes"]
-                         ["ApproximateNumberOfMessagesNotVisible"], "0")
+        self.assertEqual(
+            stored.sqs_listing(peer)["sqs"][0]["Attributes"][
+                "ApproximateNumberOfMessagesNotVisible"
+            ],
+            "0",
+        )
         for queue, sent in said["sent"].items():
-            (found,) = peer.ok("ReceiveMessage", queue, MaxNumberOfMessages=10,
-                               AttributeNames=["All"], MessageAttributeNames=["All"])["Messages"]
+            (found,) = peer.ok(
+                "ReceiveMessage",
+                queue,
+                MaxNumberOfMessages=10,
+                AttributeNames=["All"],
+                MessageAttributeNames=["All"],
+            )["Messages"]
             self.assertEqual(
-                (str(id_in_uuid(found["MessageId"])), found["Body"], found["MessageAttributes"],
-                 found["MD5OfMessageAttributes"], found["Attributes"]["MessageGroupId"]),
-                (sent["MessageId"], "Käse", stored.COLOUR, sent["MD5OfMessageAttributes"], "g"))
+                (
+                    str(id_in_uuid(found["MessageId"])),
+                    found["Body"],
+                    found["MessageAttributes"],
+                    found["MD5OfMessageAttributes"],
+                    found["Attributes"]["MessageGroupId"],
+                ),
+                (sent["MessageId"], "Käse", stored.COLOUR, sent["MD5OfMessageAttributes"], "g"),
+            )
 
     def test_a_log_without_a_snapshot(self):
         self.check(self.open("log"))

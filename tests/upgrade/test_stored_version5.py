@@ -19,8 +19,12 @@ from tests.upgrade.test_stored_version4 import Version4Case
 
 setUpModule = forks.instead_of_starts
 
-PAYMENT = {"order": "00000000-0000-0000-0000-000000000011", "amount": "1.10",
-           "due": "2999-01-01T00:00:00+00:00", "proof": "AP8="}
+PAYMENT = {
+    "order": "00000000-0000-0000-0000-000000000011",
+    "amount": "1.10",
+    "due": "2999-01-01T00:00:00+00:00",
+    "proof": "AP8=",
+}
 
 
 class Version5Case(Version4Case):
@@ -37,9 +41,10 @@ class FilesTest(Version5Case):
 
     def test_the_snapshots_and_the_backup_hold_the_state_of_their_logs(self):
         for name, log, section in (
-                ("snapshot/snapshot", "log", SectionNumber.DEDUP_PERIODS),
-                ("backup", "log", SectionNumber.DEDUP_PERIODS),
-                ("survivor-snapshot/snapshot", "survivor", SectionNumber.THROTTLE)):
+            ("snapshot/snapshot", "log", SectionNumber.DEDUP_PERIODS),
+            ("backup", "log", SectionNumber.DEDUP_PERIODS),
+            ("survivor-snapshot/snapshot", "survivor", SectionNumber.THROTTLE),
+        ):
             with self.subTest(name):
                 machine, pieces = self.load(name)
                 replayed = rebuild(self.disk(log), Config(), whole=True).machine
@@ -80,17 +85,29 @@ class OneClusterTest(Version5Case):
         work(client, self.cluster.directory, "storedtasks:app")
 
         sleeper = jobs.pop("asleep for long")
-        self.assertEqual([(each.id, each.state) for each in orders.inspect(100, state="all")[1]],
-                         [(sleeper, "delayed")])
-        self.assertEqual({name: orders.job(number).result(0) for name, number in jobs.items()},
-                         dict.fromkeys(jobs, PAYMENT))
+        self.assertEqual(
+            [(each.id, each.state) for each in orders.inspect(100, state="all")[1]],
+            [(sleeper, "delayed")],
+        )
+        self.assertEqual(
+            {name: orders.job(number).result(0) for name, number in jobs.items()},
+            dict.fromkeys(jobs, PAYMENT),
+        )
         charged = jobs.keys() - {"async"} | {"async a", "async b", "asleep for long"}
         self.assertEqual(
             Counter(each.text for each in client.queue(NOTES).dequeue_many(100)),
-            Counter([*(f"charge {name}" for name in charged), *(f"mail {name}" for name in jobs),
-                     *(f"price {item}" for item in (1, 2, 3, 4))]))
-        self.assertEqual([name for name, _, _ in client.kv_list("orders/steps/")],
-                         [f"orders/steps/{sleeper}".encode()])
+            Counter(
+                [
+                    *(f"charge {name}" for name in charged),
+                    *(f"mail {name}" for name in jobs),
+                    *(f"price {item}" for item in (1, 2, 3, 4)),
+                ]
+            ),
+        )
+        self.assertEqual(
+            [name for name, _, _ in client.kv_list("orders/steps/")],
+            [f"orders/steps/{sleeper}".encode()],
+        )
 
     def check_receipts(self, client, peer, receipts):
         for body in ("in flight", "late"):

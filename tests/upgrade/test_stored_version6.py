@@ -28,8 +28,11 @@ SNAPSHOTS = ("snapshot/snapshot", "backup")
 
 def ready_at(machine, time_ms):
     """Advance the cluster time, and return the ready messages of the queue `promoted`."""
-    machine.apply(encode_entry(machine.applied_index + 1, 1, EntryKind.BATCH,
-                               commands.encode_batch(time_ms, [])))
+    machine.apply(
+        encode_entry(
+            machine.applied_index + 1, 1, EntryKind.BATCH, commands.encode_batch(time_ms, [])
+        )
+    )
     queue = machine.executor.queues.by_name[b"promoted"]
     return [queue.message_of(item).body for item in queue.items()]
 
@@ -56,16 +59,23 @@ class FilesTest(Version6Case):
 
     def test_the_archive_has_each_new_kind_of_key(self):
         keys = "\n".join(self.said["log"]["listing"]["keys"])
-        for kind in ("shipping/raftnet.history/", "celery/task-meta/", "celery/group-meta/",
-                     "celery/revoked-tasks/", "celery/exchange-bindings/",
-                     "celery/chord-state/.*/ended/", r"celery/chord-state/.*/state\.\d"):
+        for kind in (
+            "shipping/raftnet.history/",
+            "celery/task-meta/",
+            "celery/group-meta/",
+            "celery/revoked-tasks/",
+            "celery/exchange-bindings/",
+            "celery/chord-state/.*/ended/",
+            r"celery/chord-state/.*/state\.\d",
+        ):
             self.assertRegex(keys, f"(?m)^{kind}")
 
     def test_promoted_messages_are_due_after_their_new_delays(self):
         due_ms = self.said["log"]["due_ms"]
         messages = self.said["log"]["listing"]["queues"]["promoted"]["messages"]
-        self.assertCountEqual([(each["due_ms"] - each["sent_ms"]) // 1000 for each in messages],
-                              NEW_DELAYS_S.values())
+        self.assertCountEqual(
+            [(each["due_ms"] - each["sent_ms"]) // 1000 for each in messages], NEW_DELAYS_S.values()
+        )
 
         machines = {name: self.load(name)[0] for name in SNAPSHOTS}
         machines["log"] = self.replay()

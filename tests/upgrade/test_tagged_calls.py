@@ -29,6 +29,7 @@ class ReleasedWorkerTest(unittest.TestCase):
         programs.unpack(programs.VERSION_0_2_0, release)
         mail = App("shop", typed=False).task(name="mail")(lambda total: None)
         bodies = [mail.bind(total).body().decode() for total in ("19.90", Decimal("19.90"))]
-        output = subprocess.check_output([sys.executable, "-c", WORKER, *bodies], cwd=release,
-                                         text=True, timeout=LIMIT_S)
+        output = subprocess.check_output(
+            [sys.executable, "-c", WORKER, *bodies], cwd=release, text=True, timeout=LIMIT_S
+        )
         self.assertEqual(output, "run ('19.90',)\ndone pending\n")

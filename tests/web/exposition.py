@@ -20,8 +20,11 @@ class Family:
 
     def value(self, end: str = "", **labels: str) -> float:
         """Of the one sample with these labels, and perhaps others."""
-        found = [value for (its_end, its), value in self.samples.items()
-                 if its_end == end and labels.items() <= dict(its).items()]
+        found = [
+            value
+            for (its_end, its), value in self.samples.items()
+            if its_end == end and labels.items() <= dict(its).items()
+        ]
         assert len(found) == 1, (labels, found)
         return found[0]
 
@@ -61,8 +64,12 @@ def _labels(text: str) -> Labels:
     while end < len(text):
         label = _LABEL.match(text, end)
         assert label, text[end:]
-        found.append((label[1], re.sub(
-            r"\\(.)", lambda escape: "\n" if escape[1] == "n" else escape[1], label[2])))
+        found.append(
+            (
+                label[1],
+                re.sub(r"\\(.)", lambda escape: "\n" if escape[1] == "n" else escape[1], label[2]),
+            )
+        )
         end = label.end()
     assert len(dict(found)) == len(found), text
     return tuple(found)

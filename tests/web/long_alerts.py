@@ -13,23 +13,28 @@ from pathlib import Path
 from tests.web.page.whole import Whole
 from tools.processes import ROOT, wait_until
 
-CONFIG, RULES = re.findall(r"(?ms)^```yaml\n(.*?)^```$",
-                           Path(ROOT, "raftnet/docs/monitoring.md").read_text("utf-8"))
+CONFIG, RULES = re.findall(
+    r"(?ms)^```yaml\n(.*?)^```$", Path(ROOT, "raftnet/docs/monitoring.md").read_text("utf-8")
+)
 DEAD = 'raftnet_queue_dead_lettered_total{queue="q",reason="ttl"}'
 SYNCS = 'raftnet_disk_sync_duration_seconds_bucket{node="a",le="%s"}'
 
 
 def consumed(queue: str, delivered: str, waiting: int = 0) -> dict[str, str]:
     """Return the series of a queue that always has a ready message."""
-    return {f'raftnet_queue_messages{{queue="{queue}",state="ready"}}': "1x30",
-            f'raftnet_queue_waiting_consumers{{queue="{queue}"}}': f"{waiting}x30",
-            f'raftnet_queue_delivered_total{{queue="{queue}"}}': delivered}
+    return {
+        f'raftnet_queue_messages{{queue="{queue}",state="ready"}}': "1x30",
+        f'raftnet_queue_waiting_consumers{{queue="{queue}"}}': f"{waiting}x30",
+        f'raftnet_queue_delivered_total{{queue="{queue}"}}': delivered,
+    }
 
 
 def peer(is_leader: int) -> dict[str, str]:
     """Return the series of a node that does not hear its peer."""
-    return {'raftnet_raft_peer_reachable{node="a",peer="b"}': "0x30",
-            'raftnet_raft_is_leader{node="a"}': f"{is_leader}x30"}
+    return {
+        'raftnet_raft_peer_reachable{node="a",peer="b"}': "0x30",
+        'raftnet_raft_is_leader{node="a"}': f"{is_leader}x30",
+    }
 
 
 def memory(used: int) -> dict[str, str]:
@@ -39,18 +44,24 @@ def memory(used: int) -> dict[str, str]:
 
 def limit(name: str, used: int) -> dict[str, str]:
     """Return the series of a limit whose value is 100."""
-    return {f'raftnet_limit_used{{limit="{name}"}}': f"{used}x30",
-            f'raftnet_limit_maximum{{limit="{name}"}}': "100x30"}
+    return {
+        f'raftnet_limit_used{{limit="{name}"}}': f"{used}x30",
+        f'raftnet_limit_maximum{{limit="{name}"}}': "100x30",
+    }
 
 
 def attempts(**outcomes: str) -> dict[str, str]:
-    return {f'raftnet_task_attempts_total{{queue="q",task="t",pool="p",outcome="{name}"}}': values
-            for name, values in outcomes.items()}
+    return {
+        f'raftnet_task_attempts_total{{queue="q",task="t",pool="p",outcome="{name}"}}': values
+        for name, values in outcomes.items()
+    }
 
 
 def returned(per_minute: int) -> dict[str, str]:
-    return {'raftnet_queue_returned_total{queue="q",reason="nack"}': f"0+{per_minute}x30",
-            'raftnet_queue_delivered_total{queue="q"}': "0+100x30"}
+    return {
+        'raftnet_queue_returned_total{queue="q",reason="nack"}': f"0+{per_minute}x30",
+        'raftnet_queue_delivered_total{queue="q"}': "0+100x30",
+    }
 
 
 # fmt: off
@@ -114,23 +125,37 @@ class AlertsTest(unittest.TestCase):
         (self.folder / "rules.yml").write_text(RULES, "utf-8")
 
     def promtool(self, *words: str, given: str = "") -> None:
-        done = subprocess.run(["promtool", *words], cwd=self.folder, input=given, text=True,
-                              capture_output=True, timeout=120, check=False)
+        done = subprocess.run(
+            ["promtool", *words],
+            cwd=self.folder,
+            input=given,
+            text=True,
+            capture_output=True,
+            timeout=120,
+            check=False,
+        )
         self.assertEqual(done.returncode, 0, done.stdout + done.stderr)
 
     def assert_firing(self, series: dict[str, str], alerts: list[str], among: str = ".*") -> None:
         """Check which of the alerts that match `among` fire at minute 30."""
-        test = {"interval": "1m",
-                "input_series": [{"series": name, "values": values}
-                                 for name, values in series.items()],
-                "promql_expr_test": [{
+        test = {
+            "interval": "1m",
+            "input_series": [{"series": name, "values": values} for name, values in series.items()],
+            "promql_expr_test": [
+                {
                     "expr": "group by (alertname) "
-                            f'(ALERTS{{alertstate="firing",alertname=~"Raftnet{among}"}})',
+                    f'(ALERTS{{alertstate="firing",alertname=~"Raftnet{among}"}})',
                     "eval_time": "30m",
-                    "exp_samples": [{"labels": f'{{alertname="Raftnet{alert}"}}', "value": 1}
-                                    for alert in alerts]}]}
+                    "exp_samples": [
+                        {"labels": f'{{alertname="Raftnet{alert}"}}', "value": 1}
+                        for alert in alerts
+                    ],
+                }
+            ],
+        }
         (self.folder / "test.json").write_text(
-            json.dumps({"rule_files": ["rules.yml"], "tests": [test]}), "utf-8")
+            json.dumps({"rule_files": ["rules.yml"], "tests": [test]}), "utf-8"
+        )
         self.promtool("test", "rules", "test.json")
 
     def test_the_configuration_is_valid(self):
@@ -157,11 +182,14 @@ class AlertsTest(unittest.TestCase):
             def scrape():
                 text = whole.ask("metrics")[1]
                 return "jobs.dead" in text and text
+
             text = wait_until(scrape, 60, "the dead letter is in the metrics")
         self.promtool("check", "metrics", given=text)
         samples = dict(line.rsplit(" ", 1) for line in text.splitlines() if line[0] != "#")
-        self.assert_firing({name: f"{'_x26 ' * ('queue=' in name)}{value}x30"
-                            for name, value in samples.items()}, ["DeadLetters"])
+        self.assert_firing(
+            {name: f"{'_x26 ' * ('queue=' in name)}{value}x30" for name, value in samples.items()},
+            ["DeadLetters"],
+        )
         self.assert_firing({name: f"{value}x30" for name, value in samples.items()}, [])
 
 

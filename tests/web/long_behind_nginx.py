@@ -26,10 +26,14 @@ from tests.web.sqs.serving import Served
 from tests.web.sqs.signing import Peer
 
 WAIT_S = 60
-NAME = "queue.example.com"      # only sent as a header
-BLOCKS = [block for block in re.findall(
-    r"(?ms)^```text\n(.*?)^```$", Path(ROOT, "raftnet/docs/operations.md").read_text("utf-8"))
-    if "proxy_pass" in block]
+NAME = "queue.example.com"  # only sent as a header
+BLOCKS = [
+    block
+    for block in re.findall(
+        r"(?ms)^```text\n(.*?)^```$", Path(ROOT, "raftnet/docs/operations.md").read_text("utf-8")
+    )
+    if "proxy_pass" in block
+]
 CONFIG = """
 daemon off;
 master_process off;
@@ -50,8 +54,13 @@ http {
 """
 
 
-def start_nginx(case: type[unittest.TestCase], folder: str, lines: str, web_address: str,
-                listen_options: str = "") -> int:
+def start_nginx(
+    case: type[unittest.TestCase],
+    folder: str,
+    lines: str,
+    web_address: str,
+    listen_options: str = "",
+) -> int:
     """Run nginx in the folder until the tests of the class end, and return its port."""
     (port,) = free_ports(1)
     lines = lines.replace("127.0.0.1:8080", web_address)
@@ -82,8 +91,9 @@ class RootTest(unittest.TestCase):
 
     def open(self, method: str, path: str, body: bytes | None = None, **headers: str):
         """Send a request through nginx, and return the response, not yet read."""
-        connection = self.enterContext(contextlib.closing(
-            http.client.HTTPConnection("127.0.0.1", self.port, timeout=WAIT_S)))
+        connection = self.enterContext(
+            contextlib.closing(http.client.HTTPConnection("127.0.0.1", self.port, timeout=WAIT_S))
+        )
         connection.request(method, self.prefix + path, body, {"Host": NAME} | headers)
         return self.enterContext(connection.getresponse())
 
@@ -95,8 +105,9 @@ class RootTest(unittest.TestCase):
 
     def test_the_proxy_outlasts_the_longest_wait(self):
         count, unit = re.search(r"proxy_read_timeout (\d+)([smh]);", self.lines()).groups()
-        self.assertGreater(int(count) * {"s": 1, "m": 60, "h": 3_600}[unit] * 1_000,
-                           MachineConfig().wait_ms_max)
+        self.assertGreater(
+            int(count) * {"s": 1, "m": 60, "h": 3_600}[unit] * 1_000, MachineConfig().wait_ms_max
+        )
 
     def test_an_encoded_slash_purges_no_other_queue(self):
         self.client.queue("jobs").enqueue("kept")
@@ -104,8 +115,13 @@ class RootTest(unittest.TestCase):
         self.assertEqual(self.client.queue("jobs").size().messages, 1)
 
     def test_names_and_queries_arrive_unchanged(self):
-        for path, name in (("a%2Fb", "a/b"), ("a%2F..%2Fb", "a/../b"), ("a%252Fb", "a%2Fb"),
-                           ("a%3Fb%20%C3%A9+", "a?b \u00e9+"), ("a%0D%0Ab", "a\r\nb")):
+        for path, name in (
+            ("a%2Fb", "a/b"),
+            ("a%2F..%2Fb", "a/../b"),
+            ("a%252Fb", "a%2Fb"),
+            ("a%3Fb%20%C3%A9+", "a?b \u00e9+"),
+            ("a%0D%0Ab", "a\r\nb"),
+        ):
             with self.subTest(name):
                 self.assertEqual(self.open("POST", f"/queues/{path}?lines", b"1\n2\n").status, 201)
                 self.assertEqual(self.client.queue(name).size().messages, 2)
@@ -118,12 +134,15 @@ class RootTest(unittest.TestCase):
         self.assertTrue(any(b"second" in line for line in stream))
 
     def test_the_guard_sees_host_and_origin(self):
-        for headers, status in (({"Origin": f"https://{NAME}"}, 201),
-                                ({"Origin": "https://other.example"}, 403),
-                                ({"Host": "other.example"}, 403)):
+        for headers, status in (
+            ({"Origin": f"https://{NAME}"}, 201),
+            ({"Origin": "https://other.example"}, 403),
+            ({"Host": "other.example"}, 403),
+        ):
             with self.subTest(headers):
-                self.assertEqual(self.open("POST", "/queues/guarded", b"x", **headers).status,
-                                 status)
+                self.assertEqual(
+                    self.open("POST", "/queues/guarded", b"x", **headers).status, status
+                )
         self.assertEqual(self.client.queue("guarded").size().messages, 1)
 
     def test_the_dashboard(self):
@@ -162,7 +181,7 @@ class SqsOverTlsTest(unittest.TestCase):
     def setUpClass(cls):
         cls.served = cls.enterClassContext(Served(1, secret=secret_file()))
         folder = cls.enterClassContext(tempfile.TemporaryDirectory())
-        load_context(folder, "127.0.0.1", [], lambda _: None)       # creates the two files
+        load_context(folder, "127.0.0.1", [], lambda _: None)  # creates the two files
         cls.context = ssl.create_default_context(cafile=Path(folder, "cert.pem"))
         tls = "ssl_protocols TLSv1.3; ssl_certificate cert.pem; ssl_certificate_key key.pem;\n"
         cls.port = start_nginx(cls, folder, tls + BLOCKS[0], cls.served.web.address, "ssl")
@@ -171,11 +190,14 @@ class SqsOverTlsTest(unittest.TestCase):
         with Client(self.served.cluster.endpoint) as client:
             client.create_token("shop")
         keys, address = aws_variables(self.served, "shop"), f"127.0.0.1:{self.port}"
-        peer = Peer(address, keys["AWS_ACCESS_KEY_ID"] + keys["AWS_SECRET_ACCESS_KEY"],
-                    self.context)
+        peer = Peer(
+            address, keys["AWS_ACCESS_KEY_ID"] + keys["AWS_SECRET_ACCESS_KEY"], self.context
+        )
         self.addCleanup(peer.http.close)
-        self.assertEqual(peer.ok("CreateQueue", QueueName="jobs"),
-                         {"QueueUrl": f"https://{address}/000000000000/jobs"})
+        self.assertEqual(
+            peer.ok("CreateQueue", QueueName="jobs"),
+            {"QueueUrl": f"https://{address}/000000000000/jobs"},
+        )
 
 
 if __name__ == "__main__":

@@ -25,7 +25,7 @@ from tools.processes import LocalCluster
 
 RELEASE = next(each for each in programs.RELEASES if each.commit.startswith("9d3394c"))
 SCRIPT = str(Path(__file__).with_name("costloads.lua"))
-WAIT_S = 120.0          # only a guard against hanging
+WAIT_S = 120.0  # only a guard against hanging
 # The highest ratio of CPU times, by load and number of clients.
 LIMITS = {
     "http-enqueue": {1: 1.05, 8: 1.05, 32: 1.0, 128: 0.80},
@@ -47,23 +47,26 @@ def cpu_us(pids):
     total_ns = 0
     for pid in pids:
         for path in Path(f"/proc/{pid}/task").glob("*/schedstat"):
-            with contextlib.suppress(OSError):      # the thread has ended
+            with contextlib.suppress(OSError):  # the thread has ended
                 total_ns += int(path.read_text().split()[0])
     return total_ns / 1000
 
 
 def create_queue(web, name):
     request = urllib.request.Request(
-        f"http://{web.address}/", json.dumps({"QueueName": name}).encode(),
-        {"Content-Type": "application/x-amz-json-1.0", "X-Amz-Target": "AmazonSQS.CreateQueue"})
+        f"http://{web.address}/",
+        json.dumps({"QueueName": name}).encode(),
+        {"Content-Type": "application/x-amz-json-1.0", "X-Amz-Target": "AmazonSQS.CreateQueue"},
+    )
     urllib.request.urlopen(request, timeout=WAIT_S).close()
 
 
 def run_once(cluster, web, load, clients, seconds):
     pids = [web.pid, *(node.pid for node in cluster.nodes)]
     before = cpu_us(pids)
-    report = run_wrk(f"http://{web.address}/", SCRIPT, clients, seconds,
-                     [load, load, str(uuid.uuid4())[:-12]])
+    report = run_wrk(
+        f"http://{web.address}/", SCRIPT, clients, seconds, [load, load, str(uuid.uuid4())[:-12]]
+    )
     return Run(report.per_s, (cpu_us(pids) - before) / report.requests)
 
 
@@ -71,29 +74,38 @@ def compare(release, load, clients, rounds):
     """Return the runs of this checkout and of the release, on a new cluster."""
     # With few clients the ratio is near its limit. Many short turns cancel more of the noise.
     seconds, rounds = (0.15, 5 * rounds) if clients <= 8 else (1, rounds)
-    with (LocalCluster(3) as cluster, launch.Web(cluster) as new,
-          launch.Web(cluster, root=release) as old):
+    with (
+        LocalCluster(3) as cluster,
+        launch.Web(cluster) as new,
+        launch.Web(cluster, root=release) as old,
+    ):
         cluster.start(WAIT_S)
         runs = {new.start(): [], old.start(): []}
         if load.startswith("sqs"):
             create_queue(new, load)
         for number in range(rounds + 1):
-            for web in list(runs)[::1 if number % 2 else -1]:
+            for web in list(runs)[:: 1 if number % 2 else -1]:
                 runs[web].append(run_once(cluster, web, load, clients, seconds))
-        return runs[new][1:], runs[old][1:]         # the first round warms up
+        return runs[new][1:], runs[old][1:]  # the first round warms up
 
 
 def report(load, clients, ours, theirs):
     pairs = list(zip(ours, theirs, strict=True))
     rate_ratio = statistics.median(new.per_s / old.per_s for new, old in pairs)
     cpu_ratio = statistics.median(new.cpu_us / old.cpu_us for new, old in pairs)
-    print(f"{load:14}{clients:4} clients: "
-          f"{statistics.median(run.per_s for run in ours):7,.0f} requests/s (x{rate_ratio:.2f}), "
-          f"{statistics.median(run.cpu_us for run in ours):5.0f} us each (x{cpu_ratio:.2f})",
-          flush=True)
+    print(
+        f"{load:14}{clients:4} clients: "
+        f"{statistics.median(run.per_s for run in ours):7,.0f} requests/s (x{rate_ratio:.2f}), "
+        f"{statistics.median(run.cpu_us for run in ours):5.0f} us each (x{cpu_ratio:.2f})",
+        flush=True,
+    )
     if clients in LIMITS[load]:
-        at_most(f"{load} with {clients} clients, CPU time beside {RELEASE.commit}", cpu_ratio,
-                LIMITS[load][clients], "times")
+        at_most(
+            f"{load} with {clients} clients, CPU time beside {RELEASE.commit}",
+            cpu_ratio,
+            LIMITS[load][clients],
+            "times",
+        )
 
 
 def main():

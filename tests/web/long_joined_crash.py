@@ -32,16 +32,27 @@ from raftnet.wire.requests import REQUEST_HEAD_BYTES
 from tests.sharding.stores import WAIT_S, store_of
 from tests.support import launch
 
-SETTINGS = {"plain": {}, "sqs": {}, "refusing": {"max_messages": 50},
-            "overflowing": {"max_messages": 50, "overflow": "dead-letter"}}
+SETTINGS = {
+    "plain": {},
+    "sqs": {},
+    "refusing": {"max_messages": 50},
+    "overflowing": {"max_messages": 50, "overflow": "dead-letter"},
+}
 PRODUCERS = {"plain": 32, "sqs": 32, "refusing": 12, "overflowing": 16}
 CONSUMERS = {"plain": 16, "sqs": 16, "refusing": 3, "overflowing": 1}
 FAULTS = ("leader", "move", "web", "leader", "leader and web", "move", "leader", "web")
 LEASE_S = 2
 # The run proves nothing unless each of these happened at least so often.
-MINIMUMS = {"joined enqueues": 100, "joined leases": 100, "joined acks": 100, "refused": 100,
-            "dead letters": 100, "hung up": 20, "without an answer": 20}
-_HANG_UPS = 0.005       # of the requests
+MINIMUMS = {
+    "joined enqueues": 100,
+    "joined leases": 100,
+    "joined acks": 100,
+    "refused": 100,
+    "dead letters": 100,
+    "hung up": 20,
+    "without an answer": 20,
+}
+_HANG_UPS = 0.005  # of the requests
 _PAUSE_S = 0.05
 _SQS_TYPE = "application/x-amz-json-1.0"
 
@@ -67,11 +78,15 @@ class Connection:
         while self._writer is None:
             try:
                 self._reader, self._writer = await asyncio.open_connection(
-                    *parse_address(self._address))
+                    *parse_address(self._address)
+                )
             except OSError:
                 await asyncio.sleep(_PAUSE_S)
-        self._writer.write(f"POST {path} HTTP/1.1\r\nHost: localhost\r\n{headers}"
-                           f"Content-Length: {len(body)}\r\n\r\n".encode() + body)
+        self._writer.write(
+            f"POST {path} HTTP/1.1\r\nHost: localhost\r\n{headers}"
+            f"Content-Length: {len(body)}\r\n\r\n".encode()
+            + body
+        )
         if self._chance.random() < _HANG_UPS:
             self._counts["hung up"] += 1
         else:
@@ -91,8 +106,10 @@ class Connection:
     async def sqs(self, operation, invocation, **fields):
         """Call SQS as an SDK does: it retries with the same invocation id."""
         body = json.dumps({"QueueUrl": "sqs", **fields}).encode()
-        headers = (f"Content-Type: {_SQS_TYPE}\r\nX-Amz-Target: AmazonSQS.{operation}\r\n"
-                   f"amz-sdk-invocation-id: {invocation}\r\n")
+        headers = (
+            f"Content-Type: {_SQS_TYPE}\r\nX-Amz-Target: AmazonSQS.{operation}\r\n"
+            f"amz-sdk-invocation-id: {invocation}\r\n"
+        )
         while (answer := await self.post("/", body, headers)).status in (503, 504):
             await asyncio.sleep(_PAUSE_S)
         assert answer.status == 200, answer
@@ -108,11 +125,11 @@ class Ledger:
     """What the clients have seen. Each body is sent once, and begins with its queue's name."""
 
     def __init__(self):
-        self.confirmed = {}                 # id by body
-        self.unknown = set()                # bodies whose enqueue got no answer
-        self.found = defaultdict(set)       # ids by body: delivered, or left at the end
-        self.acknowledged = set()           # bodies
-        self.left = []                      # bodies, in the queues and their dead-letter queues
+        self.confirmed = {}  # id by body
+        self.unknown = set()  # bodies whose enqueue got no answer
+        self.found = defaultdict(set)  # ids by body: delivered, or left at the end
+        self.acknowledged = set()  # bodies
+        self.left = []  # bodies, in the queues and their dead-letter queues
 
     def problems(self):
         for body, message_id in self.confirmed.items():
@@ -121,12 +138,17 @@ class Ledger:
         for body in self.found.keys() - self.confirmed.keys():
             if body not in self.unknown or len(self.found[body]) > 1:
                 yield f"{body} was not confirmed, but found as {self.found[body]}"
-        ids = Counter((body.partition("-")[0], each)
-                      for body, its_ids in self.found.items() for each in its_ids)
+        ids = Counter(
+            (body.partition("-")[0], each)
+            for body, its_ids in self.found.items()
+            for each in its_ids
+        )
         yield from (f"{each} has {count} bodies" for each, count in ids.items() if count > 1)
-        yield from (f"{body} is left, but was acknowledged or is there twice"
-                    for body, count in Counter(self.left).items()
-                    if count > 1 or body in self.acknowledged)
+        yield from (
+            f"{body} is left, but was acknowledged or is there twice"
+            for body, count in Counter(self.left).items()
+            if count > 1 or body in self.acknowledged
+        )
 
 
 class Run:
@@ -137,7 +159,7 @@ class Run:
         self._clusters, self._client, self._web = clusters, client, web
         self._chance = random.Random(seed)
         self._numbers = itertools.count()
-        self._owner = 1         # the shard that has the queues
+        self._owner = 1  # the shard that has the queues
         self._is_over = False
 
     async def run(self, messages):
@@ -147,10 +169,14 @@ class Run:
             await connection.sqs("CreateQueue", "create", QueueName="sqs")
         for queue, settings in SETTINGS.items():
             self._client.queue(queue).configure(delivery_limit=1000, **settings)
-        steps = [(self._send if queue == "sqs" else self._enqueue, queue, count)
-                 for queue, count in PRODUCERS.items()]
-        steps += [(self._receive if queue == "sqs" else self._lease, queue, count)
-                  for queue, count in CONSUMERS.items()]
+        steps = [
+            (self._send if queue == "sqs" else self._enqueue, queue, count)
+            for queue, count in PRODUCERS.items()
+        ]
+        steps += [
+            (self._receive if queue == "sqs" else self._lease, queue, count)
+            for queue, count in CONSUMERS.items()
+        ]
         async with asyncio.TaskGroup() as clients:
             for step, queue, count in steps:
                 for _ in range(count):
@@ -215,13 +241,18 @@ class Run:
 
     async def _receive(self, connection, _):
         answer = await connection.sqs(
-            "ReceiveMessage", next(self._numbers), VisibilityTimeout=LEASE_S, WaitTimeSeconds=1,
-            MaxNumberOfMessages=self._chance.choice((1, 3)))
+            "ReceiveMessage",
+            next(self._numbers),
+            VisibilityTimeout=LEASE_S,
+            WaitTimeSeconds=1,
+            MaxNumberOfMessages=self._chance.choice((1, 3)),
+        )
         for message in answer.get("Messages", []):
             # DeleteMessage succeeds with a stale receipt too, so it proves no acknowledgement.
             self._note_delivery(message["Body"], id_in_uuid(message["MessageId"]))
-            await connection.sqs("DeleteMessage", next(self._numbers),
-                                 ReceiptHandle=message["ReceiptHandle"])
+            await connection.sqs(
+                "DeleteMessage", next(self._numbers), ReceiptHandle=message["ReceiptHandle"]
+            )
 
     def _note_delivery(self, body, message_id):
         self.ledger.found[body].add(message_id)
@@ -238,10 +269,13 @@ class Run:
             self.counts["dead letters"] += self._collect(f"{queue}.dead")
         yield from self.ledger.problems()
         for cluster in self._clusters:
-            assert len(cluster.wait_settled(WAIT_S)) == 3       # it compares the digests
+            assert len(cluster.wait_settled(WAIT_S)) == 3  # it compares the digests
             self.counts += joined_commands(cluster)
-        yield from (f"only {self.counts[name]} {name}, of at least {least}"
-                    for name, least in MINIMUMS.items() if self.counts[name] < least)
+        yield from (
+            f"only {self.counts[name]} {name}, of at least {least}"
+            for name, least in MINIMUMS.items()
+            if self.counts[name] < least
+        )
         if "Traceback" in Path(self._web.log_path).read_text("utf-8", "replace"):
             yield "the log of the web process has a traceback"
 
@@ -270,14 +304,18 @@ def joined_commands(cluster):
 
 def main():
     """Run the test once."""
-    parser = argparse.ArgumentParser(prog="python3 -m tests.web.long_joined_crash",
-                                     description=__doc__.split("\n")[0])
+    parser = argparse.ArgumentParser(
+        prog="python3 -m tests.web.long_joined_crash", description=__doc__.split("\n")[0]
+    )
     parser.add_argument("--messages", type=int, default=100_000)
     parser.add_argument("--seed", type=int, default=random.randrange(1 << 32))
     options, began = parser.parse_args(), time.monotonic()
     print(f"seed {options.seed}", flush=True)
-    with (store_of(2, 3, arguments=()) as clusters, Client(clusters[0].addresses, WAIT_S) as client,
-          launch.Web(clusters[0]) as web):
+    with (
+        store_of(2, 3, arguments=()) as clusters,
+        Client(clusters[0].addresses, WAIT_S) as client,
+        launch.Web(clusters[0]) as web,
+    ):
         run = Run(clusters, client, web.start(), options.seed)
         try:
             asyncio.run(run.run(options.messages))
@@ -286,8 +324,10 @@ def main():
         except Exception:
             print(f"FAILED; the logs are in {[each.keep() for each in clusters]}", flush=True)
             raise
-    print(f"passed in {time.monotonic() - began:.0f} s; confirmed: {len(run.ledger.confirmed)}, "
-          + ", ".join(f"{name}: {run.counts[name]}" for name in MINIMUMS))
+    print(
+        f"passed in {time.monotonic() - began:.0f} s; confirmed: {len(run.ledger.confirmed)}, "
+        + ", ".join(f"{name}: {run.counts[name]}" for name in MINIMUMS)
+    )
 
 
 if __name__ == "__main__":

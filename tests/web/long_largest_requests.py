@@ -28,8 +28,19 @@ HELD_S_MAX = 1.0
 ERROR_BYTES_MAX = 2_000
 HEAD_BYTES = 32_000
 AS_JSON = {"Accept": "application/json"}
-HEADERS = ("Accept", "Accept-Encoding", "Authorization", "Content-Encoding", "Group", "Host",
-           "Idempotency-Key", "If-Match", "If-None-Match", "Last-Event-ID", "Origin")
+HEADERS = (
+    "Accept",
+    "Accept-Encoding",
+    "Authorization",
+    "Content-Encoding",
+    "Group",
+    "Host",
+    "Idempotency-Key",
+    "If-Match",
+    "If-None-Match",
+    "Last-Event-ID",
+    "Origin",
+)
 
 
 class Case(NamedTuple):
@@ -55,10 +66,16 @@ def documents() -> Iterator[Case]:
     """Yield JSON bodies that are slow to parse or to quote."""
     names = ",".join(f'"{number:x}":1' for number in range(400_000))
     long = JSON_BYTES_MAX - 100
-    bodies = {item[:12]: filled("[", item, "]") for item in (
-        "0", "1.0", "[]", "{}", '{"a":1,"a":1}', "9" * 4_300, "[" * 400 + "]" * 400)}
-    bodies |= {"nesting": "[" * long, "a long number": "9" * long, "names": f"{{{names}}}",
-               "a repeated name": f'{{{names},"z":1,"z":1}}'}
+    bodies = {
+        item[:12]: filled("[", item, "]")
+        for item in ("0", "1.0", "[]", "{}", '{"a":1,"a":1}', "9" * 4_300, "[" * 400 + "]" * 400)
+    }
+    bodies |= {
+        "nesting": "[" * long,
+        "a long number": "9" * long,
+        "names": f"{{{names}}}",
+        "a repeated name": f'{{{names},"z":1,"z":1}}',
+    }
     for name, body in bodies.items():
         yield Case(f"settings of {name}", "PUT /queues/q", 400, body)
         yield Case(f"a transaction of {name}", "POST /execute", 400, body)
@@ -71,32 +88,48 @@ def transactions() -> Iterator[Case]:
     enqueue, put = '[{"enqueue":"t",', '[{"put":"k","json":'
     lease = '{"lease":"none","seconds":1}'
     for name, status, body in (
-            ("too many operations", 400, filled("[", '{"get":"k"}', "]")),
-            ("too many conditions", 400,
-             filled('{"do":[{"get":"k"}],"when":[', '{"leased":"1:1"}', "]}")),
-            ("too many texts", 413, filled(enqueue + '"messages":[', '""', "]}]")),
-            ("too many numbers", 413, filled(enqueue + '"json":[', "0", "]}]")),
-            ("too many fractions", 413, filled(enqueue + '"json":[', "1.0", "]}]")),
-            ("too many lists", 413, many(f'{{"enqueue":"t","json":{many("0", 2_000)}}}', 1_000)),
-            ("too many encoded bytes", 413, f'{enqueue}"json":{many("[1.0]", 690_000)}}}]'),
-            ("too many receipts", 413, filled('[{"ack":[', '"1:1"', "]}]")),
-            ("too many acks", 413, filled("[", f'{{"ack":{many(json.dumps("1:1"), 9_999)}}}', "]")),
-            ("too many ids", 413, filled('[{"cancel":"t","ids":[', "1", "]}]")),
-            ("too many cancels", 413, filled("[", f'{{"cancel":"t","ids":{many("1", 999)}}}', "]",
-                                             2 * MIB - 80_000)),
-            ("too large a value", 413, filled(put + "[", "0", ",1.0]}]")),
-            ("too many objects", 413, filled(put + "[", "{}", ",1.0]}]")),
-            ("the most texts", 200, f'{enqueue}"messages":{many(json.dumps(""), 520_000)}}}]'),
-            ("the most numbers", 200, f'{enqueue}"json":{many("0", 415_000)}}},{lease}]'),
-            ("the most fractions", 200, f'{enqueue}"json":{many("1.0", 295_000)}}},{lease}]'),
-            ("the most ids", 200, (f'{enqueue}"json":{many("0", 340_000)},'
-                                   f'"dedup":{many(json.dumps(""), 340_000)}}},{lease}]')),
-            ("the most receipts", None, many(f'{{"ack":{many(json.dumps("1:1"), 9_999)}}}', 13)),
-            ("the largest values", 200,
-             many(f'{{"put":"k","json":[1.0,{many("0", 340_000)}]}}', 2)[:-1] + f",{lease}]"),
-            ("the most leases", 200, '[{"lease":"t","seconds":600,"count":10000}]'),
-            ("the most peeks", None, many('{"peek":"t","count":10000}', 1_000)),
-            ("many peeks", 200, many('{"peek":"t","count":10000}', 33))):
+        ("too many operations", 400, filled("[", '{"get":"k"}', "]")),
+        (
+            "too many conditions",
+            400,
+            filled('{"do":[{"get":"k"}],"when":[', '{"leased":"1:1"}', "]}"),
+        ),
+        ("too many texts", 413, filled(enqueue + '"messages":[', '""', "]}]")),
+        ("too many numbers", 413, filled(enqueue + '"json":[', "0", "]}]")),
+        ("too many fractions", 413, filled(enqueue + '"json":[', "1.0", "]}]")),
+        ("too many lists", 413, many(f'{{"enqueue":"t","json":{many("0", 2_000)}}}', 1_000)),
+        ("too many encoded bytes", 413, f'{enqueue}"json":{many("[1.0]", 690_000)}}}]'),
+        ("too many receipts", 413, filled('[{"ack":[', '"1:1"', "]}]")),
+        ("too many acks", 413, filled("[", f'{{"ack":{many(json.dumps("1:1"), 9_999)}}}', "]")),
+        ("too many ids", 413, filled('[{"cancel":"t","ids":[', "1", "]}]")),
+        (
+            "too many cancels",
+            413,
+            filled("[", f'{{"cancel":"t","ids":{many("1", 999)}}}', "]", 2 * MIB - 80_000),
+        ),
+        ("too large a value", 413, filled(put + "[", "0", ",1.0]}]")),
+        ("too many objects", 413, filled(put + "[", "{}", ",1.0]}]")),
+        ("the most texts", 200, f'{enqueue}"messages":{many(json.dumps(""), 520_000)}}}]'),
+        ("the most numbers", 200, f'{enqueue}"json":{many("0", 415_000)}}},{lease}]'),
+        ("the most fractions", 200, f'{enqueue}"json":{many("1.0", 295_000)}}},{lease}]'),
+        (
+            "the most ids",
+            200,
+            (
+                f'{enqueue}"json":{many("0", 340_000)},'
+                f'"dedup":{many(json.dumps(""), 340_000)}}},{lease}]'
+            ),
+        ),
+        ("the most receipts", None, many(f'{{"ack":{many(json.dumps("1:1"), 9_999)}}}', 13)),
+        (
+            "the largest values",
+            200,
+            many(f'{{"put":"k","json":[1.0,{many("0", 340_000)}]}}', 2)[:-1] + f",{lease}]",
+        ),
+        ("the most leases", 200, '[{"lease":"t","seconds":600,"count":10000}]'),
+        ("the most peeks", None, many('{"peek":"t","count":10000}', 1_000)),
+        ("many peeks", 200, many('{"peek":"t","count":10000}', 33)),
+    ):
         yield Case(name, "POST /execute", status, body)
     yield Case("a purge", "DELETE /queues/t/messages", 204)
 
@@ -109,19 +142,40 @@ def messages() -> Iterator[Case]:
     yield Case("too long a line", lines, 413, b"\xff" * (16 * MIB))
     yield Case("lines in UTF-16", lines, 413, ("\u20ac" * (8 * MIB - 1)).encode("utf-16"))
     yield Case("lines with a key", lines, 201, b"\n" * 520_000, {"Idempotency-Key": "a"})
-    yield Case("lines with a key and ids", f"{lines}&dedup=d", 413, b"\n" * 520_000,
-               {"Idempotency-Key": "b"})
+    yield Case(
+        "lines with a key and ids",
+        f"{lines}&dedup=d",
+        413,
+        b"\n" * 520_000,
+        {"Idempotency-Key": "b"},
+    )
     yield Case("a limit", "PUT /queues/full", 200, '{"max-messages": 1}')
     yield Case("refused lines", "POST /queues/full?lines", 409, b"\n" * LINES_MAX)
     yield Case("binary lines", "POST /queues/b?lines", 201, (b"\xff" * 400 + b"\n") * 40_000)
     yield Case("a binary value", "PUT /kv/b", 200, b"\xff" * MIB)
-    yield Case("the most chunks", "PUT /kv/c", 200, b"1\r\nx\r\n" * MIB + b"0\r\n\r\n",
-               {"Transfer-Encoding": "chunked"})
-    for line in ("GET /queues/b?peek=10000", "GET /queues/b/messages?limit=1000",
-                 "POST /queues/b/take?count=10000", "POST /queues/b/lease?count=10000",
-                 "POST /queues/m/take?count=10000", "GET /kv/b", "GET /kv/", "GET /log",
-                 "GET /page/log", f"GET /page/log?find={'x' * HEAD_BYTES}", "GET /metrics",
-                 "GET /page/queues/m/ids", "GET /status", "GET /openapi.json"):
+    yield Case(
+        "the most chunks",
+        "PUT /kv/c",
+        200,
+        b"1\r\nx\r\n" * MIB + b"0\r\n\r\n",
+        {"Transfer-Encoding": "chunked"},
+    )
+    for line in (
+        "GET /queues/b?peek=10000",
+        "GET /queues/b/messages?limit=1000",
+        "POST /queues/b/take?count=10000",
+        "POST /queues/b/lease?count=10000",
+        "POST /queues/m/take?count=10000",
+        "GET /kv/b",
+        "GET /kv/",
+        "GET /log",
+        "GET /page/log",
+        f"GET /page/log?find={'x' * HEAD_BYTES}",
+        "GET /metrics",
+        "GET /page/queues/m/ids",
+        "GET /status",
+        "GET /openapi.json",
+    ):
         yield Case(line[:40], line, 200, None, AS_JSON)
     yield Case("the most receipts in a path", "POST /ack/" + "1:1," * 7_999 + "1:1", 410)
 
@@ -129,13 +183,26 @@ def messages() -> Iterator[Case]:
 def listings() -> Iterator[Case]:
     """Yield the requests that list 10,000 queues, and a watch that catches up on large values."""
     for batch in range(10):
-        yield Case("queues", "POST /execute", 200, json.dumps([
-            {"enqueue": f"{batch}.{number}" + "\udcff" * 240, "messages": [""]}
-            for number in range(1_000)]))
+        yield Case(
+            "queues",
+            "POST /execute",
+            200,
+            json.dumps(
+                [
+                    {"enqueue": f"{batch}.{number}" + "\udcff" * 240, "messages": [""]}
+                    for number in range(1_000)
+                ]
+            ),
+        )
     for number in range(12):
         yield Case("values", f"PUT /kv/w{number}", 200, b"\xff" * MIB)
-    for line in ("GET /queues", "GET /metrics?queues=all", "GET /page/queues?find=1",
-                 "GET /kv/?prefix=w", "GET /watch?prefix=w&after=1"):
+    for line in (
+        "GET /queues",
+        "GET /metrics?queues=all",
+        "GET /page/queues?find=1",
+        "GET /kv/?prefix=w",
+        "GET /watch?prefix=w&after=1",
+    ):
         for headers in ({}, AS_JSON):
             yield Case(line, line, 200, None, headers)
 
@@ -149,8 +216,10 @@ def heads() -> Iterator[Case]:
                 for long in (path.replace("1", text, 1), text.join(path.rsplit("1", 1))):
                     yield Case(f"a name in {route.path}", f"{route.method} {long}")
             for parameter in route.parameters:
-                yield Case(f"{parameter.name} of {route.path}",
-                           f"{route.method} {path}?{parameter.name}={text}")
+                yield Case(
+                    f"{parameter.name} of {route.path}",
+                    f"{route.method} {path}?{parameter.name}={text}",
+                )
         yield Case("an unknown path", f"GET /{text}", 404)
         yield Case("an unknown parameter", f"POST /queues/h?{text}", 400)
         yield Case("no body", f"POST /queues/{text}", 400)
@@ -161,14 +230,21 @@ def heads() -> Iterator[Case]:
 
 
 def sqs() -> Iterator[Case]:
-    def case(operation: str, status: int, headers: dict[str, str] | None = None,
-             **fields: object) -> Case:
+    def case(
+        operation: str, status: int, headers: dict[str, str] | None = None, **fields: object
+    ) -> Case:
         body = json.dumps({"QueueUrl": "s", "QueueName": "s"} | fields, separators=(",", ":"))
-        return Case(f"{operation} with {', '.join(fields)}", "POST /", status, body,
-                    {"X-Amz-Target": f"AmazonSQS.{operation}"} | (headers or {}))
+        return Case(
+            f"{operation} with {', '.join(fields)}",
+            "POST /",
+            status,
+            body,
+            {"X-Amz-Target": f"AmazonSQS.{operation}"} | (headers or {}),
+        )
 
-    attributes = {f"a{number}": {"DataType": "String", "StringValue": "\t" * 10_000}
-                  for number in range(10)}
+    attributes = {
+        f"a{number}": {"DataType": "String", "StringValue": "\t" * 10_000} for number in range(10)
+    }
     yield case("CreateQueue", 200)
     yield case("GetQueueAttributes", 200, {"Authorization": "Credential=" * (HEAD_BYTES // 11)})
     yield case("SendMessage", 200, MessageBody="\t" * MIB)
@@ -176,11 +252,20 @@ def sqs() -> Iterator[Case]:
     yield case("SendMessage", 400, QueueUrl="/12345678901" * 690_000)
     yield case("SendMessage", 400, Other=[[]] * 2_000_000)
     yield case("SendMessageBatch", 400, Entries=[{}] * 80_000)
-    yield case("SendMessageBatch", 200, Entries=[
-        {"Id": str(number), "MessageBody": "x", "MessageAttributes": attributes}
-        for number in range(10)])
-    yield case("ReceiveMessage", 200, MaxNumberOfMessages=10,
-               MessageAttributeNames=[f"{number}.*" for number in range(25_000)])
+    yield case(
+        "SendMessageBatch",
+        200,
+        Entries=[
+            {"Id": str(number), "MessageBody": "x", "MessageAttributes": attributes}
+            for number in range(10)
+        ],
+    )
+    yield case(
+        "ReceiveMessage",
+        200,
+        MaxNumberOfMessages=10,
+        MessageAttributeNames=[f"{number}.*" for number in range(25_000)],
+    )
     yield case("DeleteMessage", 400, ReceiptHandle=":" * 250_000)
     yield case("TagQueue", 400, Tags={str(number): "" for number in range(20_000)})
     yield case("SetQueueAttributes", 400, Attributes={"Policy": "[" * 250_000})

@@ -1,6 +1,6 @@
 """Compares what prometheus_client reads out of /metrics with what our own reader does.
 
-    python -m tests.web.long_scraped         where prometheus_client is installed; .ci/run calls it
+python -m tests.web.long_scraped         where prometheus_client is installed; .ci/run calls it
 """
 
 import asyncio
@@ -27,11 +27,16 @@ def main() -> None:
     parser = importlib.import_module("prometheus_client.parser")
     with LocalCluster(3).start() as cluster:
         text = asyncio.run(scrape(cluster.addresses))
-    ours = {(name + end, labels): value for name, family in exposition.read(text).items()
-            for (end, labels), value in family.samples.items()}
-    theirs = {(sample.name, tuple(sample.labels.items())): sample.value
-              for family in parser.text_string_to_metric_families(text)
-              for sample in family.samples}
+    ours = {
+        (name + end, labels): value
+        for name, family in exposition.read(text).items()
+        for (end, labels), value in family.samples.items()
+    }
+    theirs = {
+        (sample.name, tuple(sample.labels.items())): sample.value
+        for family in parser.text_string_to_metric_families(text)
+        for sample in family.samples
+    }
     assert theirs == ours, sorted(theirs.items() ^ ours.items(), key=str)
     print(f"{len(ours)} samples, read alike")
 

@@ -27,7 +27,8 @@ class Secured(contextlib.ExitStack):
         with contextlib.ExitStack() as failed:
             failed.callback(self.close)
             self.cluster = self.enter_context(
-                LocalCluster(self._nodes, arguments=STEADY_LEADER, secret=secret_file())).start()
+                LocalCluster(self._nodes, arguments=STEADY_LEADER, secret=secret_file())
+            ).start()
             self.root = self.enter_context(Client(self.cluster.endpoint, LIMIT_S))
             self._start_web(self.root.create_token("web", "read"))
             failed.pop_all()
@@ -39,11 +40,26 @@ class Secured(contextlib.ExitStack):
         self.log_path = os.path.join(folder, "web.log")
         self.certificate = os.path.join(folder, "https", "cert.pem")
         with open(self.log_path, "w", encoding="utf-8") as log:
-            self.process = self.enter_context(subprocess.Popen(
-                [sys.executable, "tools/dashboard.py", "--listen", "0", "--https",
-                 os.path.dirname(self.certificate), "--plots", os.path.join(folder, "plots"),
-                 *self._arguments], cwd=ROOT, env=os.environ | {"RAFTNET_URL": url},
-                stdout=subprocess.PIPE, stderr=log, text=True))
+            self.process = self.enter_context(
+                subprocess.Popen(
+                    [
+                        sys.executable,
+                        "tools/dashboard.py",
+                        "--listen",
+                        "0",
+                        "--https",
+                        os.path.dirname(self.certificate),
+                        "--plots",
+                        os.path.join(folder, "plots"),
+                        *self._arguments,
+                    ],
+                    cwd=ROOT,
+                    env=os.environ | {"RAFTNET_URL": url},
+                    stdout=subprocess.PIPE,
+                    stderr=log,
+                    text=True,
+                )
+            )
         self.callback(self.process.kill)
         line = self.process.stdout.readline()
         assert line.startswith(f"raftnet web: open https://{HOST}:"), (line, self.log())
@@ -63,17 +79,21 @@ class Secured(contextlib.ExitStack):
 
     def send(self, token, method, path, body=None, **headers):
         """Send a request, and return its connection."""
-        connection = http.client.HTTPSConnection(HOST, self.port, timeout=LIMIT_S,
-                                                 context=self.context)
+        connection = http.client.HTTPSConnection(
+            HOST, self.port, timeout=LIMIT_S, context=self.context
+        )
         self.callback(connection.close)
         headers = {name.replace("_", "-"): value for name, value in headers.items()}
-        connection.request(method, path, body,
-                           headers | ({"Authorization": f"Bearer {token}"} if token else {}))
+        connection.request(
+            method, path, body, headers | ({"Authorization": f"Bearer {token}"} if token else {})
+        )
         return connection
 
     def ask(self, *request, **headers):
         """Send a request, and return the answer; of an event stream only the head."""
-        with (contextlib.closing(self.send(*request, **headers)) as connection,
-              connection.getresponse() as answer):
+        with (
+            contextlib.closing(self.send(*request, **headers)) as connection,
+            connection.getresponse() as answer,
+        ):
             is_endless = "event-stream" in answer.headers.get("Content-Type", "")
             return Answered(answer.status, b"" if is_endless else answer.read(), answer.headers)

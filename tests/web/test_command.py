@@ -36,7 +36,11 @@ class Command(unittest.TestCase):
         """Ended and reaped at the test's end."""
         process = subprocess.Popen(
             [sys.executable, "tools/dashboard.py", "-s", f"{HOST}:{free_ports(1)[0]}", *words],
-            cwd=ROOT, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
+            cwd=ROOT,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+            text=True,
+        )
         self.addCleanup(process.communicate)
         self.addCleanup(process.kill)
         return process
@@ -66,8 +70,11 @@ class Command(unittest.TestCase):
             place = f"{HOST}:{sock.getsockname()[1]}"
             process = self.start("--listen", place)
             out, line = process.communicate(timeout=LIMIT_S)
-            self.assertEqual(line, f"dashboard.py: {place} is already in use: stop the process "
-                             "that listens there, or choose another port with --listen\n")
+            self.assertEqual(
+                line,
+                f"dashboard.py: {place} is already in use: stop the process "
+                "that listens there, or choose another port with --listen\n",
+            )
             self.assertEqual(out, "")
             self.assertEqual(process.returncode, 1)
 
@@ -85,25 +92,35 @@ class Command(unittest.TestCase):
             finally:
                 release.set()
             raise OSError
-        with (mock.patch.object(HttpServer, "listen", listen), mock.patch("signal.signal"),
-              mock.patch("sys.stderr")):
+
+        with (
+            mock.patch.object(HttpServer, "listen", listen),
+            mock.patch("signal.signal"),
+            mock.patch("sys.stderr"),
+        ):
             main(["-s", f"{HOST}:1", "--listen", "0"])
         self.assertEqual(written, ["answer"])
 
     def test_arguments(self):
         """None of these listens anywhere."""
         for words, said in (
-                (["--listen", "0.0.0.0:0"], "add --insecure if you trust everyone"),
-                (["--listen", "queue.example.com:0"], "add --insecure"),
-                (["--listen", "127.0.0.1"], "host:port"), (["--listen", "127.0.0.1:x"], "port"),
-                (["--lisen", "0"], "did you mean --listen?"),
-                (["-s", "https://10.0.0.1:5001"], "would not enable encryption"),
-                (["--listen", "0.0.0.0:0", "--https", "folder"], "add --insecure"),
-                (["--s", "a"], "argument -s/--servers"), (["--se", "a"], "argument -s/--servers"),
-                (["--sec", "/missing"], "cannot read the secret file"),
-                (["-s", f"raftnet://a.{'0' * 47}@a:1/{'0' * 32}"], "48 hex digits")):
-            with (self.subTest(words=words), mock.patch("sys.stderr") as stderr,
-                  self.assertRaises(SystemExit) as end):
+            (["--listen", "0.0.0.0:0"], "add --insecure if you trust everyone"),
+            (["--listen", "queue.example.com:0"], "add --insecure"),
+            (["--listen", "127.0.0.1"], "host:port"),
+            (["--listen", "127.0.0.1:x"], "port"),
+            (["--lisen", "0"], "did you mean --listen?"),
+            (["-s", "https://10.0.0.1:5001"], "would not enable encryption"),
+            (["--listen", "0.0.0.0:0", "--https", "folder"], "add --insecure"),
+            (["--s", "a"], "argument -s/--servers"),
+            (["--se", "a"], "argument -s/--servers"),
+            (["--sec", "/missing"], "cannot read the secret file"),
+            (["-s", f"raftnet://a.{'0' * 47}@a:1/{'0' * 32}"], "48 hex digits"),
+        ):
+            with (
+                self.subTest(words=words),
+                mock.patch("sys.stderr") as stderr,
+                self.assertRaises(SystemExit) as end,
+            ):
                 main(words)
             self.assertEqual(end.exception.code, 2)
             self.assertIn(said, "".join(call.args[0] for call in stderr.write.call_args_list))

@@ -27,7 +27,7 @@ from tests.web.http.serving import HOST, LIMIT_S, Peer, begin_echo, serving
 GET = b"GET /a HTTP/1.1\r\nHost: a\r\n\r\n"
 LAST = b"GET /z HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n"
 POST = b"POST / HTTP/1.1\r\nHost: a\r\nContent-Length: %d\r\n\r\n"
-STILL = Limits(look_s=LIMIT_S, stop_s=0.05)         # the test advances the clock
+STILL = Limits(look_s=LIMIT_S, stop_s=0.05)  # the test advances the clock
 
 
 def setUpModule():
@@ -52,14 +52,20 @@ class Layer(unittest.IsolatedAsyncioTestCase):
         asyncio.get_running_loop().set_debug(False)
         self.enterContext(self.assertNoLogs())
         self.served = await self.enterAsyncContext(
-            serving(begin, limits, functools.partial(TlsLayer, self.server_context)))
+            serving(begin, limits, functools.partial(TlsLayer, self.server_context))
+        )
         self.room = self.served.server._room
 
     async def connect(self, context=None):
         sock = self.enterContext(socket.create_connection((HOST, self.served.port), LIMIT_S))
-        return self.enterContext(await asyncio.to_thread(
-            (context or self.context).wrap_socket, sock, server_hostname=HOST,
-            suppress_ragged_eofs=False))
+        return self.enterContext(
+            await asyncio.to_thread(
+                (context or self.context).wrap_socket,
+                sock,
+                server_hostname=HOST,
+                suppress_ragged_eofs=False,
+            )
+        )
 
     async def exchange(self, data, half_closes=False):
         sock = await self.connect()
@@ -97,6 +103,7 @@ class Layer(unittest.IsolatedAsyncioTestCase):
                 await asyncio.Future()
             finally:
                 ended.set()
+
         await self.serve(lambda _: Work(wait, ends_with_client=True))
         sock = await self.connect()
         sock.sendall(GET)
@@ -115,6 +122,7 @@ class Layer(unittest.IsolatedAsyncioTestCase):
 
         async def answer(_):
             return Response(200, pieces())
+
         await self.serve(lambda _: Work(answer))
         (await self.connect()).sendall(GET)
         await self.until(lambda: self.room._unread_bytes)
@@ -159,7 +167,7 @@ class Layer(unittest.IsolatedAsyncioTestCase):
         await self.serve(limits=Limits(connections_max=1, look_s=LIMIT_S, stop_s=0.05))
         (await self.served.connect()).writer.write(b"\x16")
         self.assertIn(b" 503 ", await self.exchange(GET))
-        self.pass_time(STILL.gives_way_s)       # the unfinished handshake counts as idle
+        self.pass_time(STILL.gives_way_s)  # the unfinished handshake counts as idle
         self.assertIn(b" 200 ", await self.exchange(LAST))
 
     async def test_the_body_waits_for_a_late_decision(self):
@@ -168,6 +176,7 @@ class Layer(unittest.IsolatedAsyncioTestCase):
         def begin(_):
             decisions.put_nowait(decision := asyncio.get_running_loop().create_future())
             return decision
+
         await self.serve(begin)
         peer = Peer(*await asyncio.open_connection(HOST, self.served.port, ssl=self.context))
         self.served.peers.append(peer)
@@ -192,8 +201,9 @@ class Files(unittest.TestCase):
         return load_context(str(self.folder), host, allowed, self.said.append)
 
     def openssl(self, line):
-        return subprocess.run(["openssl", *line.split()], cwd=self.folder, check=True,
-                              capture_output=True).stdout
+        return subprocess.run(
+            ["openssl", *line.split()], cwd=self.folder, check=True, capture_output=True
+        ).stdout
 
     def shake_hands(self, server_context, name, trusted):
         context = ssl.create_default_context(cafile=trusted)
@@ -209,8 +219,9 @@ class Files(unittest.TestCase):
         for name in ("queue.example.com", "bücher.example", "fd00::7", "localhost", HOST, "::1"):
             self.shake_hands(context, name, self.certificate)
         for name in ("0.0.0.0", "example.com"):
-            self.assertRaises(ssl.SSLCertVerificationError, self.shake_hands, context, name,
-                              self.certificate)
+            self.assertRaises(
+                ssl.SSLCertVerificationError, self.shake_hands, context, name, self.certificate
+            )
         self.assertEqual(self.key.stat().st_mode & 0o077, 0)
         made = self.certificate.read_bytes()
         self.load()
@@ -218,13 +229,19 @@ class Files(unittest.TestCase):
 
     def test_a_chain_with_an_rsa_key(self):
         ec = "-newkey ec -pkeyopt ec_paramgen_curve:P-256"
-        self.openssl(f"req -x509 -nodes {ec} -subj /CN=top -keyout top.key -out top.pem "
-                     "-addext keyUsage=keyCertSign")
-        self.openssl(f"req -x509 -nodes {ec} -subj /CN=mid -keyout mid.key -out mid.pem "
-                     "-addext keyUsage=keyCertSign -CA top.pem -CAkey top.key")
-        own = self.openssl("req -x509 -nodes -newkey rsa:2048 -subj /CN=own -keyout key.pem -CA "
-                           "mid.pem -CAkey mid.key -addext subjectAltName=DNS:queue "
-                           "-addext basicConstraints=CA:FALSE")
+        self.openssl(
+            f"req -x509 -nodes {ec} -subj /CN=top -keyout top.key -out top.pem "
+            "-addext keyUsage=keyCertSign"
+        )
+        self.openssl(
+            f"req -x509 -nodes {ec} -subj /CN=mid -keyout mid.key -out mid.pem "
+            "-addext keyUsage=keyCertSign -CA top.pem -CAkey top.key"
+        )
+        own = self.openssl(
+            "req -x509 -nodes -newkey rsa:2048 -subj /CN=own -keyout key.pem -CA "
+            "mid.pem -CAkey mid.key -addext subjectAltName=DNS:queue "
+            "-addext basicConstraints=CA:FALSE"
+        )
         self.certificate.write_bytes(own + (self.folder / "mid.pem").read_bytes())
         self.shake_hands(self.load(), "queue", self.folder / "top.pem")
 
@@ -233,14 +250,16 @@ class Files(unittest.TestCase):
         self.key.write_bytes(key)
         encrypted = self.openssl("pkey -in key.pem -aes128 -passout pass:word")
         for key_data, certificate_data, said in (
-                (None, certificate, "cannot read '.*key.pem'"),
-                (key, None, "cannot read '.*cert.pem'"),
-                (other, certificate, "is not the key of the first certificate"),
-                (key[:100], certificate, "no complete PRIVATE KEY"),
-                (key, certificate + certificate[:200], "no complete CERTIFICATE"),
-                (certificate, key, "no complete CERTIFICATE"), (b"", b"", "no complete"),
-                (key, certificate[:100] + certificate[200:], "OpenSSL rejects"),
-                (encrypted, certificate, "is encrypted")):
+            (None, certificate, "cannot read '.*key.pem'"),
+            (key, None, "cannot read '.*cert.pem'"),
+            (other, certificate, "is not the key of the first certificate"),
+            (key[:100], certificate, "no complete PRIVATE KEY"),
+            (key, certificate + certificate[:200], "no complete CERTIFICATE"),
+            (certificate, key, "no complete CERTIFICATE"),
+            (b"", b"", "no complete"),
+            (key, certificate[:100] + certificate[200:], "OpenSSL rejects"),
+            (encrypted, certificate, "is encrypted"),
+        ):
             for path, data in ((self.key, key_data), (self.certificate, certificate_data)):
                 path.unlink(missing_ok=True)
                 if data is not None:
@@ -251,15 +270,20 @@ class Files(unittest.TestCase):
     def test_nothing_is_left_if_no_pair_can_be_made(self):
         with self.assertRaisesRegex(RaftnetError, "cannot be used in a certificate"):
             self.load(HOST, "a\n[req]")
-        with (mock.patch.dict(os.environ, PATH=str(self.folder)),
-              self.assertRaisesRegex(RaftnetError, "`openssl`: install it")):
+        with (
+            mock.patch.dict(os.environ, PATH=str(self.folder)),
+            self.assertRaisesRegex(RaftnetError, "`openssl`: install it"),
+        ):
             self.load()
         self.assertEqual(list(self.folder.iterdir()), [])
 
     def test_https_is_the_default_with_tokens_off_loopback(self):
         endpoint = Endpoint(("a:1",), credentials=(secret().credential(),))
-        for words, is_https in (([], False), (["--listen", "10.0.0.1:443", "--insecure"], False),
-                                (["--listen", "10.0.0.1:443"], True)):
+        for words, is_https in (
+            ([], False),
+            (["--listen", "10.0.0.1:443", "--insecure"], False),
+            (["--listen", "10.0.0.1:443"], True),
+        ):
             arguments = command._parser().parse_args([*words, "--plots", f"{self.folder}/plots"])
             with mock.patch("sys.stderr"):
                 self.assertEqual(command._https(arguments, endpoint) is not None, is_https)

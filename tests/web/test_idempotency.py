@@ -39,11 +39,13 @@ class Web:
 
     def __init__(self, client: AsyncClient) -> None:
         self.service = Service(client)
-        self.api = Api(self.service, Router((
-            *ROUTES, Route("POST", "/twice/{queue}", _twice, "", {}))))
+        self.api = Api(
+            self.service, Router((*ROUTES, Route("POST", "/twice/{queue}", _twice, "", {})))
+        )
 
-    async def ask(self, method: str, path: str, key: str | None, body: bytes = b"",
-                  none_match: str = "") -> Response:
+    async def ask(
+        self, method: str, path: str, key: str | None, body: bytes = b"", none_match: str = ""
+    ) -> Response:
         """The answer; with a key."""
         path, _, query = path.partition("?")
         headers = {"if-none-match": none_match} if none_match else {}
@@ -76,8 +78,11 @@ class OnceCase(AsyncCase):
 
     def has_limits(self, sessions: int, kept_bytes: int = 0) -> None:
         """What the leader tells from now on."""
-        table = Table(LIMITS, ("used", "maximum"), [
-            (b"sessions_max", (sessions, 100)), (b"kept_reply_bytes_max", (kept_bytes, 10_000))])
+        table = Table(
+            LIMITS,
+            ("used", "maximum"),
+            [(b"sessions_max", (sessions, 100)), (b"kept_reply_bytes_max", (kept_bytes, 10_000))],
+        )
         told = encode_statistics_reply(Statistics("", "", [table]))
         self.leader.handlers[Kind.STATISTICS] = lambda _: (Kind.STATISTICS_REPLY, told)
 
@@ -86,11 +91,14 @@ class RepeatedTest(OnceCase):
     """One after the other."""
 
     async def test_it_happens_once_and_gets_the_same_answer(self) -> None:
-        for method, path, body in (("POST", "/queues/default", b"a"),
-                                   ("POST", "/queues/default/lease", b""),
-                                   ("POST", "/queues/default/take", b""),
-                                   ("PUT", "/kv/k", b"blue"), ("PUT", "/kv/k?ttl=900", b"red"),
-                                   ("POST", "/execute", b'[{"put": "x", "value": "1"}]')):
+        for method, path, body in (
+            ("POST", "/queues/default", b"a"),
+            ("POST", "/queues/default/lease", b""),
+            ("POST", "/queues/default/take", b""),
+            ("PUT", "/kv/k", b"blue"),
+            ("PUT", "/kv/k?ttl=900", b"red"),
+            ("POST", "/execute", b'[{"put": "x", "value": "1"}]'),
+        ):
             with self.subTest(path=path):
                 before = len(self.cluster.entries)
                 first = await self.web.ask(method, path, '"1"', body)
@@ -115,8 +123,14 @@ class RepeatedTest(OnceCase):
 
     async def test_the_query_and_how_the_path_is_written_make_no_other_request(self) -> None:
         await self.put("a", "b")
-        found = [(await self.web.ask("POST", path, "1")).body for path in (
-            "/queues/default/take", "/queues/default/take?wait=0", "/queues/%64efault/take")]
+        found = [
+            (await self.web.ask("POST", path, "1")).body
+            for path in (
+                "/queues/default/take",
+                "/queues/default/take?wait=0",
+                "/queues/%64efault/take",
+            )
+        ]
         self.assertEqual(found, [b"a"] * 3)
         self.assertEqual((await self.web.ask("POST", "/queues/default", "1", b"x")).body, b"3\n")
 
@@ -126,15 +140,23 @@ class RepeatedTest(OnceCase):
         self.assertEqual(answer.status, 422)
 
     async def test_every_fault_of_a_node_between(self) -> None:
-        for number, how in enumerate((fakenode.DROP_BEFORE, fakenode.DROP_AFTER, fakenode.DEAF,
-                                      fakenode.SILENT_AFTER, Refuse(ErrorCode.BUSY)), 1):
+        for number, how in enumerate(
+            (
+                fakenode.DROP_BEFORE,
+                fakenode.DROP_AFTER,
+                fakenode.DEAF,
+                fakenode.SILENT_AFTER,
+                Refuse(ErrorCode.BUSY),
+            ),
+            1,
+        ):
             self.leader.script.append(how)
             answer = await self.web.ask("POST", "/queues/default", str(number), b"x")
             self.assertEqual(answer.body, b"%d\n" % number)
         self.assertEqual(len(self.left()), 5)
 
     async def test_an_unknown_outcome_is_told_and_found_out(self) -> None:
-        await self.client.queue("other").size()     # connects, so the next one is sent at once
+        await self.client.queue("other").size()  # connects, so the next one is sent at once
         self.client.timeout_s = 0.3
         self.leader.script.append(fakenode.DEAF)
         with mock.patch.object(idempotent, "REPEAT_S", 9.0):
@@ -166,8 +188,9 @@ class AtOnceTest(OnceCase):
         self.assertEqual(self.left(), ["b"])
 
     async def test_what_a_client_left_is_there_when_it_comes_back(self) -> None:
-        await self.cancel(await self.waiting(
-            self.web.ask("POST", "/queues/default/take?wait=30", "1")))
+        await self.cancel(
+            await self.waiting(self.web.ask("POST", "/queues/default/take?wait=30", "1"))
+        )
         await self.put("a", "b")
         await self.until(lambda: not self.web.service.idempotency._under_way)
         for web in self.other, self.web:
@@ -178,10 +201,11 @@ class AtOnceTest(OnceCase):
 
     async def test_two_processes_both_get_the_answer(self) -> None:
         tasks = [await self.waiting(self.web.ask("POST", "/queues/default/take?wait=30", "1"))]
-        tasks.append(asyncio.ensure_future(
-            self.other.ask("POST", "/queues/default/take?wait=30", "1")))
+        tasks.append(
+            asyncio.ensure_future(self.other.ask("POST", "/queues/default/take?wait=30", "1"))
+        )
         sent = len(self.cluster.bodies)
-        await self.until(lambda: len(self.cluster.bodies) >= sent + 3)      # both send it again
+        await self.until(lambda: len(self.cluster.bodies) >= sent + 3)  # both send it again
         await self.put("a", "b")
         self.assertEqual([answer.body for answer in await asyncio.gather(*tasks)], [b"a", b"a"])
         self.assertEqual(self.left(), ["b"])
@@ -227,8 +251,7 @@ class RoomTest(OnceCase):
             for number in range(9):
                 await self.web.ask("POST", "/queues/default", str(number), b"x")
         its = self.web.service.idempotency
-        self.assertEqual((len(its._seen), its._under_way, its._under_way_bytes.total()),
-                         (5, {}, 0))
+        self.assertEqual((len(its._seen), its._under_way, its._under_way_bytes.total()), (5, {}, 0))
         with mock.patch.object(idempotency, "UNDER_WAY_BYTES_MAX", 10):
             task = await self.waiting(self.web.ask("POST", "/queues/other/take?wait=30", "1"))
             answer = await self.web.ask("POST", "/queues/default", "x", b"x")
@@ -249,6 +272,7 @@ class RoomTest(OnceCase):
                 await asyncio.sleep(0)
                 task.cancel()
             await asyncio.wait([task])
+
         for start in range(0, runs(400, 10_000), 50):
             await asyncio.gather(*[call(start + number) for number in range(50)])
         self.assertLessEqual(len(self.cluster.machine.sessions.by_id), 60)
@@ -258,19 +282,39 @@ class KeyTest(OnceCase):
     """The header, and what may be done with it."""
 
     def test_keys(self) -> None:
-        for text, key in (('"order-17"', "order-17"), ("order-17", "order-17"),
-                          ('"a b,c"', "a b,c"), (r'"a\"\\"', 'a"\\'), ("8e03-9c", "8e03-9c"),
-                          ("x" * 255, "x" * 255)):
+        for text, key in (
+            ('"order-17"', "order-17"),
+            ("order-17", "order-17"),
+            ('"a b,c"', "a b,c"),
+            (r'"a\"\\"', 'a"\\'),
+            ("8e03-9c", "8e03-9c"),
+            ("x" * 255, "x" * 255),
+        ):
             self.assertEqual(idempotency.read_key(text), key)
-        for text in ("", '""', '"', "a b", '"a" "b"', "a, b", '"a", "b"', '"a', "\xe4", '"\t"',
-                     "x" * 256, f'"{"x" * 256}"', r'"\a"'):
+        for text in (
+            "",
+            '""',
+            '"',
+            "a b",
+            '"a" "b"',
+            "a, b",
+            '"a", "b"',
+            '"a',
+            "\xe4",
+            '"\t"',
+            "x" * 256,
+            f'"{"x" * 256}"',
+            r'"\a"',
+        ):
             with self.subTest(text=text), self.assertRaisesRegex(Problem, "single key of 1 to"):
                 idempotency.read_key(text)
 
     def test_the_session_is_the_same_in_every_version(self) -> None:
         # Two web processes of different versions run side by side in an upgrade.
-        self.assertEqual(idempotency.session_of("POST", "/queues/a%2fb%7E/take", "order 17").hex(),
-                         "2eced4d51cb00a76e23ab2cf06301eb3")
+        self.assertEqual(
+            idempotency.session_of("POST", "/queues/a%2fb%7E/take", "order 17").hex(),
+            "2eced4d51cb00a76e23ab2cf06301eb3",
+        )
 
     async def test_a_broken_key_is_refused_and_a_get_ignores_it(self) -> None:
         self.assertEqual((await self.web.ask("POST", "/queues/default", '"a', b"x")).status, 400)
@@ -288,7 +332,7 @@ class KeyTest(OnceCase):
     async def test_commands_have_one_form_for_ever(self) -> None:
         await self.web.ask("POST", "/queues/default/lease", "1")
         await self.web.ask("POST", "/execute", "1", b'[{"lease": "q", "seconds": 1}]')
-        first, second = list(dict.fromkeys(self.cluster.bodies))[-2:]   # each may come again
+        first, second = list(dict.fromkeys(self.cluster.bodies))[-2:]  # each may come again
         self.assertEqual(first[_OPERATION_AT], Operation.LEASE)
         self.assertNotIn(bytes((Operation.LEASE_WITH, 1)) + b"q", second)
 

@@ -54,26 +54,33 @@ class EnqueueTest(JoiningCase):
     async def test_each_caller_gets_the_id_of_its_own_body(self):
         answers = await self.together(self.enqueues(), requests=2)
         self.assertEqual({each.status for each in answers}, {201})
-        self.assertEqual(await self.stored(), {int(answer.body): body for answer, body
-                                               in zip(answers, BODIES, strict=True)})
+        self.assertEqual(
+            await self.stored(),
+            {int(answer.body): body for answer, body in zip(answers, BODIES, strict=True)},
+        )
 
     async def test_sends_and_batches_of_sqs(self):
-        await self.send("first")        # reads the queue's attributes
+        await self.send("first")  # reads the queue's attributes
         calls = [self.send(body, invocation=f"id{place}") for place, body in enumerate(BODIES[:5])]
         entries = [{"MessageBody": body} for body in BODIES[5:8]]
         calls.append(self.batch("SendMessageBatch", entries))
-        calls.append(self.send(BODIES[1], invocation="id1"))       # a retry
+        calls.append(self.send(BODIES[1], invocation="id1"))  # a retry
         *singles, batch, retry = await self.together(calls, requests=2)
         ids = {body: format_uuid(b"q", number) for number, body in (await self.stored()).items()}
         self.assertEqual(list(ids), ["first", *BODIES[:8]])
-        self.assertEqual([each["MessageId"] for each in (*singles, *batch["Successful"], retry)],
-                         [ids[body] for body in (*BODIES[:8], BODIES[1])])
+        self.assertEqual(
+            [each["MessageId"] for each in (*singles, *batch["Successful"], retry)],
+            [ids[body] for body in (*BODIES[:8], BODIES[1])],
+        )
 
     async def test_only_a_duplicate_gets_the_status_200(self):
         answers = await self.together(
-            [self.post(f"/queues/q?dedup={dedup}", "x") for dedup in "abacb"], requests=2)
-        self.assertEqual([(each.status, int(each.body)) for each in answers],
-                         [(201, 1), (201, 2), (200, 1), (201, 3), (200, 2)])
+            [self.post(f"/queues/q?dedup={dedup}", "x") for dedup in "abacb"], requests=2
+        )
+        self.assertEqual(
+            [(each.status, int(each.body)) for each in answers],
+            [(201, 1), (201, 2), (200, 1), (201, 3), (200, 2)],
+        )
 
     async def test_a_command_has_a_limited_number_of_messages(self):
         self.enterContext(mock.patch.object(joiner, "ITEMS_MAX", 5))
@@ -81,8 +88,15 @@ class EnqueueTest(JoiningCase):
         self.assertEqual(list((await self.stored()).values()), BODIES)
 
     async def test_only_equal_queues_and_options_are_joined(self):
-        targets = ["/queues/q", "/queues/r", "/queues/q?priority=3", "/queues/q?delay=5",
-                   "/queues/q?ttl=5", "/queues/q?group=g", "/queues/q?keep=5"]
+        targets = [
+            "/queues/q",
+            "/queues/r",
+            "/queues/q?priority=3",
+            "/queues/q?delay=5",
+            "/queues/q?ttl=5",
+            "/queues/q?group=g",
+            "/queues/q?keep=5",
+        ]
         calls = [self.post(target, target) for target in ["/queues/first", *targets, *targets]]
         await self.together(calls, requests=1 + len(targets))
         self.assertEqual(list((await self.stored("r")).values()), 2 * ["/queues/r"])
@@ -105,33 +119,53 @@ class EnqueueTest(JoiningCase):
         self.addCleanup(other.close)
         client = await self.enterAsyncContext(AsyncClient([other.node().address], LIMIT_S))
         services = [self.service, self.service.for_token(client, ROOT_GRANT, "other")]
-        await self.together([
-            services[number % 2].joined.enqueue(Destination("q"), [NewMessage(b"%d" % number)])
-            for number in range(6)])
-        self.assertEqual((self.cluster.messages(b"q"), other.messages(b"q")),
-                         ([b"0", b"2", b"4"], [b"1", b"3", b"5"]))
+        await self.together(
+            [
+                services[number % 2].joined.enqueue(Destination("q"), [NewMessage(b"%d" % number)])
+                for number in range(6)
+            ]
+        )
+        self.assertEqual(
+            (self.cluster.messages(b"q"), other.messages(b"q")),
+            ([b"0", b"2", b"4"], [b"1", b"3", b"5"]),
+        )
 
     async def outcome(self, queue, answers):
         """Return the status of each answer and the body of its id, and the queue's contents."""
         ready, dead = await self.stored(queue), await self.stored(f"{queue}.dead")
-        return ([(each.status, (ready | dead)[int(each.body)] if each.status < 300
-                  else each.json["code"]) for each in answers],
-                list(ready.values()), list(dead.values()))
+        return (
+            [
+                (
+                    each.status,
+                    (ready | dead)[int(each.body)] if each.status < 300 else each.json["code"],
+                )
+                for each in answers
+            ],
+            list(ready.values()),
+            list(dead.values()),
+        )
 
     async def test_full_queues_and_duplicates_are_as_without_joining(self):
         queries = ["", "?dedup=a", "?dedup=b", "", "?dedup=a"] * 4
-        cases = [{}, {"max_messages": 7}, {"max_messages": 1}, {"max_bytes": 40},
-                 {"max_messages": 7, "overflow": "dead-letter"},
-                 {"max_messages": 21, "overflow": "dead-letter"},
-                 {"max_bytes": 200, "overflow": "dead-letter"}]
+        cases = [
+            {},
+            {"max_messages": 7},
+            {"max_messages": 1},
+            {"max_bytes": 40},
+            {"max_messages": 7, "overflow": "dead-letter"},
+            {"max_messages": 21, "overflow": "dead-letter"},
+            {"max_bytes": 200, "overflow": "dead-letter"},
+        ]
         for number, settings in enumerate(cases):
             outcomes = []
             for is_joined in (False, True):
                 name = f"{number}-{is_joined}"
                 await self.client.queue(name).enqueue_batch(15 * ["earlier"] if number > 4 else [])
                 await self.client.queue(name).configure(dedup_window_s=60, **settings)
-                calls = [self.post(f"/queues/{name}{query}", body)
-                         for query, body in zip(queries, BODIES, strict=True)]
+                calls = [
+                    self.post(f"/queues/{name}{query}", body)
+                    for query, body in zip(queries, BODIES, strict=True)
+                ]
                 answers = await self.together(calls) if is_joined else [await c for c in calls]
                 outcomes.append(await self.outcome(name, answers))
             with self.subTest(**settings):
@@ -154,8 +188,10 @@ class EnqueueTest(JoiningCase):
     async def test_a_lost_reply_is_asked_for_in_the_same_session(self):
         self.node.script += [None, DROP_AFTER]
         answers = await self.together(self.enqueues())
-        self.assertEqual(await self.stored(), {int(answer.body): body for answer, body
-                                               in zip(answers, BODIES, strict=True)})
+        self.assertEqual(
+            await self.stored(),
+            {int(answer.body): body for answer, body in zip(answers, BODIES, strict=True)},
+        )
 
     async def test_an_unknown_outcome_is_reported_and_not_retried(self):
         self.node.script += [None, DROP_AFTER, Refuse(ErrorCode.FULL)]
@@ -197,25 +233,35 @@ class ConsumerTest(JoiningCase):
         a, b, c, d = [each.receipt for each in await self.client.queue("q").lease(30, 4)]
         answers = await self.together(
             [self.post(f"/ack/{receipts}") for receipts in (a, b, "99:99", f"{c},{d}", b)],
-            requests=2)
+            requests=2,
+        )
         self.assertEqual([each.status for each in answers], [204, 204, 410, 204, 410])
         self.assertEqual(await self.counts(), (16, 0, 0))
 
     async def test_receipts_of_different_slots_share_no_command(self):
         one, other = f"1:{1 << 48 | 1}", f"1:{2 << 48 | 1}"
-        await self.together([self.post(f"/ack/{receipts}") for receipts in
-                             (one, one, one, other, other, f"{one},{other}")], requests=4)
+        await self.together(
+            [
+                self.post(f"/ack/{receipts}")
+                for receipts in (one, one, one, other, other, f"{one},{other}")
+            ],
+            requests=4,
+        )
 
     async def test_receives_and_deletes_of_sqs(self):
         await self.fill()
-        await self.receive("q", VisibilityTimeout=0)        # reads the queue's attributes
+        await self.receive("q", VisibilityTimeout=0)  # reads the queue's attributes
         self.let_pass(1)
         answers = await self.together(
-            [self.receive("q", MaxNumberOfMessages=count) for count in (1, 10, 2, 10)], requests=2)
-        self.assertEqual([[each["Body"] for each in messages] for messages in answers],
-                         [BODIES[:1], BODIES[1:11], BODIES[11:13], BODIES[13:]])
-        await self.together([self.delete(each) for messages in answers for each in messages],
-                            requests=2)
+            [self.receive("q", MaxNumberOfMessages=count) for count in (1, 10, 2, 10)], requests=2
+        )
+        self.assertEqual(
+            [[each["Body"] for each in messages] for messages in answers],
+            [BODIES[:1], BODIES[1:11], BODIES[11:13], BODIES[13:]],
+        )
+        await self.together(
+            [self.delete(each) for messages in answers for each in messages], requests=2
+        )
         self.assertEqual(await self.counts(), (0, 0, 0))
 
     async def test_a_group_of_a_fifo_queue_goes_to_one_consumer(self):
@@ -223,8 +269,10 @@ class ConsumerTest(JoiningCase):
         for body in ("a1", "a2", "b1", "b2", "b3", "c1"):
             await self.send_fifo(body, body[0])
         answers = await self.together([self.receive(FIFO, MaxNumberOfMessages=2) for _ in range(3)])
-        self.assertEqual([[each["Body"] for each in messages] for messages in answers],
-                         [["a1", "a2"], ["b1", "b2"], ["c1"]])
+        self.assertEqual(
+            [[each["Body"] for each in messages] for messages in answers],
+            [["a1", "a2"], ["b1", "b2"], ["c1"]],
+        )
 
     async def test_long_polls_are_joined_while_there_is_a_backlog(self):
         def polls(count):
@@ -275,7 +323,7 @@ class HangingUpTest(JoiningCase):
         return [task.result() for task in tasks if not task.cancelled()]
 
     async def test_the_others_are_enqueued(self):
-        for turns, stored in ((1, "acd"), (2, "abcd")):     # before and after the command is sent
+        for turns, stored in ((1, "acd"), (2, "abcd")):  # before and after the command is sent
             answers = await self.cancel_after(turns, self.enqueues("abcd"), [1])
             found = await self.stored()
             self.assertEqual([found[int(each.body)] for each in answers], list("acd"))
@@ -291,8 +339,9 @@ class HangingUpTest(JoiningCase):
                 await self.client._links.settle()
                 kept = [received.message.text for (received,) in answers]
                 self.assertEqual(len(kept), 3 - len(gone))
-                self.assertEqual(await self.deliveries(),
-                                 {body: 1 for body in "abc" if body not in kept})
+                self.assertEqual(
+                    await self.deliveries(), {body: 1 for body in "abc" if body not in kept}
+                )
                 await self.client.queue("q").purge(leased=True)
 
     async def test_a_result_that_has_just_arrived_is_given_back(self):
@@ -316,6 +365,7 @@ class HangingUpTest(JoiningCase):
 
         sent = []
         shared = Joiner(send)
-        errors = await asyncio.gather(*[shared.run("key", [item]) for item in "abc"],
-                                      return_exceptions=True)
+        errors = await asyncio.gather(
+            *[shared.run("key", [item]) for item in "abc"], return_exceptions=True
+        )
         self.assertEqual((sent, list(map(str, errors))), ([["a"], ["b", "c"]], 3 * ["full"]))

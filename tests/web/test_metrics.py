@@ -24,9 +24,21 @@ MANUAL = Path(ROOT, "raftnet/docs/monitoring.md")
 
 def told_by(address: str, leader_changes: int = 1, counted_after: int = 0) -> Statistics:
     """The numbers of a leader that counters need."""
-    return Statistics(address, "1", [Table(NUMBERS, ("value",), [
-        (b"starts", (1,)), (b"leader_changes", (leader_changes,)),
-        (b"counted_after", (counted_after,))])])
+    return Statistics(
+        address,
+        "1",
+        [
+            Table(
+                NUMBERS,
+                ("value",),
+                [
+                    (b"starts", (1,)),
+                    (b"leader_changes", (leader_changes,)),
+                    (b"counted_after", (counted_after,)),
+                ],
+            )
+        ],
+    )
 
 
 class NamesTest(unittest.TestCase):
@@ -38,9 +50,9 @@ class NamesTest(unittest.TestCase):
         names = {b"".join(rng.choices(letters, k=rng.randrange(1, 7))) for _ in range(3_000)}
         names |= {b"\xff", b"\\xff", b"\\\\xff", b"\\\xff", b"a\\b"}
         text = "# HELP a_total b\n# TYPE a_total counter\n" + "".join(
-            f"a_total{{{pairs(queue=label_of(name))}}} 1\n" for name in names)
-        found = {dict(labels)["queue"]
-                 for _, labels in exposition.read(text)["a_total"].samples}
+            f"a_total{{{pairs(queue=label_of(name))}}} 1\n" for name in names
+        )
+        found = {dict(labels)["queue"] for _, labels in exposition.read(text)["a_total"].samples}
         self.assertEqual(len(found), len(names))
         for name in names:
             if b"\xff" not in name and b"\\x" not in name:
@@ -53,9 +65,9 @@ class Cluster:
 
     def __init__(self, shown: int) -> None:
         self.shown = shown
-        self.happened = dict.fromkeys("abcdefgh", 0)        # since the cluster began
-        self.since: dict[str, dict[str, int]] = {}          # of each node: when it began
-        self.seen: dict[str, int] = {}                      # by queue: the newest sample
+        self.happened = dict.fromkeys("abcdefgh", 0)  # since the cluster began
+        self.since: dict[str, dict[str, int]] = {}  # of each node: when it began
+        self.seen: dict[str, int] = {}  # by queue: the newest sample
         self.increase = 0
         self.rising = Rising()
 
@@ -63,10 +75,14 @@ class Cluster:
         """That node leads; the queues with the most messages have names."""
         since = self.since.get(node, {})
         counts = {name: count - since.get(name, 0) for name, count in self.happened.items()}
-        named = sorted(counts, key=lambda name: self.happened[name] % 7)[:self.shown]
+        named = sorted(counts, key=lambda name: self.happened[name] % 7)[: self.shown]
         sums = {"queues": len(counts), "enqueued": sum(counts.values())}
-        rows = _rows(self.rising, told_by(node, leader_changes, 9 if since else 0),
-                     {name: QueueStatistics(name, enqueued=counts[name]) for name in named}, sums)
+        rows = _rows(
+            self.rising,
+            told_by(node, leader_changes, 9 if since else 0),
+            {name: QueueStatistics(name, enqueued=counts[name]) for name in named},
+            sums,
+        )
         for label, queue in rows:
             assert queue.enqueued is not None
             before = self.seen.get(label, queue.enqueued)
@@ -94,7 +110,7 @@ class RisingTest(unittest.TestCase):
         for shown in (3, 8):
             cluster = Cluster(shown)
             cluster.happened.update(dict.fromkeys("abcdefgh", 1_000))
-            cluster.since["y"] = dict.fromkeys("abcdefgh", 900)     # it was started later
+            cluster.since["y"] = dict.fromkeys("abcdefgh", 900)  # it was started later
             cluster.since["x"] = dict.fromkeys("abcdefgh", 300)
             for node in "xyxyy":
                 cluster.scrape(node, 5)
@@ -124,8 +140,9 @@ class RisingTest(unittest.TestCase):
         shown, _ = rising.take(leader, {"old": old}, zeros | {"queues": 1, "enqueued": 50})
         self.assertEqual(shown["old"][0], 0, "counted under another leader, perhaps")
         new = QueueStatistics("new", enqueued=3)
-        shown, rest = rising.take(leader, {"old": old, "new": new},
-                                  zeros | {"queues": 2, "enqueued": 53})
+        shown, rest = rising.take(
+            leader, {"old": old, "new": new}, zeros | {"queues": 2, "enqueued": 53}
+        )
         self.assertEqual((shown["new"][0], rest[0]), (3, 0))
 
 
@@ -133,30 +150,55 @@ class JobsTest(unittest.TestCase):
     """Messages behind their groups, and late schedules."""
 
     def lines(self, nodes, rows, text):
-        return [line for line in "".join(_pieces(Scrape(nodes, rows, {}))).splitlines()
-                if text in line and line[0] != "#"]
+        return [
+            line
+            for line in "".join(_pieces(Scrape(nodes, rows, {}))).splitlines()
+            if text in line and line[0] != "#"
+        ]
 
     def test_messages_behind_by_queue_and_of_the_rest(self) -> None:
         named = {"q": QueueStatistics.of("q", {"behind": 3})}
         rows = _rows(Rising(), told_by("x"), named, {"queues": 2, "behind": 10})
-        self.assertEqual(self.lines([], rows, "behind"),
-                         ['raftnet_queue_messages{queue="q",state="behind"} 3',
-                          'raftnet_queue_messages{queue="",state="behind"} 7'])
+        self.assertEqual(
+            self.lines([], rows, "behind"),
+            [
+                'raftnet_queue_messages{queue="q",state="behind"} 3',
+                'raftnet_queue_messages{queue="",state="behind"} 7',
+            ],
+        )
 
     def test_paused_queues_by_name_and_of_the_rest(self) -> None:
-        named = {name: QueueStatistics.of(name, {"paused": number})
-                 for number, name in enumerate("ab")}
+        named = {
+            name: QueueStatistics.of(name, {"paused": number}) for number, name in enumerate("ab")
+        }
         rows = _rows(Rising(), told_by("x"), named, {"queues": 3, "paused": 2})
-        self.assertEqual(self.lines([], rows, "paused"), [
-            'raftnet_queue_paused{queue="a"} 0', 'raftnet_queue_paused{queue="b"} 1',
-            'raftnet_queue_paused{queue=""} 1'])
+        self.assertEqual(
+            self.lines([], rows, "paused"),
+            [
+                'raftnet_queue_paused{queue="a"} 0',
+                'raftnet_queue_paused{queue="b"} 1',
+                'raftnet_queue_paused{queue=""} 1',
+            ],
+        )
 
     def test_only_the_leader_reports_a_late_schedule(self) -> None:
-        nodes = [Statistics(address, "1", [Table(NUMBERS, ("value",), [
-            (b"is_leader", (leads,)), (b"schedule_late_ms", (61_500,))])])
-            for address, leads in (("a", 0), ("b", 1))]
-        self.assertEqual(self.lines(nodes, [], "schedule"),
-                         ['raftnet_schedule_late_seconds{node="b"} 61.5'])
+        nodes = [
+            Statistics(
+                address,
+                "1",
+                [
+                    Table(
+                        NUMBERS,
+                        ("value",),
+                        [(b"is_leader", (leads,)), (b"schedule_late_ms", (61_500,))],
+                    )
+                ],
+            )
+            for address, leads in (("a", 0), ("b", 1))
+        ]
+        self.assertEqual(
+            self.lines(nodes, [], "schedule"), ['raftnet_schedule_late_seconds{node="b"} 61.5']
+        )
 
     def test_an_older_leader_has_no_samples(self) -> None:
         leader = Statistics("a", "1", [Table(NUMBERS, ("value",), [(b"is_leader", (1,))])])
@@ -169,16 +211,26 @@ class ManualTest(unittest.TestCase):
     """monitoring.md says what is so."""
 
     def test_its_table_has_each_metric(self) -> None:
-        rows = re.findall(r"^\| `([a-z_]+)` \| (.*?) \| (.*?) \|$", MANUAL.read_text("utf-8"),
-                          re.MULTILINE)
-        self.assertEqual(rows, [(metric.name, _kind_text(metric.kind, metric.labels),
-                                 metric.text.removesuffix(".")) for metric in METRICS])
+        rows = re.findall(
+            r"^\| `([a-z_]+)` \| (.*?) \| (.*?) \|$", MANUAL.read_text("utf-8"), re.MULTILINE
+        )
+        self.assertEqual(
+            rows,
+            [
+                (metric.name, _kind_text(metric.kind, metric.labels), metric.text.removesuffix("."))
+                for metric in METRICS
+            ],
+        )
 
     def test_its_alerts_name_metrics(self) -> None:
-        names = {metric.name + end for metric in METRICS for end in
-                 (("_bucket", "_sum", "_count") if metric.kind == "histogram" else ("",))}
-        used = re.findall(r"\b(?:raftnet|process)_[a-z_]+\b",
-                          MANUAL.read_text("utf-8").partition("## Alerts")[2])
+        names = {
+            metric.name + end
+            for metric in METRICS
+            for end in (("_bucket", "_sum", "_count") if metric.kind == "histogram" else ("",))
+        }
+        used = re.findall(
+            r"\b(?:raftnet|process)_[a-z_]+\b", MANUAL.read_text("utf-8").partition("## Alerts")[2]
+        )
         self.assertGreater(len(used), 8)
         self.assertEqual(set(used) - names, set())
 
@@ -195,8 +247,9 @@ class ManualTest(unittest.TestCase):
 
 
 def _kind_text(kind: str, labels: dict[str, tuple[str, ...]]) -> str:
-    described = [f"{name} ({', '.join(values)})" if values else name
-                 for name, values in labels.items()]
+    described = [
+        f"{name} ({', '.join(values)})" if values else name for name, values in labels.items()
+    ]
     return f"{kind}: {', '.join(described)}" if described else kind
 
 

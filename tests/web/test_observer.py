@@ -31,7 +31,7 @@ class ObserverTest(ApiCase):
 
     def setUp(self) -> None:
         super().setUp()
-        self.asked: Counter[str] = Counter()        # questions for numbers, by node
+        self.asked: Counter[str] = Counter()  # questions for numbers, by node
         self.enqueued = 0
         self.now = 100.0
         self.enterContext(mock.patch.object(observer, "clock", lambda: self.now))
@@ -42,10 +42,11 @@ class ObserverTest(ApiCase):
         self.asked[node.address] += 1
         tables = [Table(NUMBERS, ("value",), [(b"starts", (1,)), (b"voted_for", (2**63,))])]
         if decode_statistics(body).limit:
-            tables += [Table(QUEUES, ("ready", "enqueued"), [(b"jobs", (5, self.enqueued))]),
-                       Table(ALL_QUEUES, ("queues", "ready"), [(b"", (1, 5))])]
-        return Kind.STATISTICS_REPLY, encode_statistics_reply(
-            Statistics(node.address, "1", tables))
+            tables += [
+                Table(QUEUES, ("ready", "enqueued"), [(b"jobs", (5, self.enqueued))]),
+                Table(ALL_QUEUES, ("queues", "ready"), [(b"", (1, 5))]),
+            ]
+        return Kind.STATISTICS_REPLY, encode_statistics_reply(Statistics(node.address, "1", tables))
 
     @property
     def observer(self) -> Observer:
@@ -65,9 +66,12 @@ class ObserverTest(ApiCase):
             await self.observer.look()
         self.assertEqual([len(node.connections) for node in self.cluster.nodes], [1, 1, 1])
         for is_seen, connections in ((True, 2), (False, 3)):
-            self.node.connections[-1].close()       # as a node does that has many clients
-            with contextlib.nullcontext() if is_seen else mock.patch.object(
-                    AsyncConnection, "has_ended", False):
+            self.node.connections[-1].close()  # as a node does that has many clients
+            with (
+                contextlib.nullcontext()
+                if is_seen
+                else mock.patch.object(AsyncConnection, "has_ended", False)
+            ):
                 document = (await self.observer.look()).status
             self.assertEqual([node["reachable"] for node in document["nodes"]], [True] * 3)
             self.assertEqual(len(self.node.connections), connections)
@@ -75,23 +79,31 @@ class ObserverTest(ApiCase):
     async def test_what_is_told(self) -> None:
         document = (await self.observer.look()).status | await self.observer.queues()
         self.assertEqual(document["leader"], self.node.address)
-        self.assertEqual(document["nodes"][1]["numbers"],
-                         {"starts": 1, "voted_for": "8000000000000000"})
+        self.assertEqual(
+            document["nodes"][1]["numbers"], {"starts": 1, "voted_for": "8000000000000000"}
+        )
         (queue,) = document["queues"]
-        self.assertEqual((queue["queue"], queue["ready"], queue["delivered"],
-                          queue["rates"]["enqueued"]), ("jobs", 5, None, None))
+        self.assertEqual(
+            (queue["queue"], queue["ready"], queue["delivered"], queue["rates"]["enqueued"]),
+            ("jobs", 5, None, None),
+        )
 
     async def test_rates(self) -> None:
         await self.observer.look()
         await self.observer.queues()
-        for seconds, more, steady, momentary in ((0.1, 5, None, None), (1.9, 5, 5, 5),
-                                                 (2, 30, 10, 15)):
+        for seconds, more, steady, momentary in (
+            (0.1, 5, None, None),
+            (1.9, 5, 5, 5),
+            (2, 30, 10, 15),
+        ):
             self.now += seconds
             self.enqueued += more
             await self.observer.look()
             (queue,) = (await self.observer.queues())["queues"]
-            self.assertEqual((queue["rates"]["enqueued"], queue["momentary_rates"]["enqueued"]),
-                             (steady, momentary))
+            self.assertEqual(
+                (queue["rates"]["enqueued"], queue["momentary_rates"]["enqueued"]),
+                (steady, momentary),
+            )
 
     async def test_a_new_query_has_the_rates_of_the_polls(self) -> None:
         await self.observer.look()
@@ -107,14 +119,16 @@ class ObserverTest(ApiCase):
         silent.handlers[Kind.STATUS] = lambda _: SILENT_AFTER
         with mock.patch.object(contact, "NODE_S", 0.05):
             node = (await self.observer.look()).status["nodes"][2]
-        self.assertEqual((node["reachable"], node["numbers"], node["answered"]),
-                         (False, {}, answered))
+        self.assertEqual(
+            (node["reachable"], node["numbers"], node["answered"]), (False, {}, answered)
+        )
         self.assertIn("no reply within 0.05 s", node["error"])
 
     async def test_health(self) -> None:
         answer = await self.get("/healthz")
-        self.assertEqual((answer.status, answer.body),
-                         (200, f"{self.node.address} leads in term 3\n".encode()))
+        self.assertEqual(
+            (answer.status, answer.body), (200, f"{self.node.address} leads in term 3\n".encode())
+        )
         self.cluster.leader = ""
         self.assertEqual((await self.get("/healthz")).status, 200, "known from a moment ago")
         self.now += observer._LED_S + 0.1

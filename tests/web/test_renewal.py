@@ -56,7 +56,8 @@ class Following(unittest.TestCase):
     def start(self):
         with mock.patch("sys.stderr"):
             self.served = command._https(
-                command._parser().parse_args(["--https", str(self.folder)]), None)
+                command._parser().parse_args(["--https", str(self.folder)]), None
+            )
 
     def presented(self):
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
@@ -71,8 +72,10 @@ class Following(unittest.TestCase):
 
     def logged(self, checks=3, ahead_s=0):
         """Check the files, and return the lines that this logs."""
-        with (mock.patch("time.time", return_value=time.time() + ahead_s),
-              mock.patch("logging.Logger.handle") as handle):
+        with (
+            mock.patch("time.time", return_value=time.time() + ahead_s),
+            mock.patch("logging.Logger.handle") as handle,
+        ):
             for _ in range(checks):
                 self.served.check()
         return [call.args[0].getMessage() for call in handle.call_args_list]
@@ -87,9 +90,12 @@ class Following(unittest.TestCase):
         self.assertEqual(self.logged(), [])
         key, certificate = make_key_pair(days=90)
         for path, data, problem in (
-                (self.certificate, certificate[:300], "no complete CERTIFICATE"),
-                (self.certificate, certificate, "is not the key"), (self.key, None, "cannot read"),
-                (self.certificate, None, "cannot read"), (self.key, key, "cannot read")):
+            (self.certificate, certificate[:300], "no complete CERTIFICATE"),
+            (self.certificate, certificate, "is not the key"),
+            (self.key, None, "cannot read"),
+            (self.certificate, None, "cannot read"),
+            (self.key, key, "cannot read"),
+        ):
             path.unlink(missing_ok=True)
             if data is not None:
                 path.write_bytes(data)
@@ -127,8 +133,11 @@ class Following(unittest.TestCase):
         left_s = end - time.time()
         self.assertEqual(self.logged(ahead_s=left_s - 31 * DAY_S), [])
         for days, verb in ((29.5, "expires"), (28, "expires"), (-1, "expired")):
-            self.assert_logs(f"{verb} on {time.strftime('%Y-%m-%d', time.gmtime(end))}.*delete "
-                             "both files, restart", ahead_s=left_s - days * DAY_S)
+            self.assert_logs(
+                f"{verb} on {time.strftime('%Y-%m-%d', time.gmtime(end))}.*delete "
+                "both files, restart",
+                ahead_s=left_s - days * DAY_S,
+            )
 
     def test_a_short_lived_certificate_gets_a_later_warning(self):
         write_pair(self.folder, 6)
@@ -142,15 +151,17 @@ class Following(unittest.TestCase):
         self.assertEqual((self.logged(), self.presented()), ([], old))
         data = self.certificate.read_bytes()
         for pem in (b"subject=text\n" + data.replace(b"\n", b"\r\n"), self.key.read_bytes() + data):
-            self.assertEqual([each.timestamp() for each in certificates.validity(pem)],
-                             dates_of(self.certificate))
+            self.assertEqual(
+                [each.timestamp() for each in certificates.validity(pem)],
+                dates_of(self.certificate),
+            )
         for pem in (b"", data[:100], data[:60] + data[-27:]):
             self.assertIsNone(certificates.validity(pem))
 
 
 class Processes(unittest.TestCase):
     def test_the_web_process_loads_by_itself_and_on_sighup(self):
-        cluster = self.enterContext(LocalCluster(1))        # it need not run
+        cluster = self.enterContext(LocalCluster(1))  # it need not run
         folder = pathlib.Path(cluster.directory, "https")
         write_pair(folder)
         (port,) = free_ports(1)
@@ -172,12 +183,25 @@ class Processes(unittest.TestCase):
         ours, theirs = os.openpty()
 
         def log_in():
-            signal.signal(signal.SIGHUP, signal.SIG_DFL)    # the tests may run under nohup
+            signal.signal(signal.SIGHUP, signal.SIG_DFL)  # the tests may run under nohup
             os.login_tty(theirs)
+
         web = subprocess.Popen(
-            [sys.executable, "-m", "raftnet", "web", "--listen", str(port), "--servers",
-             f"{HOST}:{node}", "--plots", f"{folder}/plots"], cwd=ROOT,
-            preexec_fn=log_in)      # noqa: PLW1509
+            [
+                sys.executable,
+                "-m",
+                "raftnet",
+                "web",
+                "--listen",
+                str(port),
+                "--servers",
+                f"{HOST}:{node}",
+                "--plots",
+                f"{folder}/plots",
+            ],
+            cwd=ROOT,
+            preexec_fn=log_in,  # noqa: PLW1509
+        )
         self.addCleanup(web.wait)
         self.addCleanup(web.kill)
         os.close(theirs)
@@ -195,9 +219,23 @@ class Processes(unittest.TestCase):
         ports = free_ports(2)
         ours, theirs = os.openpty()
         runner = subprocess.Popen(
-            [sys.executable, "-m", "raftnet", "cluster", "--nodes", "1", "--port", str(ports[0]),
-             "--web-port", str(ports[1]), "--data", folder], cwd=ROOT,
-            preexec_fn=lambda: os.login_tty(theirs))    # noqa: PLW1509
+            [
+                sys.executable,
+                "-m",
+                "raftnet",
+                "cluster",
+                "--nodes",
+                "1",
+                "--port",
+                str(ports[0]),
+                "--web-port",
+                str(ports[1]),
+                "--data",
+                folder,
+            ],
+            cwd=ROOT,
+            preexec_fn=lambda: os.login_tty(theirs),  # noqa: PLW1509
+        )
         self.addCleanup(runner.wait)
         self.addCleanup(runner.terminate)
         os.close(theirs)

@@ -50,7 +50,7 @@ class WebTest(NodesCase):
     """The same through a web process."""
 
     async def test_health(self):
-        for _ in range(2):      # the second answer comes from memory
+        for _ in range(2):  # the second answer comes from memory
             answer = await self.get("/healthz")
             self.assertEqual(answer.status, 503)
             self.assertIn(TEXT.encode(), answer.body)
@@ -62,8 +62,10 @@ class WebTest(NodesCase):
     async def test_status_and_dashboard(self):
         report = await self.api._service.observer.explained()
         shown = finding_object(report.findings[0])
-        self.assertEqual((shown["level"], shown["headline"]),
-                         ("now", "The servers belong to different clusters."))
+        self.assertEqual(
+            (shown["level"], shown["headline"]),
+            ("now", "The servers belong to different clusters."),
+        )
         self.assertIn(TEXT, report.status["error"])
 
 

@@ -63,8 +63,9 @@ class SilenceTest(ApiCase):
         self.nodes.cluster.leader = self.second
         self.assertIn(JOBS, (await self.get("/metrics")).body)
         self.assertEqual(self.nodes.scans_asked, {self.leader: 1, self.second: 1})
-        self.assertEqual((await self.get("/healthz")).body,
-                         f"{self.second} leads in term 3\n".encode())
+        self.assertEqual(
+            (await self.get("/healthz")).body, f"{self.second} leads in term 3\n".encode()
+        )
 
     async def test_the_leader_falls_silent_during_a_scrape_of_all_queues(self):
         def freeze_in_second_scan(address):
@@ -78,12 +79,17 @@ class SilenceTest(ApiCase):
     async def test_views_and_reads_do_not_wait_for_a_silent_leader(self):
         page = self.service.page = Stream(self.observer, None, False)
         self.addCleanup(page.rings.close)
-        page.newest = mock.AsyncMock(return_value=await self.look())        # it has not noticed
+        page.newest = mock.AsyncMock(return_value=await self.look())  # it has not noticed
         self.nodes.freeze(self.leader)
         for kind in (Kind.READ, Kind.SURVEY):
             self.nodes.cluster.nodes[0].handlers[kind] = lambda _: SILENT_AFTER
-        for target in ("/page/queues", "/page/queues/jobs", "/page/queues/jobs/groups",
-                       "/page/keys", f"/kv/a?node={self.leader}"):
+        for target in (
+            "/page/queues",
+            "/page/queues/jobs",
+            "/page/queues/jobs/groups",
+            "/page/keys",
+            f"/kv/a?node={self.leader}",
+        ):
             with self.subTest(target):
                 answer = await self.get(target)
                 self.assertEqual(answer.status, 503)
@@ -108,7 +114,7 @@ class SilenceTest(ApiCase):
     async def test_polls_do_not_wait_again_for_a_silent_node(self):
         now = 0.0
         self.set(contact, clock=lambda: now, _AGAIN_S=2 * ENDLESS_S)
-        self.nodes.freeze(self.third)       # the leader still reaches it
+        self.nodes.freeze(self.third)  # the leader still reaches it
         await self.look()
         self.set(contact, NODE_S=ENDLESS_S)
         now += ENDLESS_S

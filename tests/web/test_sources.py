@@ -45,8 +45,14 @@ class Watching:
         self.index = event.index
         return event
 
-    def tell(self, kind: str, index: int, place: tuple[int, int] | None = None,
-             is_listing: bool = False, value: bytes = b"v") -> None:
+    def tell(
+        self,
+        kind: str,
+        index: int,
+        place: tuple[int, int] | None = None,
+        is_listing: bool = False,
+        value: bytes = b"v",
+    ) -> None:
         """An event."""
         event = Event(kind, b"k", index, index, value, kind == PUT and place is None)
         self._events.put_nowait((event, place, is_listing))
@@ -86,7 +92,7 @@ class SourcesTest(unittest.IsolatedAsyncioTestCase):
         self.assertEqual(await first, ["5.1", "6.1", "7.1"])
         self.assertEqual(await self.ids(await self.read(Place(6, 1))), ["7.1"])
         self.assertEqual(len(Watching.begun), 1)
-        for start in (Place(99, 0), Place(4, 0)):       # never told, perhaps; held no more
+        for start in (Place(99, 0), Place(4, 0)):  # never told, perhaps; held no more
             other = await self.read(start)
             waiting = asyncio.create_task(self.ids(other))
             await asyncio.sleep(0)
@@ -126,7 +132,7 @@ class SourcesTest(unittest.IsolatedAsyncioTestCase):
         for entry in range(5, 105):
             Watching.begun[0].put(entry, b"v" * 1_000)
         found = await first
-        await waiting                               # and then it takes no more
+        await waiting  # and then it takes no more
         now += source.STALLS_S + 1
         while len(found) < 100:
             found += await self.ids(busy)
@@ -151,8 +157,10 @@ class SourcesTest(unittest.IsolatedAsyncioTestCase):
         self.assertEqual(await self.ids(await self.read(Place(2, 0), queue)), ["9.0"])
 
     def test_places(self) -> None:
-        self.assertEqual([read_place(text) for text in ("8.1", "8", "0", " 1.5 ")],
-                         [(8, 1), (9, 0), (2, 0), (2, 0)])
+        self.assertEqual(
+            [read_place(text) for text in ("8.1", "8", "0", " 1.5 ")],
+            [(8, 1), (9, 0), (2, 0), (2, 0)],
+        )
         for text in ("", "x", "1.", "-1", "\u0661", "9" * 19):
             with self.assertRaises(MalformedError):
                 read_place(text)

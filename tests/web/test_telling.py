@@ -41,7 +41,7 @@ class EventSource:
         response = await api.begin(request).answer(request)
         assert response.status == 200, response
         left, text = rng.randrange(1, 4000) if rng else 10**9, b""
-        async with contextlib.aclosing(response.body) as body:      # type: ignore[type-var]
+        async with contextlib.aclosing(response.body) as body:  # type: ignore[type-var]
             async for piece in body:
                 text += piece[:left]
                 left -= len(piece)
@@ -75,15 +75,19 @@ class ChangesTest(NodesCase):
 
     async def _random_load(self, rng: random.Random) -> None:
         index = (await self.client.leader_status()).commit_index
-        readers = [EventSource(query + f"&after={index}") for query in
-                   ("prefix=", "prefix=p/", "key=p/1", "prefix=p/", "prefix=")]
-        reading = asyncio.gather(*(self._read(reader, random.Random(rng.random()))
-                                   for reader in readers))
+        readers = [
+            EventSource(query + f"&after={index}")
+            for query in ("prefix=", "prefix=p/", "key=p/1", "prefix=p/", "prefix=")
+        ]
+        reading = asyncio.gather(
+            *(self._read(reader, random.Random(rng.random())) for reader in readers)
+        )
         expected = await self._write(rng)
         await asyncio.wait_for(reading, 60)
         for reader in readers:
-            found = [(event["version"], event["key"], event.get("value"))
-                     for event in reader.events]
+            found = [
+                (event["version"], event["key"], event.get("value")) for event in reader.events
+            ]
             name = reader.query.partition("=")[2].partition("&")[0]
             self.assertEqual(found, [change for change in expected if change[1].startswith(name)])
 
@@ -132,7 +136,7 @@ class ClusterTest(NodesCase):
         await self.put("/kv/colour", "blue")
         for address in self.cluster.addresses:
             while (answer := await self.get(f"/kv/colour?node={address}")).status == 404:
-                await asyncio.sleep(0.01)       # it has not executed that yet
+                await asyncio.sleep(0.01)  # it has not executed that yet
             self.assertEqual(answer.body, b"blue")
             self.assertGreater(int(answer.headers["Applied-Index"]), 1)
 
@@ -148,6 +152,7 @@ class ClusterTest(NodesCase):
     async def test_no_request_chooses_another_address(self) -> None:
         async def never(*_: object) -> None:
             raise AssertionError("nobody may be asked there")
+
         for path in ("/kv/a", "/log"):
             with mock.patch.object(self.client, "kv_get", never):
                 answer = await self.get(f"{path}?node=127.0.0.1:1")
@@ -161,34 +166,44 @@ class ClusterTest(NodesCase):
         index = lines[-1].partition(".")[0]
         for node in ("", f"&node={self.cluster.leader().address}"):
             (last,) = (await self.get(f"/log?from={index}&limit=1{node}", accept=JSON)).json
-            self.assertEqual((last["index"], last["kind"], last["command"]),
-                             (int(index), "batch", 'enqueue jobs "hello"'))
+            self.assertEqual(
+                (last["index"], last["kind"], last["command"]),
+                (int(index), "batch", 'enqueue jobs "hello"'),
+            )
 
     async def test_metrics(self) -> None:
-        await self.post('/queues/a%22%0A%5C%FF', "hello")
-        await self.post('/queues/a%22%0A%5C%FF/lease')
+        await self.post("/queues/a%22%0A%5C%FF", "hello")
+        await self.post("/queues/a%22%0A%5C%FF/lease")
         for target in ("/metrics", "/metrics?queues=all"):
             answer = await self.get(target)
-            self.assertEqual(answer.headers["Content-Type"],
-                             "text/plain; version=0.0.4; charset=utf-8")
+            self.assertEqual(
+                answer.headers["Content-Type"], "text/plain; version=0.0.4; charset=utf-8"
+            )
             found = exposition.read(answer.body.decode())
             queue = 'a"\n\\\\\\xff'
             self.assertEqual(found["raftnet_queue_messages"].value(queue=queue, state="leased"), 1)
             self.assertEqual(found["raftnet_queue_delivered_total"].value(queue=queue), 1)
             self.assertEqual(sum(found["raftnet_raft_is_leader"].samples.values()), 1)
-            self.assertEqual(found["raftnet_http_requests_total"].value(
-                route="POST /queues/{queue}", status="201"), 1)
+            self.assertEqual(
+                found["raftnet_http_requests_total"].value(
+                    route="POST /queues/{queue}", status="201"
+                ),
+                1,
+            )
             leader = self.cluster.leader().address
-            self.assertGreater(found["raftnet_raft_commit_duration_seconds"].value(
-                "_count", node=leader), 0)
+            self.assertGreater(
+                found["raftnet_raft_commit_duration_seconds"].value("_count", node=leader), 0
+            )
 
     @unittest.skipUnless(sys.platform == "linux", "nodes measure their memory on Linux only")
     async def test_metrics_of_memory(self) -> None:
         found = exposition.read((await self.get("/metrics")).body.decode())
         self.assertIn("raftnet_memory_used_bytes", found)
         for node in self.cluster.addresses:
-            used, limit, full = (found[f"raftnet_memory_{name}"].value(node=node)
-                                 for name in ("used_bytes", "limit_bytes", "full"))
+            used, limit, full = (
+                found[f"raftnet_memory_{name}"].value(node=node)
+                for name in ("used_bytes", "limit_bytes", "full")
+            )
             self.assertTrue(2**20 < used < limit, (used, limit))
             self.assertEqual(full, 0)
 

@@ -6,7 +6,7 @@ from tests.wire.layoutkinds import of_command, of_tuple
 from tests.wire.newerlayouts import RECEIPT, RECEIPT_VALUES
 
 _PAIR, _PAIR_VALUES = fill(DOCUMENT.layouts()["Pair"], {})
-_AFTER = (_PAIR, tuple(_PAIR_VALUES.values()))      # in the bytes, and decoded
+_AFTER = (_PAIR, tuple(_PAIR_VALUES.values()))  # in the bytes, and decoded
 _ROW, _ROW_VALUES = fill(DOCUMENT.layouts()["Listed schedule"], {"length": 0, "message": b""})
 del _ROW_VALUES["length"]
 _DEFINITION = "queue name rule zone group priority ttl_ms message"

@@ -7,7 +7,7 @@ from tests.wire.layoutkinds import of_command, of_tuple
 from tests.wire.newerlayouts import INSPECTED, MESSAGE
 
 _CURSOR, _CURSOR_VALUES = fill(DOCUMENT.layouts()["Cursor"], {"state": State.BEHIND})
-_POSITION = (_CURSOR, Position(**_CURSOR_VALUES))       # in the bytes, and decoded
+_POSITION = (_CURSOR, Position(**_CURSOR_VALUES))  # in the bytes, and decoded
 _WAITER, _WAITER_VALUES = fill(DOCUMENT.layouts()["Waiter"], {})
 _ROW_FIELDS = "known sent_ms state place size due_ms delivery taken_ms consumer group keep_ms"
 _ROW_GIVEN = {"known": (MESSAGE, INSPECTED), "state": State.LEASED}
@@ -16,9 +16,19 @@ _ROW, _ROW_VALUES = fill(DOCUMENT.layouts()["Found message"], _ROW_GIVEN)
 
 
 def _row_values(found):
-    return (tuple(found), found.sent_ms, found.position.state, found.position.place, found.size,
-            found.due_ms, found.delivery, found.taken_ms, found.consumer, found.group,
-            found.keep_ms)
+    return (
+        tuple(found),
+        found.sent_ms,
+        found.position.state,
+        found.position.place,
+        found.size,
+        found.due_ms,
+        found.delivery,
+        found.taken_ms,
+        found.consumer,
+        found.group,
+        found.keep_ms,
+    )
 
 
 def _encode_row(known, *values):
@@ -33,8 +43,9 @@ def _page_values(data):
 
 def _encode_page(now_ms, *values):
     *counts, following, rows = values
-    return listings.encode_page(now_ms, Counts(*counts), following,
-                                [_encode_row(*row) for row in rows])
+    return listings.encode_page(
+        now_ms, Counts(*counts), following, [_encode_row(*row) for row in rows]
+    )
 
 
 def _promote_with_values(command):

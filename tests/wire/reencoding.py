@@ -44,8 +44,9 @@ def commands_again(body: bytes, offset: int) -> list[bytes]:
         elif operation == Operation.TRANSACT:
             conditions, inner = transactions.decode_transact(command)
             pieces = [len(c).to_bytes(4, "big") + c for c in inner]
-            found.append(transactions.encode_transact(conditions,
-                                                      commands_again(b"".join(pieces), 0)))
+            found.append(
+                transactions.encode_transact(conditions, commands_again(b"".join(pieces), 0))
+            )
         elif operation in (Operation.CLOSE, Operation.TIME, Operation.SHARDS):
             found.append(len(command).to_bytes(4, "big") + command)
         else:
@@ -79,8 +80,9 @@ def entry_again(data: bytes) -> bytes:
     payload = entry.payload
     if entry.kind == EntryKind.BATCH:
         stamp = commands.batch_stamp(payload)
-        payload = commands.encode_batch(stamp, [request_again(body) for body in
-                                                commands.decode_batch(payload)])
+        payload = commands.encode_batch(
+            stamp, [request_again(body) for body in commands.decode_batch(payload)]
+        )
     elif entry.kind == EntryKind.MEMBERSHIP:
         payload = LAYOUTS["Membership",].again(payload)
     return encode_entry(entry.index, entry.term, entry.kind, payload).data
@@ -94,8 +96,17 @@ def identity_again(data: bytes) -> bytes:
 
 
 BODIES = {Kind.REQUEST: request_again, Kind.REPLY: LAYOUTS["REPLY", "ENQUEUED"].again}
-FILE_LAYOUTS = {"entry": "Entry", "identity": "Identity", "slot": "Meta slot", "log": "Log header",
-                "record": "Record"}
-FILES_AGAIN = {"entry": entry_again, "identity": identity_again,
-               "slot": LAYOUTS["Meta slot",].again, "log": LAYOUTS["Log header",].again,
-               "record": LAYOUTS["Record",].again}
+FILE_LAYOUTS = {
+    "entry": "Entry",
+    "identity": "Identity",
+    "slot": "Meta slot",
+    "log": "Log header",
+    "record": "Record",
+}
+FILES_AGAIN = {
+    "entry": entry_again,
+    "identity": identity_again,
+    "slot": LAYOUTS["Meta slot",].again,
+    "log": LAYOUTS["Log header",].again,
+    "record": LAYOUTS["Record",].again,
+}

@@ -17,11 +17,19 @@ def _filled(heading, **given):
 _SHARD, _SHARD_VALUES = _filled("Listed shard", addresses=["a:1", "b:2"])
 _RUN, _ = _filled("Run of slots", slots=1_024, owner=2, epoch=7)
 _LISTED = Shard(_SHARD_VALUES["cluster_id"], ("a:1", "b:2"), bool(_SHARD_VALUES["removed"]))
-_MAP_GIVEN = {"shard_count": 2, "shards": (2 * _SHARD, 2 * (_LISTED,)), "run_count": 1,
-              "runs": (_RUN, [(1_024, 2, 7)])}
+_MAP_GIVEN = {
+    "shard_count": 2,
+    "shards": (2 * _SHARD, 2 * (_LISTED,)),
+    "run_count": 1,
+    "runs": (_RUN, [(1_024, 2, 7)]),
+}
 _MAP, _MAP_VALUES = _filled("Shard map", **_MAP_GIVEN)
-_A_MAP = _MAP, ShardMap(_MAP_VALUES["store_id"], _MAP_VALUES["version"], 2 * (_LISTED,),
-                        b"\2" * 1_024, (7,) * 1_024)
+_A_MAP = (
+    _MAP,
+    ShardMap(
+        _MAP_VALUES["store_id"], _MAP_VALUES["version"], 2 * (_LISTED,), b"\2" * 1_024, (7,) * 1_024
+    ),
+)
 _MOVED, _ = _filled("Moved slot", slot=5, epoch=6)
 _LABEL_GIVEN = {"source": 1, "target": 2, "size": 3, "row_count": 1, "rows": (_MOVED, ((5, 6),))}
 _LABEL, _LABEL_VALUES = _filled("Label", **_LABEL_GIVEN)
@@ -30,8 +38,8 @@ _OBSTACLE, _OBSTACLE_VALUES = _filled("Obstacle", reason=3)
 _TOTALS, _TOTALS_VALUES = _filled("Totals")
 _A_TOTALS = _TOTALS, Totals(**_TOTALS_VALUES)
 _SLOT, _SLOT_VALUES = _filled("Slot size", totals=_A_TOTALS)
-_ONE_ROW = bytes(44) + b"\0\1"      # the result of a SIZES, up to its only slot
-_NO_SLOTS = bytes(10) + b"\0\1"     # the result of a PACK, up to its only obstacle
+_ONE_ROW = bytes(44) + b"\0\1"  # the result of a SIZES, up to its only slot
+_NO_SLOTS = bytes(10) + b"\0\1"  # the result of a PACK, up to its only obstacle
 
 
 def _map_values(data):
@@ -41,8 +49,9 @@ def _map_values(data):
 
 def _map_again(store_id, version, listed, runs):
     ((slots, owner, epoch),) = runs
-    return shards.encode_map(ShardMap(store_id, version, listed, bytes((owner,)) * slots,
-                                      (epoch,) * slots))
+    return shards.encode_map(
+        ShardMap(store_id, version, listed, bytes((owner,)) * slots, (epoch,) * slots)
+    )
 
 
 def _pack_values(command):
@@ -61,8 +70,13 @@ def _sizes_values(payload):
 
 
 def _sizes_again(parcel, memory, disk, left, rows):
-    return moves.encode_sizes_result(Sizes(Room(parcel, memory, disk), left, [
-        SlotLoad(*row[:2], Load(*row[2:5]), *row[5:]) for row in rows]))
+    return moves.encode_sizes_result(
+        Sizes(
+            Room(parcel, memory, disk),
+            left,
+            [SlotLoad(*row[:2], Load(*row[2:5]), *row[5:]) for row in rows],
+        )
+    )
 
 
 def _shard_values(machine):

@@ -11,9 +11,15 @@ from tests.wire.document import DOCUMENT, SIZES, size_of
 _LAYOUTS = DOCUMENT.layouts()
 _LENGTH_BYTES = {"string": 2, "name": 1, "text": 1}
 # Layouts that begin with the length of what follows: behind the length, or the checksum after it.
-_BOUNDED = {heading: size for heading, rows in _LAYOUTS.items() for words, size in (
-    ("number of bytes after this field", 4), ("number of bytes after the checksum", 8))
-    if rows[0]["meaning"].startswith(words)}
+_BOUNDED = {
+    heading: size
+    for heading, rows in _LAYOUTS.items()
+    for words, size in (
+        ("number of bytes after this field", 4),
+        ("number of bytes after the checksum", 8),
+    )
+    if rows[0]["meaning"].startswith(words)
+}
 
 
 def names(*headings: str) -> dict[int, str]:
@@ -27,8 +33,9 @@ STATUSES = names("Statuses")
 _FORMS = names("Forms of a REPLY")
 _ENTRIES = {"BATCH": "Batch", "MEMBERSHIP": "Membership"}
 _ENTRY_KINDS = names("Entry kinds")
-_FOLLOWED_BY = {int(row["number"]): row["followed by"]
-                for row in DOCUMENT.numbered("Kinds of conditions")}
+_FOLLOWED_BY = {
+    int(row["number"]): row["followed by"] for row in DOCUMENT.numbered("Kinds of conditions")
+}
 _ARGUMENTS = {int(row["number"]): row["arguments"] for row in DOCUMENT.numbered("Subjects")}
 
 
@@ -38,14 +45,19 @@ class Parts:
     `asked`: operations whose results are in there, in order; `commands` gets those of commands.
     """
 
-    def __init__(self, data: bytes, heading: str, asked: list[int] | None = None,
-                 commands: list[int] | None = None):
+    def __init__(
+        self,
+        data: bytes,
+        heading: str,
+        asked: list[int] | None = None,
+        commands: list[int] | None = None,
+    ):
         self.found: list[tuple[str, bytes]] = []
         self.commands: list[int] = [] if commands is None else commands
         self._asked = [] if asked is None else asked
         self._data = data
-        self._numbers: dict[str, int] = {}      # the last value of each field that is a number
-        self._lengths: list[int] = []           # of values and messages that come later
+        self._numbers: dict[str, int] = {}  # the last value of each field that is a number
+        self._lengths: list[int] = []  # of values and messages that come later
         self._layout(heading)
         assert not self._data, f"{heading}: {len(self._data)} bytes are left over"
 
@@ -88,7 +100,7 @@ class Parts:
                 self._field("string", name)
         elif counted:
             count = self._numbers[counted[1]]
-            while count and self._data:     # one example says more commands than it has
+            while count and self._data:  # one example says more commands than it has
                 self._field(counted[2], name)
                 count -= 1
         elif kind == "length bytes":
@@ -148,7 +160,7 @@ class Parts:
                 self._layout("Tags")
         elif name == "dead_letter" and self._data:
             self._field("text", name)
-        elif self._lengths:                     # messages, one after the other
+        elif self._lengths:  # messages, one after the other
             for length in self._lengths:
                 self._take(name, length)
         else:

@@ -18,7 +18,7 @@ from tools.processes import LocalCluster
 
 setUpModule = forks.instead_of_starts
 
-LEADER, FOLLOWER = "127.0.0.1:5001", "127.0.0.1:5002"      # as they are printed
+LEADER, FOLLOWER = "127.0.0.1:5001", "127.0.0.1:5002"  # as they are printed
 LIMIT_S = 120
 
 
@@ -60,10 +60,19 @@ class Conversation(unittest.TestCase):
         for printed, ours in self.here.items():
             command = command.replace(printed.partition(":")[2], ours.partition(":")[2])
         done = subprocess.run(
-            ["sh", "-c", command], cwd=self.folder, input=text, capture_output=True, text=True,
-            timeout=LIMIT_S, check=False,
-            env=os.environ | {"RAFTNET_SERVERS": ",".join(self.cluster.addresses),
-                              "PATH": self.folder + os.pathsep + os.environ["PATH"]})
+            ["sh", "-c", command],
+            cwd=self.folder,
+            input=text,
+            capture_output=True,
+            text=True,
+            timeout=LIMIT_S,
+            check=False,
+            env=os.environ
+            | {
+                "RAFTNET_SERVERS": ",".join(self.cluster.addresses),
+                "PATH": self.folder + os.pathsep + os.environ["PATH"],
+            },
+        )
         self.assertEqual((done.returncode, done.stderr), (0, ""), command)
         return done.stdout
 
@@ -74,8 +83,9 @@ class Conversation(unittest.TestCase):
             file.write(program)
         enqueue, enqueued, dequeue, refused, dequeued = blocks(text, "hex")
         (in_words,) = blocks(text, "")
-        to_leader, to_follower = (f"python3 ask.py {address.partition(':')[2]}"
-                                  for address in (LEADER, FOLLOWER))
+        to_leader, to_follower = (
+            f"python3 ask.py {address.partition(':')[2]}" for address in (LEADER, FOLLOWER)
+        )
         self.assertIn(f"`{to_leader}`", text)
         self.assertIn(f"`{to_follower}`", text)
 
@@ -83,7 +93,7 @@ class Conversation(unittest.TestCase):
         command, _, shown = in_words.removeprefix("$ ").partition("\n0 ")
         self.assertEqual(self.type_in(command), "0 " + shown)
         self.assertEqual(self.type_in(to_follower, dequeue), self.refusal(refused).hex() + "\n")
-        for _ in range(2):      # steps 3 and 4
+        for _ in range(2):  # steps 3 and 4
             self.assertEqual(self.type_in(to_leader, dequeue), data_of(dequeued).hex() + "\n")
         ((size, left),) = re.findall(r"`(raftnet size[^`]*)`\s+prints\s+(\d+)\.", text)
         self.assertEqual(self.type_in(f"python3 -m {size}"), f"{left}\n")
@@ -94,8 +104,11 @@ class Conversation(unittest.TestCase):
         code, leader, text = requests.decode_error(frame[16:])
         self.assertEqual(leader, LEADER)
         ours = self.here[LEADER]
-        return encode_frame(Kind.ERROR, int.from_bytes(frame[12:16], "big"),
-                            requests.encode_error(code, text.replace(LEADER, ours), ours))
+        return encode_frame(
+            Kind.ERROR,
+            int.from_bytes(frame[12:16], "big"),
+            requests.encode_error(code, text.replace(LEADER, ours), ours),
+        )
 
 
 if __name__ == "__main__":

@@ -5,8 +5,9 @@ import unittest
 
 from raftnet.wire.envelope import MARK, Attribute, Contents, unwrap, wrap
 
-FULL = Contents(b"body", {"b": Attribute("Binary.gz", b"\0\xff"), "a": Attribute("String", "é")},
-                "id", "trace")
+FULL = Contents(
+    b"body", {"b": Attribute("Binary.gz", b"\0\xff"), "a": Attribute("String", "é")}, "id", "trace"
+)
 
 
 def counted(*parts):
@@ -23,11 +24,24 @@ def envelope(attributes=b"", dedup_id=b"", trace_header=b""):
 
 class EnvelopeTest(unittest.TestCase):
     def test_the_layout_is_fixed(self):
-        self.assertEqual(wrap(FULL), (
-            b"\0SQS\xff\1\r\n" b"\0\0\0\2id" b"\0\0\0\5trace" b"\0\0\0\x2f"
-            b"\0\0\0\1a" b"\0\0\0\6String" b"\1" b"\0\0\0\2\xc3\xa9"
-            b"\0\0\0\1b" b"\0\0\0\x09Binary.gz" b"\2" b"\0\0\0\2\0\xff"
-            b"body"))
+        self.assertEqual(
+            wrap(FULL),
+            (
+                b"\0SQS\xff\1\r\n"
+                b"\0\0\0\2id"
+                b"\0\0\0\5trace"
+                b"\0\0\0\x2f"
+                b"\0\0\0\1a"
+                b"\0\0\0\6String"
+                b"\1"
+                b"\0\0\0\2\xc3\xa9"
+                b"\0\0\0\1b"
+                b"\0\0\0\x09Binary.gz"
+                b"\2"
+                b"\0\0\0\2\0\xff"
+                b"body"
+            ),
+        )
 
     def test_a_body_alone_has_no_envelope(self):
         for body in (b"", b"text", b"\0", MARK[:-1]):
@@ -36,9 +50,14 @@ class EnvelopeTest(unittest.TestCase):
 
     def test_each_part_comes_back(self):
         ten = {f"n{number}": Attribute("Number", "1") for number in range(10)}
-        for contents in (FULL, Contents(b"x", ten), Contents(b"x", dedup_id="id"),
-                         Contents(b"x", trace_header="é"), Contents(b"", dedup_id="id"),
-                         FULL._replace(body=wrap(FULL))):
+        for contents in (
+            FULL,
+            Contents(b"x", ten),
+            Contents(b"x", dedup_id="id"),
+            Contents(b"x", trace_header="é"),
+            Contents(b"", dedup_id="id"),
+            FULL._replace(body=wrap(FULL)),
+        ):
             with self.subTest(contents):
                 self.assertEqual(unwrap(wrap(contents)), contents)
 

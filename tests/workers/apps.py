@@ -14,7 +14,7 @@ from raftnet.client.core.endpoint import endpoint_of
 from raftnet.client.workers.application import Application
 from raftnet.client.workers.attempts import Policy
 
-MEETING = 40        # more than asyncio's default executor has threads
+MEETING = 40  # more than asyncio's default executor has threads
 _meeting = threading.Barrier(MEETING)
 
 

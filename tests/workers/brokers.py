@@ -25,9 +25,12 @@ class BrokerCase(PoolCase):
 
     def requests(self):
         """Return the names of the operations in each request that the nodes have received."""
-        return [" ".join(Operation(command[0]).name
-                         for command in split_commands(body, REQUEST_HEAD_BYTES))
-                for body in list(self.cluster.bodies)]
+        return [
+            " ".join(
+                Operation(command[0]).name for command in split_commands(body, REQUEST_HEAD_BYTES)
+            )
+            for body in list(self.cluster.bodies)
+        ]
 
     def fill(self, capacity, queues=("jobs",), burst=False):
         """Let a new core lease `capacity` messages."""
@@ -55,7 +58,7 @@ class BrokerCase(PoolCase):
 
     def finish_with(self, results):
         """Finish the first ready jobs together, and return their outcomes."""
-        jobs = list(self.core.jobs.by_state[READY])[:len(results)]
+        jobs = list(self.core.jobs.by_state[READY])[: len(results)]
         for job, result in zip(jobs, results, strict=True):
             job.ending, job.result, job.duration_s = ACK, result, 1.0
             self.core._batching.add(job, 0.0)
@@ -67,8 +70,12 @@ class BrokerCase(PoolCase):
 
     def extended(self):
         """Return the messages whose leases the core extends next."""
-        return [job.message for action in self.core.act(60.0) if isinstance(action, Extend)
-                for job in action.jobs]
+        return [
+            job.message
+            for action in self.core.act(60.0)
+            if isinstance(action, Extend)
+            for job in action.jobs
+        ]
 
     def ready(self):
         return "".join(message.text for message in self.messages())

@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 from raftnet.client import Reject, Retry
 
-VARIABLE = "RAFTNET_CHAOS_FOLDER"       # also marks every process that descends from a pool
+VARIABLE = "RAFTNET_CHAOS_FOLDER"  # also marks every process that descends from a pool
 RETRY_S = 0.02
 EXIT_STATUS = 3
 _HANG_S = 900
@@ -26,8 +26,8 @@ class Plan(NamedTuple):
 
     number: int
     action: str
-    only_first: bool        # later attempts succeed
-    helper: str             # how it starts a process that it never waits for; "" for none
+    only_first: bool  # later attempts succeed
+    helper: str  # how it starts a process that it never waits for; "" for none
 
     def action_of(self, attempt):
         return "succeed" if self.only_first and attempt > 1 else self.action
@@ -37,10 +37,13 @@ def is_running(pid, folder):
     """Return whether a process has the marker and can still run. On a busy machine, a process can
     exist for a while after SIGKILL."""
     try:
-        status = dict(line.split(":", 1)
-                      for line in Path(f"/proc/{pid}/status").read_text().splitlines())
-        return (not int(status["ShdPnd"], 16) & 1 << signal.SIGKILL - 1
-                and f"{VARIABLE}={folder}\0".encode() in Path(f"/proc/{pid}/environ").read_bytes())
+        status = dict(
+            line.split(":", 1) for line in Path(f"/proc/{pid}/status").read_text().splitlines()
+        )
+        return (
+            not int(status["ShdPnd"], 16) & 1 << signal.SIGKILL - 1
+            and f"{VARIABLE}={folder}\0".encode() in Path(f"/proc/{pid}/environ").read_bytes()
+        )
     except OSError:
         return False
 
@@ -73,8 +76,14 @@ def _start(message):
     plan, folder = Plan(**message.json()), os.environ[VARIABLE]
     helpers = Path(folder, f"helpers-{plan.number}")
     earlier = helpers.read_text().split() if plan.helper and helpers.exists() else []
-    _record("start", plan, queue=message.queue, attempt=message.deliveries, helpers=len(earlier),
-            survivors=[pid for pid in earlier if is_running(pid, folder)])
+    _record(
+        "start",
+        plan,
+        queue=message.queue,
+        attempt=message.deliveries,
+        helpers=len(earlier),
+        survivors=[pid for pid in earlier if is_running(pid, folder)],
+    )
     if plan.helper:
         _start_helper(plan.helper, helpers)
     return plan, plan.action_of(message.deliveries)
@@ -106,8 +115,12 @@ def _end(plan, action):
 
 
 def _record(event, plan, **fields):
-    _append(Path(os.environ[VARIABLE], "records"), json.dumps(
-        {"event": event, "job": plan.number, "process": _PROCESS, "time": time.time(), **fields}))
+    _append(
+        Path(os.environ[VARIABLE], "records"),
+        json.dumps(
+            {"event": event, "job": plan.number, "process": _PROCESS, "time": time.time(), **fields}
+        ),
+    )
 
 
 def _append(path, line):
@@ -115,4 +128,4 @@ def _append(path, line):
         file.write(f"{line}\n".encode())
 
 
-_PROCESS = os.getpid(), time.time()     # a pid alone may be reused
+_PROCESS = os.getpid(), time.time()  # a pid alone may be reused

@@ -172,9 +172,11 @@ def start_helper():
 
 def helpers(message, then):
     """Start helpers in several ways, report their pids, and continue with another job."""
-    started = [start_helper().pid,
-               int(subprocess.check_output(f"sleep {FOREVER_S} >&- & echo $!", shell=True))]
-    if then != "hold_the_gil":      # only a pool that is still alive finds other groups
+    started = [
+        start_helper().pid,
+        int(subprocess.check_output(f"sleep {FOREVER_S} >&- & echo $!", shell=True)),
+    ]
+    if then != "hold_the_gil":  # only a pool that is still alive finds other groups
         started.append(subprocess.Popen(["sleep", str(FOREVER_S)], process_group=0).pid)
     if then != "nothing":
         started.append(os.fork() or sleep_in_helper())
@@ -201,7 +203,7 @@ def children(message):
     if not (forked := os.fork()):
         sys.exit(7)
     ends["exited"] = os.waitstatus_to_exitcode(os.waitpid(forked, 0)[1])
-    os.kill(os.getpid(), signal.SIGTERM)        # as systemd sends it to every process
+    os.kill(os.getpid(), signal.SIGTERM)  # as systemd sends it to every process
     report(message, ends)
 
 
@@ -210,15 +212,18 @@ def children(message):
 
 async def count_ticks(message):
     """Keep a task on the loop, which is told by the cluster when to tick."""
+
     async def tick():
         await asyncio.to_thread(message.client.queue("go").dequeue, FOREVER_S)
         report(message, "tick")
+
     shared["task"] = asyncio.create_task(tick())
 
 
 async def loop_id(message):
-    report(message, shared.setdefault("loop", asyncio.get_running_loop())
-           is asyncio.get_running_loop())
+    report(
+        message, shared.setdefault("loop", asyncio.get_running_loop()) is asyncio.get_running_loop()
+    )
 
 
 async def meet(message, count):
@@ -245,6 +250,7 @@ async def bad_retry(message):
 async def exit_in_task(message):
     async def leave():
         sys.exit(5)
+
     await asyncio.create_task(leave())
 
 

@@ -1,6 +1,6 @@
 """Cancels on real nodes: races with the end of a job, a prefixed token, shards and full memory.
 
-    python3 -m unittest tests.workers.long_cancelling
+python3 -m unittest tests.workers.long_cancelling
 """
 
 import random
@@ -33,8 +33,13 @@ class RealNodes(StopCase):
         self.use(self.enterContext(clusters_of(1))[0].endpoint)
         self.queue.configure(delivery_limit=1)
         chance = random.Random(1)
-        pairs = [(self.queue.submit(json=[True, chance.uniform(0, longest_s)]),
-                  self.queue.submit(json=[False, 0.02])) for _ in range(count)]
+        pairs = [
+            (
+                self.queue.submit(json=[True, chance.uniform(0, longest_s)]),
+                self.queue.submit(json=[False, 0.02]),
+            )
+            for _ in range(count)
+        ]
         self.start(function, burst=True, **sizes).ended.result(10 * LIMIT_S)
         self.assertEqual({other.outcome(0) for _, other in pairs}, {("done", b"")})
         outcomes = Counter(victim.outcome(0) for victim, _ in pairs)
@@ -63,8 +68,11 @@ class RealNodes(StopCase):
         self.assertEqual(list(self.queue.inspect(state="all")[1]), [])
 
     def test_full_memory(self):
-        self.use(self.enterContext(
-            clusters_of(1, arguments=[*STEADY_LEADER, "--memory", "64M"]))[0].endpoint)
+        self.use(
+            self.enterContext(clusters_of(1, arguments=[*STEADY_LEADER, "--memory", "64M"]))[
+                0
+            ].endpoint
+        )
         self.start()
         job = self.running("sleeping")
         with self.assertRaises(RefusedError) as caught:

@@ -22,16 +22,31 @@ class FleetTest(unittest.TestCase):
         self.client = self.enterContext(Client(self.cluster.addresses))
 
     def start_pool(self, *queues):
-        pool = self.enterContext(subprocess.Popen(
-            [sys.executable, "mqclient.py", "work", "tests.workers.jobs:run", "--processes=1",
-             "--quiet", "-s", ",".join(self.cluster.addresses), *(f"-q{name}" for name in queues)],
-            cwd=ROOT))
+        pool = self.enterContext(
+            subprocess.Popen(
+                [
+                    sys.executable,
+                    "mqclient.py",
+                    "work",
+                    "tests.workers.jobs:run",
+                    "--processes=1",
+                    "--quiet",
+                    "-s",
+                    ",".join(self.cluster.addresses),
+                    *(f"-q{name}" for name in queues),
+                ],
+                cwd=ROOT,
+            )
+        )
         self.addCleanup(pool.kill)
         return pool
 
     def until_waiting(self, queue, count):
-        wait_until(lambda: self.client.queue(queue).describe().waiting == count, LIMIT_S,
-                   f"{count} consumers wait at {queue}")
+        wait_until(
+            lambda: self.client.queue(queue).describe().waiting == count,
+            LIMIT_S,
+            f"{count} consumers wait at {queue}",
+        )
 
     def time_of_a_job(self, busy_pools):
         """Start an idle pool behind the waiting leases of the other pools, and then fill those."""
@@ -62,5 +77,8 @@ class FleetTest(unittest.TestCase):
             self.client.queue("bulk").purge(leased=True)
             ratios.append(beside_s / alone_s)
             print(f"alone: {1000 * alone_s:.1f} ms; beside full pools: {1000 * beside_s:.1f} ms")
-        timelimits.at_most(f"time of a job beside {POOLS} full pools, relative to none",
-                           statistics.median(ratios), 2)
+        timelimits.at_most(
+            f"time of a job beside {POOLS} full pools, relative to none",
+            statistics.median(ratios),
+            2,
+        )

@@ -17,7 +17,7 @@ from raftnet.client import AsyncClient, Client
 from tools.processes import LocalCluster
 
 JOBS, PREFETCH, THREADS = 10_000, 64, 16
-IDLE_S = 60                     # ends a run in which jobs are missing
+IDLE_S = 60  # ends a run in which jobs are missing
 
 
 class JobError(Exception):
@@ -51,8 +51,10 @@ class HandingOverTest(unittest.TestCase):
 
     def check(self):
         done = self.client.queue("done").dequeue_pieces()
-        self.assertEqual(collections.Counter(message.text for piece in done for message in piece),
-                         collections.Counter(map(str, range(JOBS))))
+        self.assertEqual(
+            collections.Counter(message.text for piece in done for message in piece),
+            collections.Counter(map(str, range(JOBS))),
+        )
         self.assertEqual((len(self.failed), len(self.killed)), (JOBS // 10, 1))
         self.assertEqual(self.client.queues(), [("jobs", 0)], "no dead letters")
         self.assertEqual(self.client.queue("jobs").describe().held_bytes, 0)
@@ -71,15 +73,17 @@ class HandingOverTest(unittest.TestCase):
 
     def test_asyncio_tasks(self):
         async def handle(message, loop):
-            await asyncio.sleep(0.001)          # the loop takes its next turn meanwhile
+            await asyncio.sleep(0.001)  # the loop takes its next turn meanwhile
             with contextlib.suppress(JobError):
                 async with message:
                     await message.client.execute(*self.work(message))
                 self.note_completed(message, loop)
 
         async def run():
-            async with AsyncClient(self.cluster.addresses, timeout_s=60) as client, \
-                    asyncio.TaskGroup() as tasks:
+            async with (
+                AsyncClient(self.cluster.addresses, timeout_s=60) as client,
+                asyncio.TaskGroup() as tasks,
+            ):
                 loop = client.queue("jobs").consume(60, PREFETCH, IDLE_S, auto_ack=False)
                 async for message in loop:
                     tasks.create_task(handle(message, loop))

@@ -43,14 +43,22 @@ if __name__ == "__main__":
 
 class SharedStateTest(unittest.TestCase):
     def test_both_outlive_the_worker_processes(self):
-        with (LocalCluster(1) as cluster, Client(cluster.start().addresses) as client,
-              tempfile.TemporaryDirectory(prefix="raftnet-") as folder):
+        with (
+            LocalCluster(1) as cluster,
+            Client(cluster.start().addresses) as client,
+            tempfile.TemporaryDirectory(prefix="raftnet-") as folder,
+        ):
             client.queue("jobs").enqueue_batch(["a", "b", "c"])
             Path(folder, "program.py").write_text(PROGRAM, "utf-8")
             ended = subprocess.run(
-                [sys.executable, "program.py"], cwd=folder, capture_output=True, text=True,
-                timeout=120, check=False,
-                env=os.environ | {"PYTHONPATH": ROOT, "RAFTNET_SERVERS": cluster.addresses[0]})
+                [sys.executable, "program.py"],
+                cwd=folder,
+                capture_output=True,
+                text=True,
+                timeout=120,
+                check=False,
+                env=os.environ | {"PYTHONPATH": ROOT, "RAFTNET_SERVERS": cluster.addresses[0]},
+            )
         self.assertEqual((ended.returncode, ended.stderr), (0, ""))
 
 

@@ -32,9 +32,9 @@ class Users:
     def __init__(self, client: Client, number: int, count: int, path: str):
         self._client = client
         self._number = number
-        self._count = count             # messages of each producer
+        self._count = count  # messages of each producer
         self._path = path
-        self._taken: list[str] = []     # a file that threads share loses lines before Python 3.13
+        self._taken: list[str] = []  # a file that threads share loses lines before Python 3.13
         self._done = threading.Event()
 
     def run(self) -> None:
@@ -42,8 +42,10 @@ class Users:
         produce = [self._one_by_one, self._batches, self._stream, self._transactions]
         consume = [self._dequeue, self._lease, self._move]
         with ThreadPoolExecutor(32) as threads:
-            producers = [threads.submit(work, f"{self._number}.{place}")
-                         for place, work in enumerate(produce * 3)]
+            producers = [
+                threads.submit(work, f"{self._number}.{place}")
+                for place, work in enumerate(produce * 3)
+            ]
             others = [threads.submit(work) for work in consume * 6 + [self._watch] * 2]
             for future in producers:
                 future.result(LIMIT_S)
@@ -73,8 +75,12 @@ class Users:
 
     def _transactions(self, name: str) -> None:
         for text in self._texts(name):
-            self._client.execute([{"enqueue": "in", "messages": [text]},
-                                  {"put": f"key {self._number} {text}", "value": text}])
+            self._client.execute(
+                [
+                    {"enqueue": "in", "messages": [text]},
+                    {"put": f"key {self._number} {text}", "value": text},
+                ]
+            )
 
     # --- consumers: until the producers are done and nothing comes any more
 
@@ -98,9 +104,12 @@ class Users:
         while messages or not self._done.is_set():
             messages = self._client.queue("in").lease(LIMIT_S, 3, WAIT_S)
             if messages:
-                self._client.execute([
-                    {"ack": [message.receipt for message in messages]},
-                    {"enqueue": "out", "messages": [message.text for message in messages]}])
+                self._client.execute(
+                    [
+                        {"ack": [message.receipt for message in messages]},
+                        {"enqueue": "out", "messages": [message.text for message in messages]},
+                    ]
+                )
 
     def _watch(self) -> None:
         seen, version = set(), 0
@@ -120,32 +129,42 @@ def run(children: int, count: int, kills: int) -> str:
     with LocalCluster(3) as cluster, tempfile.TemporaryDirectory() as folder:
         cluster.start()
         with Client(cluster.addresses, timeout_s=60) as client:
-            client.kv_put("first", "x")         # the parent's session, which no child may continue
-            users = [Users(client, number, count, f"{folder}/{number}")
-                     for number in range(children + 1)]
+            client.kv_put("first", "x")  # the parent's session, which no child may continue
+            users = [
+                Users(client, number, count, f"{folder}/{number}") for number in range(children + 1)
+            ]
             killer = threading.Thread(target=_kill, args=[cluster, kills])
             with ThreadPoolExecutor(1) as threads:
                 own = threads.submit(users[0].run)
-                pids = [_fork(each.run) for each in users[1:]]      # its threads run already
+                pids = [_fork(each.run) for each in users[1:]]  # its threads run already
                 killer.start()
                 statuses = [os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]) for pid in pids]
                 own.result(LIMIT_S)
             killer.join()
             assert not any(statuses), f"children ended with {statuses}"
-            left = [message.text for name in ("in", "out")
-                    for message in iter(client.queue(name).dequeue, None)]
+            left = [
+                message.text
+                for name in ("in", "out")
+                for message in iter(client.queue(name).dequeue, None)
+            ]
         taken = collections.Counter(left)
         for number in range(children + 1):
             with open(f"{folder}/{number}", encoding="utf-8") as file:
                 taken.update(file.read().split())
-    wanted = {f"{number}.{place}.{each}" for number in range(children + 1) for place in range(12)
-              for each in range(count)}
+    wanted = {
+        f"{number}.{place}.{each}"
+        for number in range(children + 1)
+        for place in range(12)
+        for each in range(count)
+    }
     doubled = [text for text, times in taken.items() if times > 1]
     lost = sorted(wanted - set(taken))
     assert set(taken) == wanted, f"{len(lost)} messages reached nobody, as {lost[:3]}"
     assert not doubled, f"{len(doubled)} were delivered twice, as {doubled[0]}"
-    return (f"{len(wanted)} messages, {32 * (children + 1)} threads in {children + 1} processes, "
-            f"{kills} leaders killed: each message once")
+    return (
+        f"{len(wanted)} messages, {32 * (children + 1)} threads in {children + 1} processes, "
+        f"{kills} leaders killed: each message once"
+    )
 
 
 def _kill(cluster: LocalCluster, kills: int) -> None:
@@ -158,7 +177,7 @@ def _kill(cluster: LocalCluster, kills: int) -> None:
 
 def _fork(work) -> int:
     with warnings.catch_warnings():
-        warnings.simplefilter("ignore", DeprecationWarning)     # of a fork beside threads
+        warnings.simplefilter("ignore", DeprecationWarning)  # of a fork beside threads
         pid = os.fork()
     if pid:
         return pid
@@ -175,15 +194,18 @@ def _fork(work) -> int:
 
 def main() -> None:
     """The long form."""
-    parser = argparse.ArgumentParser(prog="python3 -m tests.workers.long_sharing",
-                                     description=__doc__.split("\n")[0])
+    parser = argparse.ArgumentParser(
+        prog="python3 -m tests.workers.long_sharing", description=__doc__.split("\n")[0]
+    )
     parser.add_argument("--children", type=int, default=3)
     parser.add_argument("--count", type=int, default=200, help="messages of each producer")
     parser.add_argument("--kills", type=int, default=5)
     arguments = parser.parse_args()
     began = time.monotonic()
-    print(run(arguments.children, arguments.count, arguments.kills),
-          f"({time.monotonic() - began:.1f} s)")
+    print(
+        run(arguments.children, arguments.count, arguments.kills),
+        f"({time.monotonic() - began:.1f} s)",
+    )
 
 
 if __name__ == "__main__":

@@ -1,6 +1,6 @@
 """The tracebacks of 100,000 jobs that fail in one place, on a real node.
 
-    .ci/measure workers
+.ci/measure workers
 """
 
 import subprocess
@@ -24,18 +24,32 @@ class OnePlaceTest(unittest.TestCase):
         client.kv_get("any")
         index = client.read_index
         began = time.monotonic()
-        pool = launch.start(self, cluster.addresses, "work", "tests.workers.jobs:fail_with_body",
-                            "-q", "jobs", "--burst", "--prefetch", "100", stderr=subprocess.DEVNULL)
+        pool = launch.start(
+            self,
+            cluster.addresses,
+            "work",
+            "tests.workers.jobs:fail_with_body",
+            "-q",
+            "jobs",
+            "--burst",
+            "--prefetch",
+            "100",
+            stderr=subprocess.DEVNULL,
+        )
         self.assertEqual(pool.wait(WAIT_S), 0)
         took_s = time.monotonic() - began
         self.assertEqual(client.queue("jobs.dead").size().messages, JOBS)
-        ((key, version, value),) = (item for item in client.kv_list()
-                                    if b"/raftnet.pools/" not in item[0])
+        ((key, version, value),) = (
+            item for item in client.kv_list() if b"/raftnet.pools/" not in item[0]
+        )
         with client.watch(prefix=key, from_index=index) as events:
             writes, last = next(each for each in enumerate(events, 1) if each[1].version == version)
-        self.assertFalse(last.listed)       # so the watch has seen every write
+        self.assertFalse(last.listed)  # so the watch has seen every write
         self.assertRegex(key, b"^jobs/tracebacks/")
         self.assertRegex(value, rb"ValueError: order \d+\n$")
         self.assertLessEqual(writes, 1 + took_s // 60)
-        timelimits.at_most(f"writes of the one traceback of {JOBS:,} failed jobs in {took_s:.0f} s",
-                           writes, 1 + took_s // 60)
+        timelimits.at_most(
+            f"writes of the one traceback of {JOBS:,} failed jobs in {took_s:.0f} s",
+            writes,
+            1 + took_s // 60,
+        )

@@ -46,8 +46,9 @@ class PoolCase(CommandLineCase):
         """Return a running pool of one process; `pool.ended` is the future of its `run`."""
         if isinstance(function, str) and ":" not in function:
             function = f"tests.workers.jobs:{function}"
-        pool = WorkerPool([self.client.queue(name) for name in queues], function,
-                          **{"processes": 1} | options)
+        pool = WorkerPool(
+            [self.client.queue(name) for name in queues], function, **{"processes": 1} | options
+        )
         pool.ended = Future()
         self.pools.append(pool)
 
@@ -78,8 +79,10 @@ class PoolCase(CommandLineCase):
 
     def reasons(self, queue="jobs.dead"):
         """Return the reasons in each ready message's history, by its text."""
-        return {message.message.decode(): [event.text.decode() for event in message.history]
-                for message in self.client.queue(queue).inspect(1000)[1]}
+        return {
+            message.message.decode(): [event.text.decode() for event in message.history]
+            for message in self.client.queue(queue).inspect(1000)[1]
+        }
 
     def logged(self):
         """Return the fields of the log's job lines."""
@@ -87,6 +90,7 @@ class PoolCase(CommandLineCase):
 
     def until(self, condition, what):
         """Wait for a condition. If a pool fails meanwhile, raise its exception."""
+
         def check():
             for pool in self.pools:
                 if pool.ended.done():
@@ -108,8 +112,12 @@ class ProgramCase(PoolCase):
 
     def program(self, *words):
         process = subprocess.Popen(
-            [sys.executable, *words], cwd=self.folder, text=True, stdout=subprocess.PIPE,
-            stderr=subprocess.PIPE, env=os.environ | {"PYTHONPATH": str(ROOT),
-                                                      "RAFTNET_SERVERS": self.leader.address})
+            [sys.executable, *words],
+            cwd=self.folder,
+            text=True,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+            env=os.environ | {"PYTHONPATH": str(ROOT), "RAFTNET_SERVERS": self.leader.address},
+        )
         self.addCleanup(self.reap, process)
         return process

@@ -44,7 +44,7 @@ def run(message):
 
 async def arun(message):
     try:
-        tell(message.client, subprocess.Popen(SLEEPER).pid)   # noqa: ASYNC220
+        tell(message.client, subprocess.Popen(SLEEPER).pid)  # noqa: ASYNC220
         await asyncio.sleep(600)
     except asyncio.CancelledError:
         tell(message.client, "Cancelled")
@@ -52,7 +52,7 @@ async def arun(message):
 
 
 def pid(_, __):
-    signal.raise_signal(SIGNAL)     # as if it came late, for an earlier job
+    signal.raise_signal(SIGNAL)  # as if it came late, for an earlier job
     return os.getpid()
 
 
@@ -120,7 +120,7 @@ def meeting(_, __):
 
 
 def debugging(_, __):
-    breakpoint()        # noqa: T100
+    breakpoint()  # noqa: T100
 
 
 def wrapping(_, __):

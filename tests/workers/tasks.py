@@ -20,7 +20,7 @@ def work(message: LeasedMessage) -> None:
         sys.exit(more)
     if word == "die":
         os.kill(os.getpid(), signal.SIGKILL)
-    if word == "hold":          # the interpreter's lock, until somebody opens that pipe
+    if word == "hold":  # the interpreter's lock, until somebody opens that pipe
         ctypes.PyDLL(None).open(more.encode(), os.O_RDONLY)
     if word == "move":
         message.client.execute([{"ack": message}, {"enqueue": "moved", "messages": [more]}])

@@ -96,23 +96,38 @@ class Starting(AppCase):
         self.until(self.client.queue("deployed").dequeue, "it is deployed")
 
     def test_a_task_or_a_wrong_name_instead_of_the_app(self):
-        for function, text in ((apps.report, "^report is a single task.*pass the task's app"),
-                               ("tests.workers.apps:report", "apps:report is a single task"),
-                               ("tests.workers.apps:ap", "no function ap; .*available apps: app$")):
+        for function, text in (
+            (apps.report, "^report is a single task.*pass the task's app"),
+            ("tests.workers.apps:report", "apps:report is a single task"),
+            ("tests.workers.apps:ap", "no function ap; .*available apps: app$"),
+        ):
             with self.subTest(function), self.assertRaisesRegex(MalformedError, text):
                 self.client.work(function)
 
 
 class Tasks(AppCase):
     def test_the_log_names_the_task(self):
-        self.burst(call("log"), call("crash"), call("wait"), call("log", name="a\nb" + "c" * 999),
-                   function=APP)
+        self.burst(
+            call("log"),
+            call("crash"),
+            call("wait"),
+            call("log", name="a\nb" + "c" * 999),
+            function=APP,
+        )
         long_name = "a\\nb" + "c" * 96
-        self.assertEqual(self.outcomes(), {"log": "done", "wait": "waiting", long_name: "done",
-                                           "crash": "the worker process exited with status 3"})
+        self.assertEqual(
+            self.outcomes(),
+            {
+                "log": "done",
+                "wait": "waiting",
+                long_name: "done",
+                "crash": "the worker process exited with status 3",
+            },
+        )
         own = next(record for record in self.records if hasattr(record, "in_job"))
-        self.assertEqual((own.getMessage(), own.in_job["task"]),
-                         ("jobs: log, message 1: from the task", "log"))
+        self.assertEqual(
+            (own.getMessage(), own.in_job["task"]), ("jobs: log, message 1: from the task", "log")
+        )
         (waiting,) = (record for record in self.records if "wait" in record.getMessage())
         self.assertRegex(waiting.getMessage(), r"^jobs: wait, message 3, attempt 1, .*: waiting$")
         self.assertEqual(waiting.levelno, logging.INFO)
@@ -120,29 +135,45 @@ class Tasks(AppCase):
     def test_a_traceback_begins_in_the_task(self):
         for concurrency in (1, 2):
             self.records.clear()
-            self.client.queue("here/shop").enqueue_batch([
-                '{"task": "fail"}', '{"task": "fail_async"}', '{"task": "nap", "args": [3600]}'])
-            self.burst(function="tests.workers.shop:app", queues=["here/shop"],
-                       concurrency=concurrency)
-            found = {record.job["task"]: (record.job["outcome"],
-                                          re.findall(r'File ".*, in (\S+)', record.traceback))
-                     for record in self.records if hasattr(record, "job")}
-            self.assertEqual(found, {"fail": ("dead-lettered", ["fail"]), "nap": ("waiting", []),
-                                     "fail_async": ("dead-lettered", ["fail_async"])})
+            self.client.queue("here/shop").enqueue_batch(
+                ['{"task": "fail"}', '{"task": "fail_async"}', '{"task": "nap", "args": [3600]}']
+            )
+            self.burst(
+                function="tests.workers.shop:app", queues=["here/shop"], concurrency=concurrency
+            )
+            found = {
+                record.job["task"]: (
+                    record.job["outcome"],
+                    re.findall(r'File ".*, in (\S+)', record.traceback),
+                )
+                for record in self.records
+                if hasattr(record, "job")
+            }
+            self.assertEqual(
+                found,
+                {
+                    "fail": ("dead-lettered", ["fail"]),
+                    "nap": ("waiting", []),
+                    "fail_async": ("dead-lettered", ["fail_async"]),
+                },
+            )
 
     def test_a_reason_names_only_the_users_code(self):
         self.client.queue("here/shop").enqueue_batch(['{"task": "misuse"}', '{"task": "gone"}'])
         self.burst(function="tests.workers.shop:app", queues=["here/shop"])
         self.assertRegex(self.outcomes()["misuse"], r"\(tests/workers/shop.py:\d+\)$")
-        self.assertEqual([record.traceback for record in self.records if "gone" in record.msg],
-                         ["LookupError: this worker has no task 'gone'"])
+        self.assertEqual(
+            [record.traceback for record in self.records if "gone" in record.msg],
+            ["LookupError: this worker has no task 'gone'"],
+        )
 
     def test_a_pool_of_a_release_gets_no_name_because_it_cannot_read_one(self):
         self.enterContext(mock.patch.object(forwarding, "levels", lambda: None))
         self.enterContext(mock.patch.object(channel, "VERSION", 0))
         self.burst(call("report"), function=APP)
-        self.assertEqual([(job["outcome"], job.get("task")) for job in self.logged()],
-                         [("done", None)])
+        self.assertEqual(
+            [(job["outcome"], job.get("task")) for job in self.logged()], [("done", None)]
+        )
 
     def test_each_concurrent_job_has_a_thread(self):
         self.burst(*[call("meet")] * apps.MEETING, function=APP, concurrency=apps.MEETING)
@@ -156,20 +187,31 @@ class Tasks(AppCase):
         self.enterContext(mock.patch.object(stopping, "CANCEL_S", 600))
         for concurrency in (1, 3):
             self.records.clear()
-            self.burst(call("outlast", 600), call("await_outlast", 600), call("await_forever"),
-                       function=APP, time_limit_s=0.05, concurrency=concurrency)
-            self.assertEqual(self.outcomes(), {"outlast": "done", "await_outlast": "done",
-                                               "await_forever": "time limit"})
+            self.burst(
+                call("outlast", 600),
+                call("await_outlast", 600),
+                call("await_forever"),
+                function=APP,
+                time_limit_s=0.05,
+                concurrency=concurrency,
+            )
+            self.assertEqual(
+                self.outcomes(),
+                {"outlast": "done", "await_outlast": "done", "await_forever": "time limit"},
+            )
 
     def test_an_overdue_thread_ends_its_process_but_only_it_uses_an_attempt(self):
         self.enterContext(mock.patch.multiple(stopping, CANCEL_S=0.05, _PROBE_S=600))
-        self.queue.enqueue_batch([call("hang", None, "free"), call("hang", 600, "long"),
-                                  call("hang", 0.05)])
+        self.queue.enqueue_batch(
+            [call("hang", None, "free"), call("hang", 600, "long"), call("hang", 0.05)]
+        )
         self.start_pool(APP, concurrency=3)
         self.until(lambda: len(self.logged()) == 3, "all jobs have ended")
         self.assertEqual(self.reasons(), {call("hang", 0.05): ["time limit"]})
-        self.assertEqual({job["task"]: job["outcome"] for job in self.logged()},
-                         {"free": "retry", "long": "retry", "hang": "dead-lettered"})
+        self.assertEqual(
+            {job["task"]: job["outcome"] for job in self.logged()},
+            {"free": "retry", "long": "retry", "hang": "dead-lettered"},
+        )
 
 
 if __name__ == "__main__":

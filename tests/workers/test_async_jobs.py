@@ -25,12 +25,20 @@ class OneLoop(PoolCase):
         self.assertEqual(self.seen(), [True, True])
 
     def test_unusual_exceptions_fail_only_their_job(self):
-        self.burst("async_pid", "exit_in_task", "raise_frozen", "bad_retry", "async_pid",
-                   function="run_async")
+        self.burst(
+            "async_pid",
+            "exit_in_task",
+            "raise_frozen",
+            "bad_retry",
+            "async_pid",
+            function="run_async",
+        )
         first, last = self.seen()
         self.assertEqual(first, last)
-        self.assertEqual([reason.partition(" (")[0] for (reason,) in self.reasons().values()],
-                         ["SystemExit: 5", "FrozenError", "retry requested"])
+        self.assertEqual(
+            [reason.partition(" (")[0] for (reason,) in self.reasons().values()],
+            ["SystemExit: 5", "FrozenError", "retry requested"],
+        )
 
     def test_jobs_use_the_loop_that_was_created_before_them(self):
         self.burst("loop_id", function="run_async", setup="tests.workers.jobs:create_loop")
@@ -44,6 +52,7 @@ class OneLoop(PoolCase):
 class TimeLimit(PoolCase):
     def expire(self, pool):
         """End the time limit and the grace time of the pool's oldest job now."""
+
         def expire():
             (worker,) = driver.core.workers
             driver.core.stopping.stop(worker, next(iter(worker.jobs.values())), Cause.TIME_LIMIT, 0)

@@ -57,11 +57,13 @@ class Functions(StopCase):
                 self.assert_stops(job)
                 self.assertFalse(job.cancel(running=True))
         self.assertEqual((after := self.ended(self.queue.submit("pid"))).state, "done")
-        if is_running(os.getpid()):     # else the worker cannot tell that it has no children
+        if is_running(os.getpid()):  # else the worker cannot tell that it has no children
             self.assertEqual(after, before)
         self.assertEqual(list(self.client.kv_list("jobs/stop/")), [])
-        self.until(lambda: [each["outcome"] for each in self.logged()].count("cancelled") == 3,
-                   "they are logged")
+        self.until(
+            lambda: [each["outcome"] for each in self.logged()].count("cancelled") == 3,
+            "they are logged",
+        )
 
     def test_a_loop_of_requests_is_stopped_and_releases_its_lock(self):
         self.start()
@@ -69,21 +71,27 @@ class Functions(StopCase):
         self.assertNotIn("jobs/lock", self.client.kv)
 
     def test_a_request_is_not_interrupted(self):
-        polled = self.enterContext(mock.patch.object(PoolCore, "polled", autospec=True,
-                                                     side_effect=PoolCore.polled))
+        polled = self.enterContext(
+            mock.patch.object(PoolCore, "polled", autospec=True, side_effect=PoolCore.polled)
+        )
         self.start()
         job, go = self.queue.submit("requesting"), self.client.queue("jobs/go")
         self.until(go.waiters, "the job waits")
         job.cancel(running=True)
-        self.until(lambda: sum(bool(call.args[2]) for call in polled.call_args_list) > 1,
-                   "the job was told one poll ago")
+        self.until(
+            lambda: sum(bool(call.args[2]) for call in polled.call_args_list) > 1,
+            "the job was told one poll ago",
+        )
         self.assertEqual((len(go.waiters()), job.state()), (1, "pending"))
         go.enqueue("")
         self.assertEqual(self.told(), "Cancelled")
 
     def test_child_processes_end(self):
-        for function, options in (("run", {}), ("arun", {}),
-                                  ("arun", {"concurrency": 2, "grace_s": 3})):
+        for function, options in (
+            ("run", {}),
+            ("arun", {}),
+            ("arun", {"concurrency": 2, "grace_s": 3}),
+        ):
             with self.subTest(function, **options):
                 pool = self.start(function, **options)
                 self.assert_stops(job := self.running("forking"))
@@ -161,31 +169,42 @@ class Tasks(StopCase):
 
     def test_a_call_can_shorten_its_time_limit_but_not_lengthen_it(self):
         self.start("app", time_limit_s=0.1)
-        for task, limit in ((runaways.hang, 0.1), (runaways.brief, "1h"),
-                            (runaways.counting, "1h")):
+        for task, limit in (
+            (runaways.hang, 0.1),
+            (runaways.brief, "1h"),
+            (runaways.counting, "1h"),
+        ):
             job = self.queue.submit(task.using(time_limit=limit).bind().body())
             self.assertIn(b"time limit", self.ended(job).data)
 
     def test_a_workflow_leaves_before_its_next_step_at_a_shutdown(self):
         self.queue.configure(delivery_limit=5)
         pool = self.start("app", concurrency=4)
-        jobs = [self.running(f'{{"task": "{name}"}}')
-                for name in ("two_steps", "two_async_steps", "2 attempts", "1 attempts")]
+        jobs = [
+            self.running(f'{{"task": "{name}"}}')
+            for name in ("two_steps", "two_async_steps", "2 attempts", "1 attempts")
+        ]
         pool.stop()
         pool.ended.result(LIMIT_S)
-        self.assertEqual([(job.state(), job.progress().attempt) for job in jobs],
-                         [("pending", 0), ("pending", 0), ("pending", 1), ("done", 0)])
+        self.assertEqual(
+            [(job.state(), job.progress().attempt) for job in jobs],
+            [("pending", 0), ("pending", 0), ("pending", 1), ("done", 0)],
+        )
         self.time.let_pass(1)
         self.start("app")
         self.assertEqual({self.ended(job).state for job in jobs}, {"done"})
-        self.assertEqual([each.json() for each in self.client.queue("jobs/seen").dequeue_many(9)],
-                         ["second"] * 4)
+        self.assertEqual(
+            [each.json() for each in self.client.queue("jobs/seen").dequeue_many(9)], ["second"] * 4
+        )
 
     def test_reports_are_written_at_most_once_a_second(self):
         self.start("app")
         began, job = time.monotonic(), self.queue.submit('{"task": "counting"}')
         self.until(lambda: job.progress().value == 9999, "the newest value arrives")
-        self.assertLessEqual(sum(b'"delivery"' in body for body in set(self.cluster.bodies)),
-                             1 + time.monotonic() - began)
-        self.assertEqual((job.progress(), job.progress().running),
-                         ((1, "", "attempt 1 is running"), True))
+        self.assertLessEqual(
+            sum(b'"delivery"' in body for body in set(self.cluster.bodies)),
+            1 + time.monotonic() - began,
+        )
+        self.assertEqual(
+            (job.progress(), job.progress().running), ((1, "", "attempt 1 is running"), True)
+        )

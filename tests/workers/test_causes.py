@@ -43,34 +43,47 @@ class RealPools(PoolCase):
 
     def lines(self):
         """Return the task, level, outcome and reason of each job's log line."""
-        return [(record.job["task"], record.levelname, record.job["outcome"],
-                 record.job.get("reason")) for record in self.records if hasattr(record, "job")]
+        return [
+            (record.job["task"], record.levelname, record.job["outcome"], record.job.get("reason"))
+            for record in self.records
+            if hasattr(record, "job")
+        ]
 
     def test_the_causes_that_a_worker_reports(self):
         """The cases share one pool, because starting it takes most of the time."""
-        self.burst(json.dumps({"task": "missing", "args": [], "kwargs": {}}),
-                   tasks.imitates_unknown.bind().body(),
-                   tasks.sleeps.bind().body(),
-                   tasks.overruns.bind().body(),
-                   tasks.returns_late.bind().body(),
-                   tasks.retries.bind("time limit").body(),
-                   tasks.retries.bind(tasks.SHUTDOWN_REASON).body(),
-                   function=APP)
-        self.assertEqual(self.counted(), {
-            UNKNOWN: {"failed": 1},
-            "imitates_unknown": {"failed": 1},
-            "sleeps": {"waiting": 1},
-            "overruns": {"failed": 1},
-            "returns_late": {"failed": 1},
-            "retries": {"retry": 2}})
-        self.assertEqual(self.lines(), [
-            ("missing", "WARNING", "retry", mock.ANY),
-            ("imitates_unknown", "WARNING", "retry", mock.ANY),
-            ("sleeps", "INFO", "waiting", None),
-            ("overruns", "WARNING", "retry", "time limit"),
-            ("returns_late", "WARNING", "retry", "time limit"),
-            ("retries", "INFO", "retry", "time limit"),
-            ("retries", "INFO", "retry", tasks.SHUTDOWN_REASON)])
+        self.burst(
+            json.dumps({"task": "missing", "args": [], "kwargs": {}}),
+            tasks.imitates_unknown.bind().body(),
+            tasks.sleeps.bind().body(),
+            tasks.overruns.bind().body(),
+            tasks.returns_late.bind().body(),
+            tasks.retries.bind("time limit").body(),
+            tasks.retries.bind(tasks.SHUTDOWN_REASON).body(),
+            function=APP,
+        )
+        self.assertEqual(
+            self.counted(),
+            {
+                UNKNOWN: {"failed": 1},
+                "imitates_unknown": {"failed": 1},
+                "sleeps": {"waiting": 1},
+                "overruns": {"failed": 1},
+                "returns_late": {"failed": 1},
+                "retries": {"retry": 2},
+            },
+        )
+        self.assertEqual(
+            self.lines(),
+            [
+                ("missing", "WARNING", "retry", mock.ANY),
+                ("imitates_unknown", "WARNING", "retry", mock.ANY),
+                ("sleeps", "INFO", "waiting", None),
+                ("overruns", "WARNING", "retry", "time limit"),
+                ("returns_late", "WARNING", "retry", "time limit"),
+                ("retries", "INFO", "retry", "time limit"),
+                ("retries", "INFO", "retry", tasks.SHUTDOWN_REASON),
+            ],
+        )
 
     def test_a_job_that_a_shutdown_kills_is_interrupted(self):
         self.stop_while_running(tasks.hangs, grace_s=0)
@@ -88,8 +101,16 @@ class CoreAlone(unittest.TestCase):
     """The causes that the pool finds itself need no processes."""
 
     def setUp(self):
-        settings = Settings(["jobs"], processes=1, concurrency=1, prefetch=1, lease_s=60,
-                            time_limit_s=None, burst=False, grace_s=8)
+        settings = Settings(
+            ["jobs"],
+            processes=1,
+            concurrency=1,
+            prefetch=1,
+            lease_s=60,
+            time_limit_s=None,
+            burst=False,
+            grace_s=8,
+        )
         self.core = PoolCore(settings, mock.Mock(is_sharded=False))
         self.worker = Worker(math.inf)
         self.core.add_worker(self.worker)
@@ -126,8 +147,9 @@ class CoreAlone(unittest.TestCase):
         control.stop(Cause.TIME_LIMIT)
         control.exception_cause = Cause.NOT_STARTED
         control.ending_without_start = Ending("release")
-        self.core.finished(self.worker, self.job, 1.0, control.ending(self.job.message, None),
-                           cause=control.cause)
+        self.core.finished(
+            self.worker, self.job, 1.0, control.ending(self.job.message, None), cause=control.cause
+        )
         self.assertEqual(self.ended_as(), (Cause.NOT_STARTED, "waiting"))
 
 

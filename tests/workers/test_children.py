@@ -27,8 +27,10 @@ class Children(BrokerCase):
             job.is_child = True
 
     def assert_woken(self, is_woken=True):
-        self.assertEqual((self.parents.describe().ready, self.client.kv_get(self.key) is None),
-                         (is_woken, is_woken))
+        self.assertEqual(
+            (self.parents.describe().ready, self.client.kv_get(self.key) is None),
+            (is_woken, is_woken),
+        )
 
     def test_only_the_awaited_child_needs_further_requests(self):
         self.assertEqual(self.finish(2, RESULT), [Outcome.DONE] * 2)
@@ -58,8 +60,11 @@ class Children(BrokerCase):
         self.assert_woken()
 
     def test_with_full_memory_a_child_is_retried_until_it_is_a_dead_letter(self):
-        self.enterContext(mock.patch.object(
-            leases, "ack_results", side_effect=RefusedError(ErrorCode.FULL, "memory is full")))
+        self.enterContext(
+            mock.patch.object(
+                leases, "ack_results", side_effect=RefusedError(ErrorCode.FULL, "memory is full")
+            )
+        )
         self.finish(2, RESULT)
         self.assertEqual([job.state() for job in self.children], ["pending"] * 3)
         self.assertEqual(self.queue.describe().delayed, 2)

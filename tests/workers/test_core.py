@@ -24,7 +24,8 @@ class CoreCase(unittest.TestCase):
         """Lease a message for each letter of `queues`. Each queue has its own shard."""
         self.core = PoolCore(
             Settings(sorted(set(queues)), 1, concurrency, len(queues), 30, time_limit_s, False, 8),
-            SimpleNamespace(is_sharded=True, shard_of=ord))
+            SimpleNamespace(is_sharded=True, shard_of=ord),
+        )
         self.core.completed = len(queues)
         self.worker, self.now, self.actions, self.jobs = Worker(math.inf), 100.0, [], []
         self.core.add_worker(self.worker)
@@ -185,8 +186,10 @@ class Stops(CoreCase):
         return [job.ending and (job.ending.verb, job.ending.reason[:10]) for job in self.jobs]
 
     def test_only_an_async_job_gets_time_after_its_limit(self):
-        for is_async, expected in ((True, [[Cause.TIME_LIMIT], ["kill"]]),
-                                   (False, [[Cause.TIME_LIMIT, "kill"], []])):
+        for is_async, expected in (
+            (True, [[Cause.TIME_LIMIT], ["kill"]]),
+            (False, [[Cause.TIME_LIMIT, "kill"], []]),
+        ):
             self.begin("a")
             self.start(5, is_async=is_async)
             self.assertEqual(list(map(self.orders_after, (4.9, 1, 0.2))), [[], *expected])
@@ -194,15 +197,19 @@ class Stops(CoreCase):
 
     def test_which_jobs_of_a_killed_worker_use_an_attempt(self):
         blamed, spared = ("nack", "time limit"), ("release", "its proces")
-        for blocker, expected in (("none", [blamed, spared]), ("second", [spared, blamed]),
-                                  ("no answer", [blamed, blamed])):
+        for blocker, expected in (
+            ("none", [blamed, spared]),
+            ("second", [spared, blamed]),
+            ("no answer", [blamed, blamed]),
+        ):
             self.begin("aaa", 3)
             self.start(5, None)
             self.assertEqual(self.orders_after(7.9), [Cause.TIME_LIMIT, "probe"])
             if blocker != "no answer":
                 self.core.stopping.probed(self.worker, None if blocker == "none" else self.jobs[1])
-            self.assertEqual((self.orders_after(0.2), self.endings()),
-                             (["kill"], [*expected, None]))
+            self.assertEqual(
+                (self.orders_after(0.2), self.endings()), (["kill"], [*expected, None])
+            )
 
     def test_a_worker_that_never_starts_its_job_is_killed(self):
         self.begin("a", time_limit_s=5)

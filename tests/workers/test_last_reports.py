@@ -23,10 +23,22 @@ def job(message):
 class LastReports(unittest.TestCase):
     def test_a_job_is_sent_before_the_crash_is_noticed(self):
         async def run():
-            startup = Startup("tests.workers.test_last_reports:job", None, 1, None,
-                              Program([], {}), Endpoint(("127.0.0.1:1",)), None)    # not used
-            driver = Driver(Settings(["jobs"], 1, 3, 1, 60, None, False, 8), mock.Mock(),
-                            mock.Mock(), False, self.fail)
+            startup = Startup(
+                "tests.workers.test_last_reports:job",
+                None,
+                1,
+                None,
+                Program([], {}),
+                Endpoint(("127.0.0.1:1",)),
+                None,
+            )  # not used
+            driver = Driver(
+                Settings(["jobs"], 1, 3, 1, 60, None, False, 8),
+                mock.Mock(),
+                mock.Mock(),
+                False,
+                self.fail,
+            )
             driver._perform = mock.AsyncMock()
             process = WorkerProcess(startup, math.inf, driver.on_report)
             await process.start()
@@ -48,5 +60,7 @@ class LastReports(unittest.TestCase):
 
         ended = []
         asyncio.run(run())
-        self.assertEqual([(job.message.text, job.started and job.ending.verb) for job in ended],
-                         [("succeed", "ack"), ("crash", "nack"), ("too late", None)])
+        self.assertEqual(
+            [(job.message.text, job.started and job.ending.verb) for job in ended],
+            [("succeed", "ack"), ("crash", "nack"), ("too late", None)],
+        )

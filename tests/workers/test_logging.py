@@ -46,77 +46,126 @@ class Programs(ProgramCase):
     def work(self, function, *words, module=""):
         """Return the lines that `work` writes to stderr."""
         (self.folder / "shop.py").write_text(JOB + module)
-        out, err = self.program(str(ROOT / "mqclient.py"), "work", f"shop:{function}", "-q", "jobs",
-                                "--burst", "--processes=1", *words).communicate(timeout=LIMIT_S)
+        out, err = self.program(
+            str(ROOT / "mqclient.py"),
+            "work",
+            f"shop:{function}",
+            "-q",
+            "jobs",
+            "--burst",
+            "--processes=1",
+            *words,
+        ).communicate(timeout=LIMIT_S)
         self.assertEqual(out, "")
         return err.splitlines()
 
     def test_json(self):
         self.queue.enqueue("x")
-        loading, _, *lines, _ = map(json.loads, self.work("run", "--log-format=json",
-                                                          module="logging.warning('loading')"))
+        loading, _, *lines, _ = map(
+            json.loads, self.work("run", "--log-format=json", module="logging.warning('loading')")
+        )
         self.assertEqual((loading["text"], loading.get("id")), ("loading", None))
-        self.assertEqual({(line["queue"], line["id"], line["attempt"]) for line in lines},
-                         {("jobs", 1, 1)})
-        self.assertEqual([(line["level"], line.get("logger"), line["text"].partition(" (")[0])
-                          for line in lines[:-1]],
-                         [("info", "root", "by the root 100"),
-                          ("warning", "shop", f"two\n{FORGED}"),
-                          ("warning", "py.warnings", "UserWarning: deprecated"),
-                          ("error", "threading", "exception in thread helper")])
+        self.assertEqual(
+            {(line["queue"], line["id"], line["attempt"]) for line in lines}, {("jobs", 1, 1)}
+        )
+        self.assertEqual(
+            [
+                (line["level"], line.get("logger"), line["text"].partition(" (")[0])
+                for line in lines[:-1]
+            ],
+            [
+                ("info", "root", "by the root 100"),
+                ("warning", "shop", f"two\n{FORGED}"),
+                ("warning", "py.warnings", "UserWarning: deprecated"),
+                ("error", "threading", "exception in thread helper"),
+            ],
+        )
         self.assertIn("invalid literal", lines[-2]["traceback"])
         self.assertIn(f"\nValueError: first\r{FORGED}", lines[-1]["traceback"])
 
     def test_text_cannot_forge_a_line_and_quiet_hides_information(self):
         self.queue.enqueue("x")
         lines = self.work("run", "--quiet", module="log.setLevel('DEBUG')")
-        self.assertEqual(lines[-5:], ["ValueError: first", f"  {FORGED}", f"  {FORGED}",
-                                      "  mqclient: stopped", "  WARNING: x"])
-        self.assertEqual([line[26:].split(" ")[:5] for line in lines if line[0] == "["], [
-            ["WARNING:", "jobs:", "message", "1:", "two"],
-            ["WARNING:", "jobs:", "message", "1:", "UserWarning:"],
-            ["ERROR:", "jobs:", "message", "1:", "exception"],
-            ["WARNING:", "jobs:", "message", "1,", "attempt"]])
+        self.assertEqual(
+            lines[-5:],
+            [
+                "ValueError: first",
+                f"  {FORGED}",
+                f"  {FORGED}",
+                "  mqclient: stopped",
+                "  WARNING: x",
+            ],
+        )
+        self.assertEqual(
+            [line[26:].split(" ")[:5] for line in lines if line[0] == "["],
+            [
+                ["WARNING:", "jobs:", "message", "1:", "two"],
+                ["WARNING:", "jobs:", "message", "1:", "UserWarning:"],
+                ["ERROR:", "jobs:", "message", "1:", "exception"],
+                ["WARNING:", "jobs:", "message", "1,", "attempt"],
+            ],
+        )
 
     def test_a_warning_at_exit_is_not_lost(self):
-        self.assertIn("late", self.work("once", module="import atexit\n"
-                                        "atexit.register(log.warning, 'late')"))
+        self.assertIn(
+            "late", self.work("once", module="import atexit\natexit.register(log.warning, 'late')")
+        )
 
     def test_async_jobs_are_told_apart(self):
         self.queue.enqueue_batch(["a", "b"])
         lines = map(json.loads, self.work("meet", "--concurrency=2", "--log-format=json"))
-        self.assertCountEqual([(line["id"], line["text"]) for line in lines if "logger" in line],
-                              [(1, "a"), (2, "b")])
+        self.assertCountEqual(
+            [(line["id"], line["text"]) for line in lines if "logger" in line], [(1, "a"), (2, "b")]
+        )
 
     def test_a_workers_own_handlers_stay_and_nothing_is_shown_twice(self):
         for module, shown, stored in (
-                ("logging.basicConfig(format='own %(message)s')", ["own once"], None),
-                ("assert not log.hasHandlers()\nlog.addHandler(logging.FileHandler('log'))",
-                 ["once"], "once\n"),
-                ("log.addHandler(logging.NullHandler())\nlog.propagate = False", [], None)):
+            ("logging.basicConfig(format='own %(message)s')", ["own once"], None),
+            (
+                "assert not log.hasHandlers()\nlog.addHandler(logging.FileHandler('log'))",
+                ["once"],
+                "once\n",
+            ),
+            ("log.addHandler(logging.NullHandler())\nlog.propagate = False", [], None),
+        ):
             with self.subTest(module):
                 self.queue.enqueue("x")
-                self.assertEqual([line.rpartition(": ")[2] for line in self.work(
-                    "once", module=module) if "once" in line], shown)
+                self.assertEqual(
+                    [
+                        line.rpartition(": ")[2]
+                        for line in self.work("once", module=module)
+                        if "once" in line
+                    ],
+                    shown,
+                )
                 if stored:
                     self.assertEqual((self.folder / "log").read_text(), stored)
 
     def test_a_programs_handlers_get_each_record_once(self):
-        (self.folder / "shop.py").write_text(JOB + """
+        (self.folder / "shop.py").write_text(
+            JOB
+            + """
 log.addHandler(logging.FileHandler("of both"))
 if __name__ == "__main__":
     from raftnet.client import Client
     logging.basicConfig(filename="of the pool", level="INFO", format="%(name)s: %(message)s")
     log.setLevel("DEBUG")
     Client().work(run, "jobs", processes=1, burst=True)
-""")
+"""
+        )
         self.queue.enqueue("x")
         self.assertEqual(self.program("shop.py").communicate(timeout=LIMIT_S), ("", ""))
         self.assertEqual((self.folder / "of both").read_text(), f"hidden\ntwo\n{FORGED}\n")
         lines = (self.folder / "of the pool").read_text().splitlines()
-        self.assertEqual(lines[1:5], ["root: jobs: message 1: by the root 100",
-                                      "shop: jobs: message 1: hidden", "shop: jobs: message 1: two",
-                                      f"  {FORGED}"])
+        self.assertEqual(
+            lines[1:5],
+            [
+                "root: jobs: message 1: by the root 100",
+                "shop: jobs: message 1: hidden",
+                "shop: jobs: message 1: two",
+                f"  {FORGED}",
+            ],
+        )
         self.assertNotIn(FORGED, lines)
 
 
@@ -140,8 +189,11 @@ class Floods(ProgramCase):
         self.flood(count, size)
         self.unblocked.set()
         self.until(self.logged, "the job's own line has found room")
-        dropped = sum(int(words[1]) for record in self.records
-                      if (words := record.getMessage().split())[0] == "dropped")
+        dropped = sum(
+            int(words[1])
+            for record in self.records
+            if (words := record.getMessage().split())[0] == "dropped"
+        )
         self.assertEqual(len(self.lines) + dropped, count)
         self.assertLessEqual(len(self.lines), most)
 
@@ -152,7 +204,7 @@ class Floods(ProgramCase):
     def test_long_lines_are_cut_and_take_more_room(self):
         with mock.patch.object(log, "_WAITING_MAX", 200):
             self.check_bounded(20, 1_000_000, 4)
-        self.assertEqual(self.lines[0][forwarding.TEXT_MAX:], "... (cut)")
+        self.assertEqual(self.lines[0][forwarding.TEXT_MAX :], "... (cut)")
 
     @only_thorough
     def test_100_000_unread_lines(self):

@@ -17,17 +17,26 @@ class ConsumerLoopTest(unittest.TestCase):
         cluster = FakeCluster()
         self.addCleanup(cluster.close)
         address = cluster.node().address
-        program = next(block.text for block in blocks.read("raftnet/docs/python.md")
-                       if block.heading == "Consumer loops")
+        program = next(
+            block.text
+            for block in blocks.read("raftnet/docs/python.md")
+            if block.heading == "Consumer loops"
+        )
         with Client(address) as client:
             client.queue("jobs").configure(delivery_limit=1)
-            client.queue("jobs").enqueue(b"\xff")       # printing it raises UnicodeEncodeError
+            client.queue("jobs").enqueue(b"\xff")  # printing it raises UnicodeEncodeError
             ended = subprocess.run(
                 [sys.executable, "-c", re.sub(r'"127\.0\.0\.1:[^"]*"', repr(address), program)],
-                cwd=ROOT, env=os.environ | {"PYTHONIOENCODING": "utf-8:strict"},
-                capture_output=True, text=True, timeout=60, check=False)
-            self.assertEqual((ended.returncode, ended.stdout), (0, "done: mail ada\n"),
-                             ended.stderr)
+                cwd=ROOT,
+                env=os.environ | {"PYTHONIOENCODING": "utf-8:strict"},
+                capture_output=True,
+                text=True,
+                timeout=60,
+                check=False,
+            )
+            self.assertEqual(
+                (ended.returncode, ended.stdout), (0, "done: mail ada\n"), ended.stderr
+            )
             self.assertIn("UnicodeEncodeError", ended.stderr)
             self.assertEqual(client.queue("jobs.dead").dequeue().data, b"\xff")
 

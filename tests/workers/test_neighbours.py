@@ -24,11 +24,12 @@ class Threads(StopCase):
         self.queue.configure(delivery_limit=2, backoff=0)
         self.enterContext(mock.patch.object(polling, "HOLD_S", LIMIT_S))
         self.start(concurrency=3)
-        for few in (8, 0):      # histories are read by id, and with a search
+        for few in (8, 0):  # histories are read by id, and with a search
             with mock.patch.object(polls, "_FEW", few):
                 jobs = [self.queue.submit(name) for name in ("healthy", "crashing", "healthy")]
-                self.assertEqual([self.ended(job).state for job in jobs],
-                                 ["done", "failed", "done"])
+                self.assertEqual(
+                    [self.ended(job).state for job in jobs], ["done", "failed", "done"]
+                )
 
 
 class SharedWorker(StopCase):
@@ -71,8 +72,9 @@ class SharedWorker(StopCase):
 
     def test_an_unknown_task_counts_as_a_failure_but_not_as_an_attempt(self):
         self.queue.configure(delivery_limit=5)
-        outcome_of = self.enterContext(mock.patch.object(publishing, "outcome_of",
-                                                         wraps=outcomes.outcome_of))
+        outcome_of = self.enterContext(
+            mock.patch.object(publishing, "outcome_of", wraps=outcomes.outcome_of)
+        )
         self.start()
         job = self.queue.submit('{"task": "new"}')
         (line,) = self.until(self.logged, "it is given back")

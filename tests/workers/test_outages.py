@@ -86,10 +86,12 @@ class Shards(unittest.TestCase):
         client.queue("jobs").enqueue("")
         (message,) = client.queue("jobs").lease(600)
         # The shard returns when a request has timed out.
-        self.enterContext(mock.patch.object(outages.RetryRule, "report",
-                                            lambda *_: own.start(WAIT_S)))
-        worker = self.enterContext(outages.WorkerClient(client.store_endpoint, 1,
-                                                        nobody=lambda _: None))
+        self.enterContext(
+            mock.patch.object(outages.RetryRule, "report", lambda *_: own.start(WAIT_S))
+        )
+        worker = self.enterContext(
+            outages.WorkerClient(client.store_endpoint, 1, nobody=lambda _: None)
+        )
         self.enterContext(outages.retrying_until(message, lambda _: False))
 
         other.kill()
@@ -97,5 +99,6 @@ class Shards(unittest.TestCase):
         worker.queue("jobs/mail").enqueue("first")
         own.kill()
         worker.queue("jobs/mail").enqueue("second")
-        self.assertEqual([each.text for each in worker.queue("jobs/mail").dequeue_many(9)],
-                         ["first", "second"])
+        self.assertEqual(
+            [each.text for each in worker.queue("jobs/mail").dequeue_many(9)], ["first", "second"]
+        )

@@ -28,21 +28,46 @@ class Endings(PoolCase):
         self.queue.configure(delivery_limit=3, backoff=1)
         self.queue.enqueue("fail")
         self.queue.lease(60)[0].nack()
-        self.burst("nothing", "reject", "retry", "in_block reject", "in_block retry",
-                   "in_block fail", "ack_and_die")
+        self.burst(
+            "nothing",
+            "reject",
+            "retry",
+            "in_block reject",
+            "in_block retry",
+            "in_block fail",
+            "ack_and_die",
+        )
         self.assertEqual(
-            [(job["id"], job["attempt"], job["outcome"], job.get("retry_in_s"), job.get("reason"))
-             for job in self.logged() if job["id"] != 7],
-            [(1, 2, "retry", 2, RAISED), (2, 1, "done", None, None),
-             (3, 1, "dead-lettered", None, "no such user"), (4, 1, "retry", 60, "retry requested"),
-             (5, 1, "dead-lettered", None, "no such user"), (6, 1, "retry", 60, "retry requested"),
-             (8, 1, "done", None, None)])
+            [
+                (
+                    job["id"],
+                    job["attempt"],
+                    job["outcome"],
+                    job.get("retry_in_s"),
+                    job.get("reason"),
+                )
+                for job in self.logged()
+                if job["id"] != 7
+            ],
+            [
+                (1, 2, "retry", 2, RAISED),
+                (2, 1, "done", None, None),
+                (3, 1, "dead-lettered", None, "no such user"),
+                (4, 1, "retry", 60, "retry requested"),
+                (5, 1, "dead-lettered", None, "no such user"),
+                (6, 1, "retry", 60, "retry requested"),
+                (8, 1, "done", None, None),
+            ],
+        )
         records = [record for record in self.records if hasattr(record, "job")]
         self.assertEqual([record.job["id"] for record in records if record.traceback], [1, 7])
-        self.assertEqual([record.job["id"] for record in records
-                          if record.levelno == logging.WARNING], [1, 3, 5, 7])
-        self.assertEqual(self.reasons(), {"reject": ["no such user"],
-                                          "in_block reject": ["no such user"]})
+        self.assertEqual(
+            [record.job["id"] for record in records if record.levelno == logging.WARNING],
+            [1, 3, 5, 7],
+        )
+        self.assertEqual(
+            self.reasons(), {"reject": ["no such user"], "in_block reject": ["no such user"]}
+        )
         self.time.let_pass(59)
         self.until(lambda: self.queue.size().messages == 2, "the backoffs end")
         self.assertEqual(self.reasons("jobs"), {"fail": ["", RAISED], "in_block fail": [RAISED]})
@@ -54,8 +79,14 @@ class Endings(PoolCase):
         for function, more in (("run", []), ("run_async", ["leave_on_loop_signal"])):
             with self.subTest(function):
                 job = self.queue.submit("leave")
-                self.burst(*failing, "leave None", "in_block leave", "leave_after_child", *more,
-                           function=function)
+                self.burst(
+                    *failing,
+                    "leave None",
+                    "in_block leave",
+                    "leave_after_child",
+                    *more,
+                    function=function,
+                )
                 self.assertEqual((list(self.reasons()), job.result(0)), (failing + more, None))
                 self.client.queue("jobs.dead").purge()
 
@@ -67,8 +98,10 @@ class Endings(PoolCase):
         self.until(lambda: "stopping" in self.records[-1].getMessage(), "the pool stops")
         self.client.queue("go").enqueue("")
         pool.ended.result(LIMIT_S)
-        self.assertEqual(self.reasons(),
-                         {"leave_later": ["the job called sys.exit() while the pool was stopping"]})
+        self.assertEqual(
+            self.reasons(),
+            {"leave_later": ["the job called sys.exit() while the pool was stopping"]},
+        )
 
     def test_a_job_that_fails_on_full_memory_keeps_its_attempt(self):
         self.queue.enqueue("full_once")
@@ -82,13 +115,17 @@ class Endings(PoolCase):
         self.queue.enqueue_batch(["nothing"] * 4 + ["wait", "a", "b", "c"])
         pool = self.start_pool(prefetch=4, grace_s=0)
         self.next_seen()
-        self.until(lambda: self.queue.describe().leased == 4 and not self.queue.size().messages,
-                   "the rest is prefetched")
+        self.until(
+            lambda: self.queue.describe().leased == 4 and not self.queue.size().messages,
+            "the rest is prefetched",
+        )
         pool.stop()
         pool.ended.result(LIMIT_S)
         self.assertEqual(self.reasons(), {"wait": ["the pool stopped before the job finished"]})
-        self.assertEqual([(message.text, message.deliveries) for message in self.queue.lease(9, 9)],
-                         [("a", 1), ("b", 1), ("c", 1)])
+        self.assertEqual(
+            [(message.text, message.deliveries) for message in self.queue.lease(9, 9)],
+            [("a", 1), ("b", 1), ("c", 1)],
+        )
 
     def test_a_message_for_a_process_that_dies_before_it_starts_keeps_its_attempt(self):
         self.queue.enqueue("pid")
@@ -98,7 +135,7 @@ class Endings(PoolCase):
         os.kill(first, signal.SIGSTOP)
         self.until(lambda: self.queue.describe().waiting, "the pool waits")
         self.queue.enqueue("pid")
-        self.client.queue("seen").size()        # meanwhile the pool usually sends the message
+        self.client.queue("seen").size()  # meanwhile the pool usually sends the message
         os.kill(first, signal.SIGKILL)
         self.assertNotEqual(self.next_seen(), first)
         self.assertEqual(self.reasons(), {})
@@ -110,8 +147,10 @@ class Endings(PoolCase):
         self.until(self.cluster.waits, "the pool waits")
         self.leader.script.append(Refuse(ErrorCode.SESSION_LIMIT))
         self.leader.connections[1].close()
-        self.until(lambda: any("; retrying" in record.getMessage() for record in self.records),
-                   "the pool is refused")
+        self.until(
+            lambda: any("; retrying" in record.getMessage() for record in self.records),
+            "the pool is refused",
+        )
         self.queue.enqueue("pid")
         self.next_seen()
         self.cluster.cluster_id = b"r" * 16
@@ -125,7 +164,8 @@ class Endings(PoolCase):
         async def lease():
             connection = Cluster(self.client, mock.Mock())
             found = await connection.perform(
-                lambda caller: leases.lease(caller, b"jobs", 60, 1, 0, None))
+                lambda caller: leases.lease(caller, b"jobs", 60, 1, 0, None)
+            )
             await connection.close()
             return [message.text for message in found]
 
@@ -133,8 +173,13 @@ class Endings(PoolCase):
         self.client.timeout_s = 0.1
         self.leader.script += [SILENT_AFTER, SILENT_BEFORE]
         # asyncio's timeouts cannot end a retry loop that never waits, so a signal is the deadline.
-        self.addCleanup(signal.signal, signal.SIGALRM, signal.signal(
-            signal.SIGALRM, lambda *_: self.fail(f"the lease has not ended in {LIMIT_S} s")))
+        self.addCleanup(
+            signal.signal,
+            signal.SIGALRM,
+            signal.signal(
+                signal.SIGALRM, lambda *_: self.fail(f"the lease has not ended in {LIMIT_S} s")
+            ),
+        )
         self.addCleanup(signal.setitimer, signal.ITIMER_REAL, 0)
         signal.setitimer(signal.ITIMER_REAL, LIMIT_S, LIMIT_S)
         self.assertEqual(asyncio.run(lease()), ["first"])
@@ -157,13 +202,14 @@ class Endings(PoolCase):
 
     def test_invalid_arguments(self):
         for options, text in (
-                ({"time_limit_s": 0}, "time_limit_s must be a time above 0"),
-                ({"time_limit_s": "soon"}, "time_limit_s: "),
-                ({"concurrency": 0}, "concurrency must be an integer from 1 to 10000"),
-                ({"max_jobs": 0}, "max_jobs must be an integer of at least 1"),
-                ({"setup": "django.setup"}, "expected module:function"),
-                ({"queues": []}, "a pool serves 1 to 1000 queues, not 0"),
-                ({"queues": [5]}, "a queue name must be a string")):
+            ({"time_limit_s": 0}, "time_limit_s must be a time above 0"),
+            ({"time_limit_s": "soon"}, "time_limit_s: "),
+            ({"concurrency": 0}, "concurrency must be an integer from 1 to 10000"),
+            ({"max_jobs": 0}, "max_jobs must be an integer of at least 1"),
+            ({"setup": "django.setup"}, "expected module:function"),
+            ({"queues": []}, "a pool serves 1 to 1000 queues, not 0"),
+            ({"queues": [5]}, "a queue name must be a string"),
+        ):
             with self.subTest(options), self.assertRaisesRegex(MalformedError, text):
                 self.client.work(jobs.run, **options)
 
@@ -171,8 +217,9 @@ class Endings(PoolCase):
 class PrintedLog(PoolCase):
     def lines(self, *words):
         self.queue.enqueue_batch(["nothing", "fail \x1b[2J\n"])
-        status, out, err = self.run_words("work", "tests.workers.jobs:run", "-q", "jobs", "--burst",
-                                          "--processes=1", *words)
+        status, out, err = self.run_words(
+            "work", "tests.workers.jobs:run", "-q", "jobs", "--burst", "--processes=1", *words
+        )
         self.assertEqual((status, out), (0, ""))
         self.assertNotIn("\x1b", err)
         return err.splitlines()
@@ -181,11 +228,19 @@ class PrintedLog(PoolCase):
         started, done, failed, *trace, stopped = self.lines()
         time = r"^\[\d{4}-\d\d-\d\d \d\d:\d\d:\d\d\.\d{3}\] "
         self.assertRegex(done, time + r"jobs: message 1, attempt 1, \d+\.\d{3} s: done$")
-        self.assertRegex(failed, time + r"WARNING: jobs: message 2, attempt 1, \S+ s: dead-lettered"
-                         r": ValueError: \\x1b\[2J \(tests/workers/jobs.py:\d+\)$")
-        self.assertEqual((started, trace[0], stopped), (
-            "mqclient: started 1 worker on jobs", "Traceback (most recent call last):",
-            "mqclient: stopped; jobs completed: 1"))
+        self.assertRegex(
+            failed,
+            time + r"WARNING: jobs: message 2, attempt 1, \S+ s: dead-lettered"
+            r": ValueError: \\x1b\[2J \(tests/workers/jobs.py:\d+\)$",
+        )
+        self.assertEqual(
+            (started, trace[0], stopped),
+            (
+                "mqclient: started 1 worker on jobs",
+                "Traceback (most recent call last):",
+                "mqclient: stopped; jobs completed: 1",
+            ),
+        )
         self.assertNotIn("raftnet/client", "".join(trace))
 
     def test_inspect_escapes_the_reason_on_a_terminal(self):
@@ -200,22 +255,49 @@ class PrintedLog(PoolCase):
         self.assertIn("ValueError", line.pop("traceback"))
         self.assertGreaterEqual(line.pop("duration_s"), 0)
         self.assertIn(line.pop("reason"), line.pop("text"))
-        self.assertEqual(line, {"level": "warning", "queue": "jobs", "id": 2, "attempt": 1,
-                                "outcome": "dead-lettered"})
+        self.assertEqual(
+            line,
+            {
+                "level": "warning",
+                "queue": "jobs",
+                "id": 2,
+                "attempt": 1,
+                "outcome": "dead-lettered",
+            },
+        )
 
     def test_a_log_that_nobody_reads(self):
         self.queue.enqueue_batch([f"fail {'x' * 50_000}"] * 5)
-        pool = self.start("work", "tests.workers.jobs:run", "-q", "jobs", "--burst",
-                          "--processes=1", stderr=subprocess.PIPE)
+        pool = self.start(
+            "work",
+            "tests.workers.jobs:run",
+            "-q",
+            "jobs",
+            "--burst",
+            "--processes=1",
+            stderr=subprocess.PIPE,
+        )
         self.assertEqual((pool.wait(LIMIT_S), self.client.queue("jobs.dead").size()[0]), (0, 5))
 
     def test_a_comma_in_a_queue_name(self):
-        self.assertRegex(self.lines("-q", "mail,bills", "--quiet")[0],
-                         "WARNING: 'mail,bills' is the name of one queue: .* repeat -q")
+        self.assertRegex(
+            self.lines("-q", "mail,bills", "--quiet")[0],
+            "WARNING: 'mail,bills' is the name of one queue: .* repeat -q",
+        )
 
     def test_abbreviations_keep_their_meaning(self):
-        said = self.run_words("work", "no function", "--q", "a", "--l", "1", "--time", "1", "--se",
-                              self.leader.address)[2]
+        said = self.run_words(
+            "work",
+            "no function",
+            "--q",
+            "a",
+            "--l",
+            "1",
+            "--time",
+            "1",
+            "--se",
+            self.leader.address,
+        )[2]
         self.assertIn("'no function': expected module:function", said)
 
 

@@ -64,20 +64,31 @@ class PoolTest(CommandLineCase):
         now, held, waited = ClusterTime(self.cluster), self.pipe("held"), self.pipe("waited")
         self.queue.configure(delivery_limit=1)
         self.queue.enqueue_batch(
-            [f"hold {held}", "fail no route", "die", "exit 3", "move x", "print it"])
-        pool = self.work("tests.workers.tasks:later", "--processes=2", "--prefetch=3",
-                         "--lease=300ms", "--grace=1m")
+            [f"hold {held}", "fail no route", "die", "exit 3", "move x", "print it"]
+        )
+        pool = self.work(
+            "tests.workers.tasks:later",
+            "--processes=2",
+            "--prefetch=3",
+            "--lease=300ms",
+            "--grace=1m",
+        )
         self.until(lambda found: (found.ready, found.leased) == (0, 1), "all but one are done")
         now.let_pass_with(Operation.EXTEND, 0.25)
         open(held, "wb").close()
         self.until(lambda found: not found.held_bytes, "an empty queue")
         self.assertEqual(self.client.queue("moved").dequeue().text, "x")
         self.assertEqual(
-            {message.message: message.history[-1].text for message in
-             self.client.queue("jobs.dead").inspect()[1]},
-            {b"fail no route": b"ValueError: no route (tests/workers/tasks.py:18)",
-             b"exit 3": b"SystemExit: 3 (tests/workers/tasks.py:20)",
-             b"die": b"the worker process was killed by SIGKILL"})
+            {
+                message.message: message.history[-1].text
+                for message in self.client.queue("jobs.dead").inspect()[1]
+            },
+            {
+                b"fail no route": b"ValueError: no route (tests/workers/tasks.py:18)",
+                b"exit 3": b"SystemExit: 3 (tests/workers/tasks.py:20)",
+                b"die": b"the worker process was killed by SIGKILL",
+            },
+        )
         self.assertEqual(self.end(pool, waited), {"print it", f"wait {waited}"})
 
     def end(self, pool: subprocess.Popen, waited: str) -> set[str]:
@@ -87,22 +98,36 @@ class PoolTest(CommandLineCase):
         self.until(lambda found: found.waiting == 2, "both wait")
         self.queue.enqueue("sleep 60")
         self.queue.enqueue_batch([f"wait {waited}", "never", "never"])
-        wait_until(lambda: sum("/tracebacks/" not in key and "/raftnet.pools/" not in key
-                               for key in self.client.kv) == 2, _LIMIT_S, "both have begun")
+        wait_until(
+            lambda: (
+                sum(
+                    "/tracebacks/" not in key and "/raftnet.pools/" not in key
+                    for key in self.client.kv
+                )
+                == 2
+            ),
+            _LIMIT_S,
+            "both have begun",
+        )
         pool.send_signal(signal.SIGTERM)
-        out = read_until(pool, "mqclient: stopping")        # else the next one might yet be begun
+        out = read_until(pool, "mqclient: stopping")  # else the next one might yet be begun
         open(waited, "wb").close()
         self.until(lambda found: found.leased == 1, "one ends, and what is behind it goes back")
         pool.send_signal(signal.SIGTERM)
         out += pool.communicate(timeout=_LIMIT_S)[0]
         self.assertEqual(pool.returncode, 0, out)
-        left = [(message.message, *(event.text for event in message.history))
-                for message in self.queue.inspect()[1]]
+        left = [
+            (message.message, *(event.text for event in message.history))
+            for message in self.queue.inspect()[1]
+        ]
         self.assertEqual(left[0], (b"sleep 60", b"the pool stopped before the job finished"))
         self.assertEqual([(text, *filter(None, why)) for text, *why in left[1:]], [(b"never",)] * 2)
         lines = out.splitlines()
-        for line in ("mqclient: started 2 workers on jobs", "ValueError: no route",
-                     "mqclient: stopping; running jobs have 60 s to finish"):
+        for line in (
+            "mqclient: started 2 workers on jobs",
+            "ValueError: no route",
+            "mqclient: stopping; running jobs have 60 s to finish",
+        ):
             self.assertIn(line, lines)
         return {line for line in lines if line.startswith(("print", "wait", "sleep", "never"))}
 
@@ -125,7 +150,7 @@ class PoolTest(CommandLineCase):
         pool = self.work("tests.workers.tasks:work", "--processes=1", "--grace=1m")
         wait_until(lambda: self.client.kv, _LIMIT_S, "it has begun")
         pool.send_signal(signal.SIGINT)
-        out = read_until(pool, "mqclient: stopping")        # two pending signals would be one
+        out = read_until(pool, "mqclient: stopping")  # two pending signals would be one
         pool.send_signal(signal.SIGINT)
         out += pool.communicate(timeout=_LIMIT_S)[0]
         self.assertIn("started 1 worker on jobs", out)
@@ -137,7 +162,7 @@ class PoolTest(CommandLineCase):
         pool = self.work("tests.workers.tasks:work", "--processes=1", "--lease=1s")
         wait_until(lambda: self.client.kv, _LIMIT_S, "it has begun")
         pool.kill()
-        pool.communicate(timeout=_LIMIT_S)          # they have its stdout
+        pool.communicate(timeout=_LIMIT_S)  # they have its stdout
         self.assertEqual(self.queue.lease(60, wait_s=_LIMIT_S)[0].deliveries, 2)
 
     @only_thorough
@@ -151,14 +176,22 @@ class PoolTest(CommandLineCase):
     @only_thorough
     def test_a_program_without_its_guard(self) -> None:
         with tempfile.NamedTemporaryFile("w", suffix=".py") as file:
-            file.write("from raftnet.client import Client\ndef f(message): pass\n"
-                       f"Client('{self.leader.address}').queue().work(f)\n")
+            file.write(
+                "from raftnet.client import Client\ndef f(message): pass\n"
+                f"Client('{self.leader.address}').queue().work(f)\n"
+            )
             file.flush()
-            program = subprocess.run([sys.executable, file.name], check=False, capture_output=True,
-                                     text=True, timeout=_LIMIT_S, env=os.environ | {
-                                         "PYTHONPATH": str(ROOT)})
-        self.assertIn("its startup code must be under `if __name__",
-                      program.stderr.splitlines()[-1])
+            program = subprocess.run(
+                [sys.executable, file.name],
+                check=False,
+                capture_output=True,
+                text=True,
+                timeout=_LIMIT_S,
+                env=os.environ | {"PYTHONPATH": str(ROOT)},
+            )
+        self.assertIn(
+            "its startup code must be under `if __name__", program.stderr.splitlines()[-1]
+        )
         self.assertEqual(program.stderr.count("Traceback"), 1)
 
 
@@ -167,27 +200,34 @@ class FunctionsTest(unittest.TestCase):
 
     def test_there_and_back(self) -> None:
         for function in (tasks.work, tasks.later, functools.partial(tasks.work)):
-            self.assertEqual(functions.unpack(functions.pack(function)).__class__,
-                             function.__class__)
+            self.assertEqual(
+                functions.unpack(functions.pack(function)).__class__, function.__class__
+            )
         self.assertIs(functions.unpack(functions.pack("tests.workers.tasks:work")), tasks.work)
 
     def test_what_is_wrong_with_them(self) -> None:
         for function, text in (
-                (lambda message: None, "<lambda> cannot be sent to worker processes: define it"),
-                (5, "5 is not a function"), (tasks.lazy, "lazy is a generator"),
-                ("tasks", "module:function"), ("tasks.py:work", "without .py"),
-                ("tasks:", "module:function")):
+            (lambda message: None, "<lambda> cannot be sent to worker processes: define it"),
+            (5, "5 is not a function"),
+            (tasks.lazy, "lazy is a generator"),
+            ("tasks", "module:function"),
+            ("tasks.py:work", "without .py"),
+            ("tasks:", "module:function"),
+        ):
             with self.subTest(function), self.assertRaisesRegex(MalformedError, text):
                 functions.pack(function)
         for name, text in (
-                ("nothing_there:f", "cannot find the module nothing_there in"),
-                ("tests.nothing:f", "cannot find the module tests.nothing"),
-                ("tests.workers.tasks:f", "no function f; available functions: work, later, lazy"),
-                ("tests.workers.tasks:lazy", "is a generator")):
+            ("nothing_there:f", "cannot find the module nothing_there in"),
+            ("tests.nothing:f", "cannot find the module tests.nothing"),
+            ("tests.workers.tasks:f", "no function f; available functions: work, later, lazy"),
+            ("tests.workers.tasks:lazy", "is a generator"),
+        ):
             with self.subTest(name), self.assertRaisesRegex(MalformedError, text):
                 functions.unpack(name)
-        with (mock.patch.dict(sys.modules, __main__=tasks),     # under -c, its repr() would warn
-              self.assertRaisesRegex(MalformedError, "cannot load the function")):
+        with (
+            mock.patch.dict(sys.modules, __main__=tasks),  # under -c, its repr() would warn
+            self.assertRaisesRegex(MalformedError, "cannot load the function"),
+        ):
             functions.unpack(b"c__main__\nnothing_of_that_name\n.")
 
 

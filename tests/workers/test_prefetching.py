@@ -23,9 +23,10 @@ class Pool:
 
     def __init__(self, limited="", size=0, **durations_s):
         self.limited, self.durations_s, self._body = limited, durations_s, bytes(size)
-        self.core = PoolCore(Settings(list(durations_s), 2, 1, 1, 30, None, False, 8,
-                                      auto_prefetch=True),
-                             SimpleNamespace(is_sharded=False, shard_of=lambda _: 0))
+        self.core = PoolCore(
+            Settings(list(durations_s), 2, 1, 1, 30, None, False, 8, auto_prefetch=True),
+            SimpleNamespace(is_sharded=False, shard_of=lambda _: 0),
+        )
         self._clock, self._ids, self.done = Clock(), itertools.count(1), Counter()
         for _ in range(2):
             self.core.add_worker(Worker(math.inf))
@@ -42,13 +43,14 @@ class Pool:
                 clock.after(delay_s, self._answer, action)
             if wake_at != self.core.wake_at:
                 clock.at(wake_at := self.core.wake_at, lambda: None)
-            most |= {queue: sum(each[EARLY + 1:]) for queue, each in self.core.jobs.counts.items()}
+            most |= {queue: sum(each[EARLY + 1 :]) for queue, each in self.core.jobs.counts.items()}
             clock.step()
         return most
 
     def _leased(self, lease):
-        found = [LeasedMessage(n, self._body, n, 1)
-                 for n in itertools.islice(self._ids, lease.count)]
+        found = [
+            LeasedMessage(n, self._body, n, 1) for n in itertools.islice(self._ids, lease.count)
+        ]
         for message in found:
             message.queue = lease.queue
         return found
@@ -137,9 +139,13 @@ class WithCluster(BrokerCase):
 
     def test_advice_fits_the_jobs(self):
         for processes, threads, auto_prefetch, job_s, cpu_share, expected in (
-                (4, 1, False, 0.001, 0.1, "--prefetch auto"), (4, 1, True, 0.001, 0.1, "machine"),
-                (4, 20, False, 0.05, 0.1, "--concurrency 80"), (4, 1, True, 1, 1, "--processes 8"),
-                (32, 1, False, 1, 0.25, "machine")):
-            settings = Settings([], processes, threads, 1, 30, None, False, 8,
-                                auto_prefetch=auto_prefetch)
+            (4, 1, False, 0.001, 0.1, "--prefetch auto"),
+            (4, 1, True, 0.001, 0.1, "machine"),
+            (4, 20, False, 0.05, 0.1, "--concurrency 80"),
+            (4, 1, True, 1, 1, "--processes 8"),
+            (32, 1, False, 1, 0.25, "machine"),
+        ):
+            settings = Settings(
+                [], processes, threads, 1, 30, None, False, 8, auto_prefetch=auto_prefetch
+            )
             self.assertIn(expected, advice.advice(settings, job_s, cpu_share, 8))

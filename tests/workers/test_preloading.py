@@ -112,8 +112,11 @@ class PreloadCase(ProgramCase):
 
     def exempt_imports_from_limit(self):
         """Keep a slow machine from reaching the start limit before the test's own hang."""
-        self.enterContext(mock.patch.object(
-            forking.TemplateProcess, "start", lambda process, _: WorkerProcess.start(process)))
+        self.enterContext(
+            mock.patch.object(
+                forking.TemplateProcess, "start", lambda process, _: WorkerProcess.start(process)
+            )
+        )
 
     def warnings(self):
         return [each.getMessage() for each in list(self.records) if each.levelname == "WARNING"]
@@ -129,14 +132,18 @@ class Inheritance(PreloadCase):
         self.assertEqual(self.warnings(), [])
 
     def test_a_client_of_the_import_works_in_each_worker(self):
-        imports = (f"from raftnet import Client\nclient = Client({self.leader.address!r})\n"
-                   "client.queue('ids').enqueue('')")
+        imports = (
+            f"from raftnet import Client\nclient = Client({self.leader.address!r})\n"
+            "client.queue('ids').enqueue('')"
+        )
         self.assertEqual(len(set(self.evaluate(imports, "client.queue('ids').enqueue('')"))), 3)
         self.assertEqual((self.client.queue("ids").size().messages, self.warnings()), (4, []))
 
     def test_a_thread_gets_one_warning_whose_advice_works(self):
-        imports = ("def start():\n    threading.Thread(target=threading.Event().wait, name='beat', "
-                   "daemon=True).start()\nstart()\nos.register_at_fork(after_in_child=start)")
+        imports = (
+            "def start():\n    threading.Thread(target=threading.Event().wait, name='beat', "
+            "daemon=True).start()\nstart()\nos.register_at_fork(after_in_child=start)"
+        )
         self.assertEqual(self.evaluate(imports, "threading.enumerate()[-1].name"), ["beat"] * 3)
         (warning,) = self.warnings()
         self.assertRegex(warning, "'beat'.*os.register_at_fork")
@@ -144,21 +151,27 @@ class Inheritance(PreloadCase):
     def test_buffered_output_is_written_once_and_exit_functions_run(self):
         path = self.folder / "lines"
         imports = f"first = open({str(path)!r}, 'a')\nfirst.write('import ')\nlater = []"
-        self.evaluate(imports, "first.write('job '), later.append(open(first.name, 'a')), "
-                      "bool(atexit.register(later[0].write, 'exit '))")
+        self.evaluate(
+            imports,
+            "first.write('job '), later.append(open(first.name, 'a')), "
+            "bool(atexit.register(later[0].write, 'exit '))",
+        )
         self.assertCountEqual(path.read_text().split(), ["import"] + ["job", "exit"] * 3)
 
     def test_a_temporary_folder_and_a_child_process_last_as_long_as_the_pool(self):
-        imports = ("import multiprocessing\nfolder = tempfile.TemporaryDirectory()\n"
-                   "child = multiprocessing.get_context('fork').Process(target=signal.pause, "
-                   "daemon=True)\nchild.start()\nfrom tests.workers.pools import is_running")
+        imports = (
+            "import multiprocessing\nfolder = tempfile.TemporaryDirectory()\n"
+            "child = multiprocessing.get_context('fork').Process(target=signal.pause, "
+            "daemon=True)\nchild.start()\nfrom tests.workers.pools import is_running"
+        )
         seen = self.evaluate(imports, "folder.name, os.listdir(folder.name), is_running(child.pid)")
         self.assertEqual(seen, [[seen[0][0], [], True]] * 3)
         self.assertFalse(os.path.exists(seen[0][0]))
 
     def test_the_logs_of_the_import_and_of_jobs_reach_the_pool_once(self):
-        self.evaluate("log = logging.getLogger('raftnet.shop')\nlog.warning('import')",
-                      "log.warning('job')")
+        self.evaluate(
+            "log = logging.getLogger('raftnet.shop')\nlog.warning('import')", "log.warning('job')"
+        )
         self.assertEqual([text.split()[-1] for text in self.warnings()], ["import"] + ["job"] * 3)
 
     def test_no_descriptor_leaks(self):
@@ -176,8 +189,9 @@ class SharedDescriptors(PreloadCase):
 
     def run_job(self, imports, expression="0"):
         """Return the expression's value in a worker. The imports run in the test's folder."""
-        self.write_shop(f"os.chdir({str(self.folder)!r})\naddress = '127.0.0.1', {self.port}\n"
-                        + imports)
+        self.write_shop(
+            f"os.chdir({str(self.folder)!r})\naddress = '127.0.0.1', {self.port}\n" + imports
+        )
         self.burst(expression, function="shop:run")
         (value,) = self.seen()
         return value
@@ -191,8 +205,11 @@ class SharedDescriptors(PreloadCase):
         self.burst(expression, expression, function="shop:run", max_jobs=1)
         self.assertEqual(self.seen(), [[True] * 3] * 2)
         (warning,) = self.warnings()
-        self.assertIn(f"share the connection to 127.0.0.1:{self.port}, the connection to "
-                      f"'{self.folder}/socket', the file '{self.table}', which", warning)
+        self.assertIn(
+            f"share the connection to 127.0.0.1:{self.port}, the connection to "
+            f"'{self.folder}/socket', the file '{self.table}', which",
+            warning,
+        )
         self.assertIn("os.register_at_fork", warning)
 
     def test_logs_and_other_harmless_descriptors_cause_none(self):
@@ -204,10 +221,26 @@ class SharedDescriptors(PreloadCase):
         self.queue.enqueue("0")
         with open(self.folder / "output", "w") as output:
             pool = subprocess.run(
-                [sys.executable, os.path.join(ROOT, "mqclient.py"), "work", "shop:run", "-q",
-                 "jobs", "-s", self.leader.address, "--preload", "--burst", "--processes=1"],
-                cwd=self.folder, stdout=output, stderr=subprocess.PIPE, text=True,
-                timeout=LIMIT_S, check=True)
+                [
+                    sys.executable,
+                    os.path.join(ROOT, "mqclient.py"),
+                    "work",
+                    "shop:run",
+                    "-q",
+                    "jobs",
+                    "-s",
+                    self.leader.address,
+                    "--preload",
+                    "--burst",
+                    "--processes=1",
+                ],
+                cwd=self.folder,
+                stdout=output,
+                stderr=subprocess.PIPE,
+                text=True,
+                timeout=LIMIT_S,
+                check=True,
+            )
         self.assertEqual(self.seen(), [0])
         self.assertNotIn("--preload", pool.stderr)
 
@@ -238,8 +271,10 @@ class Hanging(PreloadCase):
         self.queue.enqueue_batch([*last_jobs, PARENT])
         self.assertNotEqual(self.next_seen(), template)
         self.until_gone([template])
-        warning = ("the preloaded process did not answer within 2 s (the start limit), and was "
-                   "killed; replacing the workers after their jobs")
+        warning = (
+            "the preloaded process did not answer within 2 s (the start limit), and was "
+            "killed; replacing the workers after their jobs"
+        )
         self.until(lambda: warning in self.warnings(), "the pool says why")
 
     def test_when_it_should_fork(self):
@@ -257,10 +292,17 @@ class Endings(PreloadCase):
         helpers, queue = self.seen()
         self.until_gone(helpers)
         self.burst("hang", time_limit_s=0.1)
-        self.assertEqual((queue, self.reasons()), ("jobs", {
-            "helpers die": ["the worker process was killed by SIGKILL"],
-            "evaluate os._exit(3)": ["the worker process exited with status 3"],
-            "hang": ["time limit"]}))
+        self.assertEqual(
+            (queue, self.reasons()),
+            (
+                "jobs",
+                {
+                    "helpers die": ["the worker process was killed by SIGKILL"],
+                    "evaluate os._exit(3)": ["the worker process exited with status 3"],
+                    "hang": ["time limit"],
+                },
+            ),
+        )
 
     def start_last_job(self):
         """Return a pool whose worker runs its last job, the template, and the waiting successor."""
@@ -342,23 +384,35 @@ class FailingStarts(PreloadCase):
 
     def test_the_start_limit_in_a_fork_handler(self):
         self.exempt_imports_from_limit()
-        for moment, text in (("before", "^the preloaded process did not answer within 0.2 s"),
-                             ("after_in_parent", "^the preloaded process did not answer"),
-                             ("after_in_child", "start limit")):
+        for moment, text in (
+            ("before", "^the preloaded process did not answer within 0.2 s"),
+            ("after_in_parent", "^the preloaded process did not answer"),
+            ("after_in_child", "start limit"),
+        ):
             with self.subTest(moment):
-                self.check(f"os.register_at_fork({moment}=threading.Event().wait)", RaftnetError,
-                           text, start_limit_s=0.2)
+                self.check(
+                    f"os.register_at_fork({moment}=threading.Event().wait)",
+                    RaftnetError,
+                    text,
+                    start_limit_s=0.2,
+                )
 
     def test_an_open_event_loop(self):
         self.check("import asyncio\nloop = asyncio.new_event_loop()", MalformedError, "event loop")
 
     def test_a_failed_fork(self):
-        self.check("def fork():\n    raise OSError(12, '')\nos.fork = fork", RaftnetError,
-                   r"\(Cannot allocate memory\): use fewer processes")
+        self.check(
+            "def fork():\n    raise OSError(12, '')\nos.fork = fork",
+            RaftnetError,
+            r"\(Cannot allocate memory\): use fewer processes",
+        )
 
     def test_a_template_that_dies_during_a_fork(self):
-        self.check("os.register_at_fork(after_in_parent=lambda: os._exit(1))", RaftnetError,
-                   "the preloaded process has ended")
+        self.check(
+            "os.register_at_fork(after_in_parent=lambda: os._exit(1))",
+            RaftnetError,
+            "the preloaded process has ended",
+        )
 
 
 class Reloading(PreloadCase, test_reloading.Reloading):
@@ -367,9 +421,13 @@ class Reloading(PreloadCase, test_reloading.Reloading):
 
 class Refusals(PoolCase):
     def test_where_forking_is_missing_or_unsafe(self):
-        for name, fake, text in (("os", object(), "this system lacks"),
-                                 ("sys", mock.Mock(platform="darwin"), "macOS"),
-                                 ("sys", mock.Mock(platform="linux", frozen=True), "frozen")):
-            with (mock.patch.object(forking, name, fake),
-                  self.assertRaisesRegex(MalformedError, f"^--preload needs fork.*{text}.*$")):
+        for name, fake, text in (
+            ("os", object(), "this system lacks"),
+            ("sys", mock.Mock(platform="darwin"), "macOS"),
+            ("sys", mock.Mock(platform="linux", frozen=True), "frozen"),
+        ):
+            with (
+                mock.patch.object(forking, name, fake),
+                self.assertRaisesRegex(MalformedError, f"^--preload needs fork.*{text}.*$"),
+            ):
                 WorkerPool(self.queue, "shop:run", preload=True)

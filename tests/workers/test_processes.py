@@ -28,16 +28,23 @@ class Lifetimes(PoolCase):
         self.burst("helpers die", "helpers nothing")
         crashed, leaked = self.seen()
         self.until_gone(crashed + leaked)
-        self.assertEqual(self.reasons(),
-                         {"helpers die": ["the worker process was killed by SIGKILL"]})
+        self.assertEqual(
+            self.reasons(), {"helpers die": ["the worker process was killed by SIGKILL"]}
+        )
 
     def test_the_children_of_a_job_behave_as_without_a_pool(self):
         self.burst("children")
-        method = multiprocessing.get_start_method(allow_none=True) or subprocess.check_output(
-            [sys.executable, "-c", "import multiprocessing as m; print(m.get_start_method())"],
-            text=True).strip()
-        self.assertEqual((self.seen(), self.reasons()),
-                         ([{"method": method, "terminated": -signal.SIGTERM, "exited": 7}], {}))
+        method = (
+            multiprocessing.get_start_method(allow_none=True)
+            or subprocess.check_output(
+                [sys.executable, "-c", "import multiprocessing as m; print(m.get_start_method())"],
+                text=True,
+            ).strip()
+        )
+        self.assertEqual(
+            (self.seen(), self.reasons()),
+            ([{"method": method, "terminated": -signal.SIGTERM, "exited": 7}], {}),
+        )
 
     def test_a_process_is_replaced_after_max_jobs(self):
         self.burst(*["async_pid"] * 5, function="run_async", max_jobs=2, concurrency=3)
@@ -61,9 +68,13 @@ class Startup(ProgramCase):
         self.assertEqual(self.seen(), [[[False], -signal.SIGTERM]] * 2)
 
     def test_an_import_error_names_its_cause_and_setup(self):
-        with self.assertRaisesRegex(MalformedError, (
+        with self.assertRaisesRegex(
+            MalformedError,
+            (
                 r"^the module tests.workers.needs_setup cannot be imported: RuntimeError: the "
-                r"framework is not ready \(.*needs_setup.py, line 10\); .*--setup django:setup")):
+                r"framework is not ready \(.*needs_setup.py, line 10\); .*--setup django:setup"
+            ),
+        ):
             self.burst(function=needs_setup.job)
 
     def test_a_function_with_two_parameters_is_refused_before_it_uses_an_attempt(self):
@@ -79,8 +90,15 @@ class Startup(ProgramCase):
         supplied = functools.wraps(jobs.report)(lambda message: jobs.report(message, 1))
         copied = functools.wraps(jobs.report)(lambda *arguments: jobs.report(*arguments, 1))
         copied.__signature__ = inspect.signature(jobs.report)
-        for function in (supplied, copied, Proxy(), functools.partial(jobs.report, value=1),
-                         jobs.fail, print, dict):
+        for function in (
+            supplied,
+            copied,
+            Proxy(),
+            functools.partial(jobs.report, value=1),
+            jobs.fail,
+            print,
+            dict,
+        ):
             functions.check_signature(function)
         for function in (jobs.report, lambda: 0, lambda message, *, more: 0, lambda *, message: 0):
             with self.assertRaises(MalformedError):
@@ -90,30 +108,38 @@ class Startup(ProgramCase):
         (package := self.folder / "shop").mkdir()
         (package / "parts.py").write_text("def job(message):\n    print('part', message.text)\n")
         start = "Client().work(job, 'jobs', processes=1, burst=True)\n"
-        own = ("def job(message):\n    print(__package__, message.text)\n"
-               f"if __name__ == '__main__':\n    {start}")
+        own = (
+            "def job(message):\n    print(__package__, message.text)\n"
+            f"if __name__ == '__main__':\n    {start}"
+        )
         for text, words, printed in (
-                (f"from . import parts\n{own}", ["-m", "shop"], "shop"),
-                (own, ["shop.pyz"], ""),
-                (f"from .parts import job\n{start}", ["-m", "shop"], "part")):     # needs no guard
+            (f"from . import parts\n{own}", ["-m", "shop"], "shop"),
+            (own, ["shop.pyz"], ""),
+            (f"from .parts import job\n{start}", ["-m", "shop"], "part"),
+        ):  # needs no guard
             with self.subTest(text):
                 (package / "__main__.py").write_text(f"from raftnet.client import Client\n{text}")
                 zipapp.create_archive(package)
                 self.queue.enqueue("ran")
-                self.assertEqual(self.program(*words).communicate(timeout=LIMIT_S),
-                                 (f"{printed} ran\n", ""))
+                self.assertEqual(
+                    self.program(*words).communicate(timeout=LIMIT_S), (f"{printed} ran\n", "")
+                )
 
     @only_thorough
     def test_a_setup_that_cannot_run(self):
-        for setup, text in (("fail", "the setup function fail failed: TypeError: "),
-                            ("run_async", "must not be async"), ("none", "has no function none")):
+        for setup, text in (
+            ("fail", "the setup function fail failed: TypeError: "),
+            ("run_async", "must not be async"),
+            ("none", "has no function none"),
+        ):
             with self.subTest(setup), self.assertRaisesRegex(MalformedError, text):
                 self.burst(setup=f"tests.workers.jobs:{setup}")
 
     @linux
     def test_sigterm_during_a_slow_import(self):
         (self.folder / "slow.py").write_text(
-            "import os, time\nprint(os.getpid(), flush=True)\ntime.sleep(600)\n")
+            "import os, time\nprint(os.getpid(), flush=True)\ntime.sleep(600)\n"
+        )
         pool = self.program(str(ROOT / "mqclient.py"), "work", "slow:job", "--grace=1h")
         worker = int(pool.stdout.readline())
         pool.terminate()
@@ -124,12 +150,14 @@ class Startup(ProgramCase):
         (self.folder / "signal.py").write_text("raise SystemExit('not the standard module')")
         (self.folder / "app").mkdir()
         (self.folder / "app/parts.py").write_text(
-            "def setup():\n    print('setup')\ndef job(message):\n    pass\n")
+            "def setup():\n    print('setup')\ndef job(message):\n    pass\n"
+        )
         for function, order in (("job", ["setup", "main"]), ("parts.job", ["main", "setup"])):
             (self.folder / "app/program.py").write_text(
                 "import parts\nfrom raftnet.client import Client\ndef job(message):\n    pass\n"
                 f"if __name__ == '__main__':\n    Client().work({function}, processes=1, "
-                "setup=parts.setup, burst=True)\nelse:\n    print('main')\n")
+                "setup=parts.setup, burst=True)\nelse:\n    print('main')\n"
+            )
             out, err = self.program("app/program.py").communicate(timeout=LIMIT_S)
             self.assertEqual((out.split(), err), (order, ""))
 
@@ -145,11 +173,13 @@ class Startup(ProgramCase):
             "multiprocessing.spawn.freeze_support()\n"
             "if 'resource_tracker import' in sys.argv[-1]:\n    sys.exit(exec(sys.argv[-1]))\n"
             "assert len(sys.argv) == 1, 'started as an interpreter'\n"
-            "Client().work(job, 'jobs', processes=1, burst=True)\n")
+            "Client().work(job, 'jobs', processes=1, burst=True)\n"
+        )
         program.chmod(0o700)
         self.queue.enqueue("packed")
-        self.assertEqual(self.program("program").communicate(timeout=LIMIT_S),
-                         ("packed True\n", ""))
+        self.assertEqual(
+            self.program("program").communicate(timeout=LIMIT_S), ("packed True\n", "")
+        )
 
 
 class FailingStarts(PoolCase):
@@ -184,7 +214,7 @@ class FailingStarts(PoolCase):
         self.queue.enqueue("die")
         with self.assertRaisesRegex(RaftnetError, "able to start for 0.05 s.*no route") as raised:
             pool.ended.result(LIMIT_S)
-        self.assertNotIsInstance(raised.exception, MalformedError)      # that is exit status 2
+        self.assertNotIsInstance(raised.exception, MalformedError)  # that is exit status 2
 
 
 if __name__ == "__main__":

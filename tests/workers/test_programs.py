@@ -57,9 +57,14 @@ class ProgramsCase(unittest.TestCase):
         """It runs within, and is killed at the end if it still does. `before`: what starts it."""
         with open(self.folder / f"{name}.log", "ab") as log:
             process = subprocess.Popen(
-                [*before, sys.executable, f"{name}.py"], cwd=self.folder, stdin=subprocess.DEVNULL,
-                stdout=log, stderr=log, env=os.environ | {
-                    "PYTHONPATH": ROOT, "RAFTNET_SERVERS": ",".join(self.client.servers)})
+                [*before, sys.executable, f"{name}.py"],
+                cwd=self.folder,
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+                env=os.environ
+                | {"PYTHONPATH": ROOT, "RAFTNET_SERVERS": ",".join(self.client.servers)},
+            )
         try:
             yield process
         finally:
@@ -81,9 +86,11 @@ class ProgramsCase(unittest.TestCase):
 
     def until_done(self, queue: str, what: str) -> None:
         """Nothing of it is ready, delayed or leased."""
+
         def is_empty() -> bool:
             found = self.client.queue(queue).describe()
             return not found.ready + found.delayed + found.leased
+
         wait_until(is_empty, _LIMIT_S, what)
 
 
@@ -101,7 +108,7 @@ class Programs(ProgramsCase):
             self.assertLess(len(text.splitlines()), _LINES_MAX, name)
 
     @only_thorough
-    def test_the_pool_works_and_ends_in_order(self) -> None:    # test_pool.py does, in the suite
+    def test_the_pool_works_and_ends_in_order(self) -> None:  # test_pool.py does, in the suite
         self.client.queue("jobs").enqueue(json={"to": "eve"})
         with self.program("pool") as pool:
             self.until_done("jobs", "the pool works")
@@ -114,11 +121,16 @@ class Programs(ProgramsCase):
         for name, mark in (("once", "open('once', 'w').close()"), ("always", "pass")):
             (self.folder / f"{name}.py").write_text(
                 f"import os\nif __name__ != '__main__' and not os.path.exists('{name}'):\n"
-                f"    {mark}; os.kill(os.getpid(), 9)\n{self.texts['pool']}", "utf-8")
+                f"    {mark}; os.kill(os.getpid(), 9)\n{self.texts['pool']}",
+                "utf-8",
+            )
         self.client.queue("jobs").enqueue(json={"to": "eve"})
         with self.program("once") as pool:
-            wait_until(lambda: pool.poll() is not None or "mail to eve" in self.said("once"),
-                       _LIMIT_S, "the pool works")
+            wait_until(
+                lambda: pool.poll() is not None or "mail to eve" in self.said("once"),
+                _LIMIT_S,
+                "the pool works",
+            )
             self.assertIsNone(pool.poll(), self.said("once"))
             self.end(pool)
         with self.program("always") as pool:
@@ -154,11 +166,14 @@ class Survival(ProgramsCase):
 
     def workers(self, pool: subprocess.Popen) -> list[int]:
         """Processes that the pool has started, in sessions of their own."""
-        children = [int(pid) for path in Path(f"/proc/{pool.pid}/task").glob("*/children")
-                    for pid in path.read_text("ascii").split()]
+        children = [
+            int(pid)
+            for path in Path(f"/proc/{pool.pid}/task").glob("*/children")
+            for pid in path.read_text("ascii").split()
+        ]
         found = []
         for pid in children:
-            with contextlib.suppress(ProcessLookupError):       # reaped meanwhile
+            with contextlib.suppress(ProcessLookupError):  # reaped meanwhile
                 if os.getsid(pid) == pid:
                     found.append(pid)
         return found
@@ -194,12 +209,18 @@ class Survival(ProgramsCase):
         self.enqueue(1, "orders")
         with self.program("still") as still:
             self.until_done("orders", "the first order is dealt with")
-            wait_until(lambda: self.client.queue("orders").describe().waiting, _LIMIT_S,
-                       "it waits for more, and gets it while it stands still")
+            wait_until(
+                lambda: self.client.queue("orders").describe().waiting,
+                _LIMIT_S,
+                "it waits for more, and gets it while it stands still",
+            )
             os.kill(still.pid, signal.SIGSTOP)
             self.enqueue(50, "orders")
-            wait_until(lambda: not self.client.queue("orders").describe().leased, _LIMIT_S,
-                       "its leases end")
+            wait_until(
+                lambda: not self.client.queue("orders").describe().leased,
+                _LIMIT_S,
+                "its leases end",
+            )
             os.kill(still.pid, signal.SIGCONT)
             self.until_done("orders", "all orders are dealt with")
             self.end(still)
@@ -208,14 +229,17 @@ class Survival(ProgramsCase):
 
     def test_as_process_1_of_a_container(self) -> None:
         command = ["unshare", "--pid", "--fork", "--kill-child"]
-        if shutil.which("unshare") is None or subprocess.run(
-                [*command, "true"], check=False, capture_output=True).returncode:
+        if (
+            shutil.which("unshare") is None
+            or subprocess.run([*command, "true"], check=False, capture_output=True).returncode
+        ):
             self.skipTest("unshare --pid needs root")
         self.enqueue(1)
         with self.program("pool", *command) as process:
             children = Path(f"/proc/{process.pid}/task/{process.pid}/children")
-            first = int(wait_until(lambda: children.read_text("ascii").split(), _LIMIT_S,
-                                   "it begins")[0])
+            first = int(
+                wait_until(lambda: children.read_text("ascii").split(), _LIMIT_S, "it begins")[0]
+            )
             self.until_done("jobs", "it works")
             self.end(process, first)
 

@@ -14,15 +14,24 @@ class SeveralQueues(PoolCase):
     def test_queues_take_turns(self):
         for name, count in (("mail", 9), ("bills", 3), ("post", 3)):
             self.client.queue(name).enqueue_batch(["queue"] * count)
-        self.client.work(jobs.run, queues=["mail", "bills", "post", "empty", "mail"], processes=1,
-                         burst=True)
+        self.client.work(
+            jobs.run, queues=["mail", "bills", "post", "empty", "mail"], processes=1, burst=True
+        )
         self.assertEqual(self.seen(), ["mail", "bills", "post"] * 3 + ["mail"] * 6)
 
     def test_the_command_line_serves_each_queue(self):
         for name in ("mail", "bills"):
             self.client.queue(name).enqueue("queue")
-        status, _, err = self.run_words("work", "tests.workers.jobs:run", "-q", "mail", "-q",
-                                        "bills", "--processes=1", "--burst")
+        status, _, err = self.run_words(
+            "work",
+            "tests.workers.jobs:run",
+            "-q",
+            "mail",
+            "-q",
+            "bills",
+            "--processes=1",
+            "--burst",
+        )
         self.assertEqual((status, self.seen()), (0, ["mail", "bills"]))
         self.assertIn("started 1 worker on mail, bills\n", err)
 
@@ -61,7 +70,7 @@ class FullPool(PoolCase):
         def enqueue_and_end(cluster, queues):
             self.urgent.enqueue("queue")
             leased.append(self.urgent.describe().leased)
-            end_waits(cluster, queues)      # the reply with the message is never read
+            end_waits(cluster, queues)  # the reply with the message is never read
 
         self.enterContext(mock.patch.object(Cluster, "end_waits", enqueue_and_end))
         self.fill_pool()
@@ -84,8 +93,10 @@ class Surplus(PoolCase):
         self.next_seen()
         for name in "ab":
             self.client.queue(name).enqueue("queue")
-        self.until(lambda: all(self.client.queue(name).size().messages for name in "ab"),
-                   "the messages that the busy pool received go back")
+        self.until(
+            lambda: all(self.client.queue(name).size().messages for name in "ab"),
+            "the messages that the busy pool received go back",
+        )
         self.assertEqual([self.reasons(name) for name in "ab"], [{"queue": []}] * 2)
         self.client.queue("go").enqueue("")
         self.assertCountEqual([self.next_seen(), self.next_seen()], "ab")
@@ -103,7 +114,7 @@ class Surplus(PoolCase):
         self.client.queue("go").enqueue("")
         self.assertEqual(self.next_seen(), "a")
         self.until(lambda: limited.describe().waiting, "the pool waits for the next one")
-        self.time.let_pass(59)      # the interval counts from that job's start
+        self.time.let_pass(59)  # the interval counts from that job's start
         self.client.kv_put("time", "passes")
         self.assertEqual(limited.size().messages, 1)
 
@@ -131,8 +142,9 @@ class Burst(PoolCase):
         self.queue.configure(delivery_limit=3, backoff=0)
         self.burst("fail", "retry", processes=2)
         found = self.queue.describe()
-        self.assertEqual((len(self.reasons()["fail"]), found.ready, found.leased, found.delayed),
-                         (3, 0, 0, 1))
+        self.assertEqual(
+            (len(self.reasons()["fail"]), found.ready, found.leased, found.delayed), (3, 0, 0, 1)
+        )
 
     def test_it_ends_at_a_paused_queue_even_if_that_has_a_limit(self):
         paused = self.client.queue("paused")
@@ -150,8 +162,10 @@ class Burst(PoolCase):
         self.queue.enqueue("wait")
         pool = self.start_pool(processes=2, burst=True)
         self.next_seen()
-        self.until(lambda: any("started 2" in record.getMessage() for record in self.records),
-                   "both processes are ready")
+        self.until(
+            lambda: any("started 2" in record.getMessage() for record in self.records),
+            "both processes are ready",
+        )
         self.queue.enqueue("queue")
         self.assertEqual((self.next_seen(), pool.ended.done()), ("jobs", False))
         self.client.queue("go").enqueue("")

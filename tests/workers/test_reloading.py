@@ -52,8 +52,10 @@ class Reloading(ProgramCase):
         new.replace(self.folder / name)
 
     def until_said(self, text, count=1):
-        self.until(lambda: sum(text in each.getMessage() for each in list(self.records)) >= count,
-                   f"the log says {text}")
+        self.until(
+            lambda: sum(text in each.getMessage() for each in list(self.records)) >= count,
+            f"the log says {text}",
+        )
 
     def test_a_running_job_finishes_and_the_next_one_gets_the_new_code(self):
         self.write("shop.py", JOB)
@@ -66,8 +68,9 @@ class Reloading(ProgramCase):
         self.until_said("stopping")
         self.client.queue("go").enqueue("")
         self.assertEqual(self.next_seen(), ["next", 2])
-        self.assertEqual({Path(path).name for path in running._running[1]._sources},
-                         {"shop.py", "late.py"})
+        self.assertEqual(
+            {Path(path).name for path in running._running[1]._sources}, {"shop.py", "late.py"}
+        )
         running.stop()
         running.ended.result(LIMIT_S)
         self.assertEqual([job["outcome"] for job in self.logged()], ["done"] * 2)
@@ -99,13 +102,16 @@ class Reloading(ProgramCase):
     def test_new_modules_of_a_discovered_package_are_loaded(self):
         (self.folder / "plugins/mail").mkdir(parents=True)
         self.write("shop.py", DISCOVERING_APP)
-        program = self.program(str(ROOT / "mqclient.py"), "work", "shop:app", "--reload",
-                               "--processes=1")
+        program = self.program(
+            str(ROOT / "mqclient.py"), "work", "shop:app", "--reload", "--processes=1"
+        )
         self.assertIn("started 1 worker", program.stderr.readline())
         queue = self.client.queue("discovering")
-        for path, task in (("plugins/new.py", "plugins.new"),
-                           ("plugins/mail/__init__.py", "plugins.mail"),
-                           ("plugins/mail/daily.py", "plugins.mail.daily")):
+        for path, task in (
+            ("plugins/new.py", "plugins.new"),
+            ("plugins/mail/__init__.py", "plugins.mail"),
+            ("plugins/mail/daily.py", "plugins.mail.daily"),
+        ):
             self.write(path, PLUGIN)
             self.assertTrue(any("started 1 worker" in line for line in program.stderr))
             queue.enqueue(json={"task": task})
@@ -113,8 +119,9 @@ class Reloading(ProgramCase):
 
     def test_the_command_serves_and_deploys_a_changed_app(self):
         self.write("shop.py", APP.format("first"))
-        program = self.program(str(ROOT / "mqclient.py"), "work", "shop:app", "--reload",
-                               "--processes=1")
+        program = self.program(
+            str(ROOT / "mqclient.py"), "work", "shop:app", "--reload", "--processes=1"
+        )
         self.assertIn("started 1 worker on first", program.stderr.readline())
         self.write("shop.py", APP.format("second"))
         self.client.queue("second").enqueue(json.dumps(["report", None, "report"]))

@@ -43,8 +43,17 @@ class WithoutProcesses(BrokerCase):
         self.queue.enqueue_batch(list("abcdefg"), keep_s=60)
         self.client.timeout_s = 0.1
         self.fill(1)
-        for fault, following in zip((DROP_BEFORE, DROP_AFTER, SILENT_BEFORE, SILENT_AFTER,
-                                     Refuse(ErrorCode.LEADERSHIP_LOST)), "bcdef", strict=True):
+        for fault, following in zip(
+            (
+                DROP_BEFORE,
+                DROP_AFTER,
+                SILENT_BEFORE,
+                SILENT_AFTER,
+                Refuse(ErrorCode.LEADERSHIP_LOST),
+            ),
+            "bcdef",
+            strict=True,
+        ):
             with self.subTest(fault):
                 self.leader.script.append(fault)
                 self.assertEqual((self.finish(1), self.ready()), ([DONE], following))
@@ -75,7 +84,7 @@ class WithoutProcesses(BrokerCase):
         self.queue.enqueue_batch(["j"] * 9)
         self.client.queue("other").enqueue("o")
         self.fill(2, ("jobs", "other"))
-        self.finish(2)                          # finds the other queue empty
+        self.finish(2)  # finds the other queue empty
         self.client.queue("other").enqueue("o")
         self.finish(1)
         self.finish(1)
@@ -88,7 +97,7 @@ class WithoutProcesses(BrokerCase):
         self.client.queue("other").enqueue("o")
         self.fill(1, ("other", "jobs"), burst=True)
         self.finish(1)
-        self.finish(1)                          # finds the other queue empty
+        self.finish(1)  # finds the other queue empty
         while not self.messages():
             self.refill()
         for _ in range(3):
@@ -113,7 +122,7 @@ class WithoutProcesses(BrokerCase):
     def test_a_refused_lease_does_not_affect_the_acknowledgement(self):
         self.queue.enqueue_batch(list("abc"))
         self.fill(1)
-        self.cluster.machine.state_version = 2      # it does not know LEASE_WITH
+        self.cluster.machine.state_version = 2  # it does not know LEASE_WITH
         self.assertEqual((self.finish(1), self.ready()), ([DONE], ""))
         self.refill()
         self.assertEqual((self.finish(1), self.ready()), ([DONE], "c"))
@@ -127,8 +136,10 @@ class WithProcesses(BrokerCase):
         pool = self.start_pool()
         self.next_seen()
         self.until(self.cluster.waits, "the job waits")
-        self.assertEqual([names for names in self.requests() if "QUEUE" not in names],
-                         ["LEASE_WITH"] + ["ACK LEASE_WITH"] * 10)
+        self.assertEqual(
+            [names for names in self.requests() if "QUEUE" not in names],
+            ["LEASE_WITH"] + ["ACK LEASE_WITH"] * 10,
+        )
 
         def hold_reply(_kind, request_id, body, _how):
             held.append((Kind.REPLY, request_id, self.cluster.apply(body)))
@@ -142,8 +153,10 @@ class WithProcesses(BrokerCase):
         connection.answer(*held[0])
         pool.ended.result(LIMIT_S)
         self.assertEqual([job["outcome"] for job in self.logged()], ["done"] * 11)
-        self.assertEqual([(message.text, message.deliveries) for message in self.queue.lease(9, 9)],
-                         [("next", 1)])
+        self.assertEqual(
+            [(message.text, message.deliveries) for message in self.queue.lease(9, 9)],
+            [("next", 1)],
+        )
 
 
 if __name__ == "__main__":

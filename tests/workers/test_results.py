@@ -17,19 +17,31 @@ from tests.workers.pools import LIMIT_S, PoolCase
 
 class Returned(PoolCase):
     def check_values(self, function):
-        jobs = [self.queue.submit(f"evaluate {expression}", group="g") for expression in (
-            "[message.group,1]", "None", "float('nan')", "{1}", "'x'*2**20",
-            "type('D',(dict,),{'items':lambda*_:1/0})(a=1)", "[message.ack(result=2),3]")]
-        self.queue.enqueue("evaluate type('D',(dict,),{'items':lambda*_:os._exit(1)})(a=1)",
-                           group="g")
+        jobs = [
+            self.queue.submit(f"evaluate {expression}", group="g")
+            for expression in (
+                "[message.group,1]",
+                "None",
+                "float('nan')",
+                "{1}",
+                "'x'*2**20",
+                "type('D',(dict,),{'items':lambda*_:1/0})(a=1)",
+                "[message.ack(result=2),3]",
+            )
+        ]
+        self.queue.enqueue(
+            "evaluate type('D',(dict,),{'items':lambda*_:os._exit(1)})(a=1)", group="g"
+        )
         self.burst(function=function)
         self.assertEqual([job.result(0) for job in (*jobs[:2], jobs[6])], [["g", 1], None, 2])
-        for job, text in zip(jobs[2:6], (b"not JSON", b"set", b"too large", b"ZeroDivision"),
-                             strict=True):
+        for job, text in zip(
+            jobs[2:6], (b"not JSON", b"set", b"too large", b"ZeroDivision"), strict=True
+        ):
             self.assertEqual(job.state(), "failed")
             self.assertIn(text, job.outcome().data)
-        self.assertEqual([job["outcome"] for job in self.logged()],
-                         ["done"] * 2 + ["failed"] * 4 + ["done"] * 2)
+        self.assertEqual(
+            [job["outcome"] for job in self.logged()], ["done"] * 2 + ["failed"] * 4 + ["done"] * 2
+        )
 
     def test_values_of_a_plain_function(self):
         self.check_values("run")
@@ -89,9 +101,13 @@ class Sending(BrokerCase):
         self.assertEqual(self.settle(), (*self.DONE, 1))
 
     def test_a_stale_receipt_affects_no_other_job(self):
-        self.assertEqual(self.settle(stale=[1])[:2], (
-            [Outcome.DONE, Outcome.STALE, Outcome.DONE],
-            [("done", b"a"), ("done", b"earlier"), ("done", b"c")]))
+        self.assertEqual(
+            self.settle(stale=[1])[:2],
+            (
+                [Outcome.DONE, Outcome.STALE, Outcome.DONE],
+                [("done", b"a"), ("done", b"earlier"), ("done", b"c")],
+            ),
+        )
 
     @only_thorough
     def test_results_that_are_too_large_together(self):
@@ -113,8 +129,11 @@ class Sending(BrokerCase):
         self.queue.submit("a", group="g", keep_s=1)
         self.client.timeout_s = 0.1
         self.leader.script.append(SILENT_BEFORE)
-        (message,) = self.connected(lambda connection: connection.perform(
-            lambda caller: leases.lease(caller, b"jobs", 60, 1, 0, None)))
+        (message,) = self.connected(
+            lambda connection: connection.perform(
+                lambda caller: leases.lease(caller, b"jobs", 60, 1, 0, None)
+            )
+        )
         self.assertEqual((message.group, message._keep_ms), ("g", 1000))
 
 

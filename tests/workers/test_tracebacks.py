@@ -18,7 +18,7 @@ from tests.cli.commandlines import CommandLineCase
 from tests.client.fakenode import SILENT_AFTER, Refuse, _Connection
 from tests.workers.pools import PoolCase
 
-KEY = b"mail/tracebacks/0624ee3a"       # of FAILURE; stored data depends on it
+KEY = b"mail/tracebacks/0624ee3a"  # of FAILURE; stored data depends on it
 FAILURE = b"KeyError (jobs.py:5)"
 TRACE = 'Traceback (most recent call last):\n  File "jobs.py", line 5, in mail\nKeyError: 1\n'
 
@@ -27,8 +27,10 @@ class ValuesTest(unittest.TestCase):
     def test_a_failure_is_the_type_and_the_place(self):
         for text in (b"", b": 'to'", b": f (x) (a.py:1)", b": (", b": \xff..."):
             self.assertEqual(values.failure_in(b"KeyError%b (jobs.py:5)" % text), FAILURE)
-        self.assertEqual(values.failure_in(b"OSError: x (a/b.py:1, from c.py:2)"),
-                         b"OSError (a/b.py:1, from c.py:2)")
+        self.assertEqual(
+            values.failure_in(b"OSError: x (a/b.py:1, from c.py:2)"),
+            b"OSError (a/b.py:1, from c.py:2)",
+        )
         for reason in (b"", b"time limit", b"KeyError: 'to'", b"no (really)", b" (a.py:1)"):
             self.assertEqual(values.failure_in(reason), b"")
 
@@ -57,8 +59,11 @@ class ValuesTest(unittest.TestCase):
             except ValueError:
                 value = values.stored_value(traceback.format_exc())
             self.assertTrue(7_000 < len(value) <= 8_192, len(value))
-            self.assertRegex(value.decode(), r"(?s)\ATraceback \(.*, in test_a_long.*, in raises\n"
-                             r".*\nValueError: begin .* end\n\Z")
+            self.assertRegex(
+                value.decode(),
+                r"(?s)\ATraceback \(.*, in test_a_long.*, in raises\n"
+                r".*\nValueError: begin .* end\n\Z",
+            )
             self.assertIn(b"\n  [...]\n", value)
 
 
@@ -70,15 +75,19 @@ class LimitsTest(unittest.IsolatedAsyncioTestCase):
         self.tracebacks = tracebacks.Tracebacks(SimpleNamespace(try_once=self.put), self.log)
 
     async def asyncSetUp(self):
-        asyncio.get_running_loop().set_debug(False)     # it would report slow steps on stderr
+        asyncio.get_running_loop().set_debug(False)  # it would report slow steps on stderr
 
     async def writes(self, lines, queue="mail"):
         """Let a job fail in each of these lines, and return the number of new writes."""
         before = self.put.call_count
         for line in lines:
-            self.tracebacks.add(SimpleNamespace(
-                message=SimpleNamespace(queue=queue), trace=TRACE,
-                ending=Ending("nack", None, f"KeyError: {self.now} (jobs.py:{line})")))
+            self.tracebacks.add(
+                SimpleNamespace(
+                    message=SimpleNamespace(queue=queue),
+                    trace=TRACE,
+                    ending=Ending("nack", None, f"KeyError: {self.now} (jobs.py:{line})"),
+                )
+            )
         await asyncio.sleep(0)
         return self.put.call_count - before
 
@@ -113,8 +122,11 @@ class LimitsTest(unittest.IsolatedAsyncioTestCase):
 
 class StoringTest(PoolCase):
     def stored(self):
-        return {key: value.decode() for key, _, value in self.client.kv_list()
-                if b"/raftnet.pools/" not in key}
+        return {
+            key: value.decode()
+            for key, _, value in self.client.kv_list()
+            if b"/raftnet.pools/" not in key
+        }
 
     def answer_writes(self, answer):
         """Let the nodes answer the writes of tracebacks like a handler of the fake node."""
@@ -135,8 +147,9 @@ class StoringTest(PoolCase):
         self.assertRegex(key, rb"\Ajobs/tracebacks/[0-9a-f]{8}\Z")
         self.assertRegex(text, r"(?s)\ATraceback .*, in fail\n.*\nValueError: text0\n\Z")
         self.assertEqual(sum(b"/tracebacks/" in body for body in self.cluster.bodies), 1)
-        self.assertEqual(self.client.kv_get(key).expires_ms - self.cluster._now_ms(),
-                         14 * 86_400_000)
+        self.assertEqual(
+            self.client.kv_get(key).expires_ms - self.cluster._now_ms(), 14 * 86_400_000
+        )
 
     def test_each_failure_is_found_from_its_history(self):
         failing = ["fail_at 1", "fail_at 2", "fail_at 2 KeyError", "in_block fail", "leave 1"]
@@ -153,16 +166,28 @@ class StoringTest(PoolCase):
                 self.client.queue("jobs.dead").purge()
 
     def test_the_option_turns_it_off(self):
-        self.queue.enqueue_batch(["fail"] * 5)      # enough to publish figures
-        self.assertEqual(self.run_words("work", "tests.workers.jobs:run", "-q", "jobs", "--burst",
-                                        "--processes", "1", "--no-tracebacks")[0], 0)
+        self.queue.enqueue_batch(["fail"] * 5)  # enough to publish figures
+        self.assertEqual(
+            self.run_words(
+                "work",
+                "tests.workers.jobs:run",
+                "-q",
+                "jobs",
+                "--burst",
+                "--processes",
+                "1",
+                "--no-tracebacks",
+            )[0],
+            0,
+        )
         self.assertEqual((list(self.reasons()), list(self.client.kv)), (["fail"], []))
         with mock.patch.object(WorkerPool, "run", autospec=True) as run:
             for work in (self.queue.work, self.client.work):
                 work("json:loads")
                 work("json:loads", tracebacks=False)
-        self.assertEqual([call.args[0]._options.tracebacks for call in run.call_args_list],
-                         [True, False] * 2)
+        self.assertEqual(
+            [call.args[0]._options.tracebacks for call in run.call_args_list], [True, False] * 2
+        )
 
     def test_a_refused_or_unanswered_write_changes_nothing_else(self):
         self.enterContext(mock.patch.object(tracebacks, "LAST_WRITES_S", 0.01))
@@ -172,12 +197,18 @@ class StoringTest(PoolCase):
                 self.answer_writes(answer)
                 self.records.clear()
                 self.burst("fail_at 1", "fail_at 2", "nothing", grace_s=3_600)
-                self.assertEqual([job["outcome"] for job in self.logged()],
-                                 ["dead-lettered", "dead-lettered", "done"])
-                warnings = [record.msg[:31] for record in self.records
-                            if record.levelno > logging.INFO and not hasattr(record, "job")]
-                self.assertEqual(warnings, [] if answer == SILENT_AFTER else
-                                 ["jobs: cannot store a traceback "])
+                self.assertEqual(
+                    [job["outcome"] for job in self.logged()],
+                    ["dead-lettered", "dead-lettered", "done"],
+                )
+                warnings = [
+                    record.msg[:31]
+                    for record in self.records
+                    if record.levelno > logging.INFO and not hasattr(record, "job")
+                ]
+                self.assertEqual(
+                    warnings, [] if answer == SILENT_AFTER else ["jobs: cannot store a traceback "]
+                )
                 self.assertEqual(self.stored(), {})
 
     def test_a_burst_waits_for_its_last_write(self):
@@ -192,8 +223,10 @@ class StoringTest(PoolCase):
             return finish(own)
 
         finishing = asyncio.Event()
-        with (mock.patch.multiple(tracebacks.Tracebacks, _write=late, finish=finish),
-              mock.patch.object(tracebacks, "LAST_WRITES_S", 60)):
+        with (
+            mock.patch.multiple(tracebacks.Tracebacks, _write=late, finish=finish),
+            mock.patch.object(tracebacks, "LAST_WRITES_S", 60),
+        ):
             self.burst("fail")
         self.assertEqual(len(self.stored()), 1)
 
@@ -220,16 +253,22 @@ class InspectTest(CommandLineCase):
         self.queue.promote(1)
         self.queue.lease(600)[0].reject("time limit")
         self.assertEqual([self.example(), self.example("mail.dead")], [expected] * 2)
-        self.assertNotIn("traceback", "".join(
-            self.run_words("inspect", "-q", "mail", "--state", "dead", "--json")[1:]))
+        self.assertNotIn(
+            "traceback",
+            "".join(self.run_words("inspect", "-q", "mail", "--state", "dead", "--json")[1:]),
+        )
         self.client.queue("mail.dead").lease(600)[0].nack(0, "KeyError (jobs.py:5)")
         self.client.kv_put(KEY.replace(b"mail", b"mail.dead"), "of the dead-letter queue's pool")
         self.assertEqual(self.example()["text"], "of the dead-letter queue's pool")
 
     def test_escape_sequences_stay_text_and_a_pipe_keeps_its_format(self):
         self.client.kv_put(KEY, TRACE.encode() + "\x1b[2J\r\x9b\u202e<b>\n7\tx".encode() + b"\xff")
-        lines = [self.LABEL, *(f"    {line}" for line in TRACE.splitlines()),
-                 r"    \x1b[2J\r\x9b\u202e<b>", r"    7       x\xff"]
+        lines = [
+            self.LABEL,
+            *(f"    {line}" for line in TRACE.splitlines()),
+            r"    \x1b[2J\r\x9b\u202e<b>",
+            r"    7       x\xff",
+        ]
         words = "inspect", "-q", "mail", "--id", "1"
         self.assertEqual(self.run_on_terminal(*words)[1].splitlines()[-6:], lines)
         status, out, err = self.run_words(*words)

@@ -28,18 +28,24 @@ class TransientErrors:
     """
 
     def setUp(self):
-        self.enterContext(mock.patch.object(fakenode, "MachineConfig", functools.partial(
-            MachineConfig, leases_max=LEASES_MAX, waiters_max=1)))
+        self.enterContext(
+            mock.patch.object(
+                fakenode,
+                "MachineConfig",
+                functools.partial(MachineConfig, leases_max=LEASES_MAX, waiters_max=1),
+            )
+        )
         self.enterContext(mock.patch.multiple(retrying, PAUSE_S_MIN=0.01, PAUSE_S_MAX=0.01))
         super().setUp()
         self.threads = self.enterContext(ThreadPoolExecutor())
-        self.faults = {}        # by the number of a lease: what happens to each of its attempts
+        self.faults = {}  # by the number of a lease: what happens to each of its attempts
         numbers, handle = {}, fakenode._Connection._handle
 
         def handle_with_faults(connection, kind, request_id, body):
             if kind == Kind.REQUEST and any(
-                    command[0] == Operation.LEASE_WITH
-                    for command in commands.split_commands(body, requests.REQUEST_HEAD_BYTES)):
+                command[0] == Operation.LEASE_WITH
+                for command in commands.split_commands(body, requests.REQUEST_HEAD_BYTES)
+            ):
                 number = numbers.setdefault(requests.decode_request_head(body)[:2], len(numbers))
                 if (fault := (self.faults.get(number) or [None]).pop(0)) == SILENT_AFTER:
                     self.cluster.execute(body, mock.Mock(), request_id)
@@ -51,13 +57,20 @@ class TransientErrors:
         self.enterContext(mock.patch.object(fakenode._Connection, "_handle", handle_with_faults))
 
     def start_consumer(self, timeout_s=None, waits=True):
-        self.ended, self.stop = self.consume(self.enterContext(
-            Client([self.leader.address], timeout_s)), waits)
+        self.ended, self.stop = self.consume(
+            self.enterContext(Client([self.leader.address], timeout_s)), waits
+        )
         self.addCleanup(self.stop)
 
     def until_said(self, text):
-        self.until(lambda: self.ended.done() and self.ended.result() or any(
-            text in record.getMessage() for record in list(self.records)), f"the log has {text}")
+        self.until(
+            lambda: (
+                self.ended.done()
+                and self.ended.result()
+                or any(text in record.getMessage() for record in list(self.records))
+            ),
+            f"the log has {text}",
+        )
 
     def check_first_attempts(self, ids):
         """Wait until no message is ready. Each must then have run once, and none be left leased."""
@@ -76,7 +89,7 @@ class TransientErrors:
         """These leases are executed, but three attempts of each get no answer."""
         self.faults = {number: [SILENT_AFTER] * 3 for number in numbers}
         ids = self.fill()
-        self.start_consumer(timeout_s=0.1, waits=False)     # a wait would add to the time limit
+        self.start_consumer(timeout_s=0.1, waits=False)  # a wait would add to the time limit
         self.check_first_attempts(ids)
         self.until_said("cluster unavailable")
         self.assertFalse(any(self.faults.values()))

@@ -59,7 +59,7 @@ def exchange(address: str, request: bytes, pieces: int = 1) -> bytes:
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         size = -(-len(request) // pieces)
         for begin in range(0, len(request), size):
-            sock.sendall(request[begin:begin + size])
+            sock.sendall(request[begin : begin + size])
         found = b""
         while data := sock.recv(65_536):
             found += data

@@ -39,7 +39,7 @@ class Case(unittest.TestCase):
     """Each test begins with an empty dictionary, and leaves the nodes running."""
 
     cluster: ZattCluster
-    members: list[list[Any]]        # as the key `cluster` has them
+    members: list[list[Any]]  # as the key `cluster` has them
 
     def setUp(self):
         self.first, self.second, self.third = (DistributedDict(*node) for node in self.members)
@@ -61,7 +61,7 @@ class Library(Case):
         del self.third["key1"]
         self.assertNotIn("key1", self.first)
         self.assertEqual(self.first, {"cluster": self.members, "count": 4})
-        with Client(self.cluster.addresses) as client:      # others see it too
+        with Client(self.cluster.addresses) as client:  # others see it too
             self.assertEqual(client.kv["zatt/count"], "4")
 
     def test_many_at_once(self):
@@ -92,8 +92,10 @@ class UnmodifiedClient(Case):
 
     def say(self, address: str, each: dict[str, str]) -> tuple[Any, Any]:
         """(our answer, zatt's) to a recorded request."""
-        return (unpack(exchange(address, bytes.fromhex(each["request"]))),
-                unpack(bytes.fromhex(each["answer"])))
+        return (
+            unpack(exchange(address, bytes.fromhex(each["request"]))),
+            unpack(bytes.fromhex(each["answer"])),
+        )
 
     def test_recorded_requests(self):
         exchanges = recorded("wire.json")["exchanges"]
@@ -102,12 +104,12 @@ class UnmodifiedClient(Case):
             found, answer = self.say(self.cluster.addresses[place % 2], each)
             with self.subTest(each["what"]):
                 if answer.get("type") == "redirect":
-                    self.assertEqual(found, DONE)           # no node sends anybody elsewhere
+                    self.assertEqual(found, DONE)  # no node sends anybody elsewhere
                 elif each["what"] == "get":
                     self.assertEqual(found, answer | {"cluster": self.members})
                 elif each["what"].startswith("diagnostic"):
                     if found["status"] == "Follower" and found["persist"]["votedFor"] is None:
-                        answer["persist"]["votedFor"] = None    # the other two were faster
+                        answer["persist"]["votedFor"] = None  # the other two were faster
                     self.assertEqual(shape(found), shape(answer))
                 else:
                     self.assertEqual(found, answer)
@@ -122,8 +124,10 @@ class UnmodifiedClient(Case):
         address, key = self.cluster.addresses[0], None
         while key != "cluster":
             key = next(iter(ask(address, "get")))
-            self.assertEqual(ask(address, "append", data={"action": "delete", "key": key}),
-                             NOT_DONE if key == "cluster" else DONE)
+            self.assertEqual(
+                ask(address, "append", data={"action": "delete", "key": key}),
+                NOT_DONE if key == "cluster" else DONE,
+            )
         self.assertEqual(self.second, {"cluster": self.members})
 
     def test_pieces_and_sizes(self):
@@ -140,23 +144,35 @@ class UnmodifiedClient(Case):
 
     def test_what_is_no_request(self):
         address = self.cluster.addresses[0]
-        for request in (pack({"type": "got"}), pack({"kind": 1}), b"\x81\xc1", b"\x80",
-                        pack({"type": ["get"]})):
+        for request in (
+            pack({"type": "got"}),
+            pack({"kind": 1}),
+            b"\x81\xc1",
+            b"\x80",
+            pack({"type": ["get"]}),
+        ):
             self.assertEqual(exchange(address, request), b"")
-        for data in ({}, {"action": "change", "key": "a"}, {"action": "x", "key": "a", "value": 1},
-                     {"action": "change", "key": "k" * 251, "value": 1}, []):
+        for data in (
+            {},
+            {"action": "change", "key": "a"},
+            {"action": "x", "key": "a", "value": 1},
+            {"action": "change", "key": "k" * 251, "value": 1},
+            [],
+        ):
             self.assertEqual(ask(address, "append", data=data), NOT_DONE)
         self.assertEqual(ask(address, "config", action="add"), NOT_DONE)
         self.assertEqual(self.first, {"cluster": self.members})
 
     def test_who_says_nothing_holds_up_nobody(self):
         address = self.cluster.addresses[0]
-        with (socket.create_connection(parse_address(address), LIMIT_S) as silent,
-              socket.create_connection(parse_address(address), LIMIT_S) as slow):
+        with (
+            socket.create_connection(parse_address(address), LIMIT_S) as silent,
+            socket.create_connection(parse_address(address), LIMIT_S) as slow,
+        ):
             slow.sendall(b"\x81")
             self.assertEqual(ask(address, "get"), {"cluster": self.members})
             self.first["a"] = 1
-            silent.sendall(pack({"type": "get"}))           # it speaks zatt after all
+            silent.sendall(pack({"type": "get"}))  # it speaks zatt after all
             self.assertEqual(unpack(silent.recv(65_536))["a"], 1)
 
     def test_a_dead_helper_is_replaced(self):
@@ -169,7 +185,7 @@ class UnmodifiedClient(Case):
         def answers() -> bool:
             try:
                 return ask(node.address, "get") == {"cluster": self.members}
-            except (OSError, MalformedError):       # it went to the dead one
+            except (OSError, MalformedError):  # it went to the dead one
                 return False
 
         wait_until(helpers, LIMIT_S, "the helper's line in the log")
@@ -184,8 +200,9 @@ class Importing(Case):
 
     def run_import(self, *words: str, status: int = 0) -> str:
         """What it says."""
-        done = launch.mqclient(self.cluster.addresses[:1], "zatt", "import", *words,
-                               stderr=subprocess.STDOUT)
+        done = launch.mqclient(
+            self.cluster.addresses[:1], "zatt", "import", *words, stderr=subprocess.STDOUT
+        )
         self.assertEqual(done.returncode, status, done.stdout)
         return done.stdout
 
@@ -194,8 +211,11 @@ class Importing(Case):
         self.first["changed"] = "mine"
         told = self.run_import(PERSIST)
         self.assertIn("9 of 10 keys were imported", told)
-        self.assertIn("1 skipped because the cluster has a different value (use --overwrite to "
-                      "replace it): changed", told)
+        self.assertIn(
+            "1 skipped because the cluster has a different value (use --overwrite to "
+            "replace it): changed",
+            told,
+        )
         self.assertEqual(self.second, expected | {"changed": "mine"})
         told = self.run_import(PERSIST, "--overwrite")
         self.assertIn("1 of 10 keys were imported", told)
@@ -249,8 +269,10 @@ class Members(Case):
         self.assertEqual((added["kept"], added["meanwhile"]), ("value", 1))
         self.assertEqual(ask(fourth.address, "get"), added.copy())
 
-        self.assertEqual(ask(cluster.addresses[0], "config", action="delete", address=place[0],
-                             port=place[1]), DONE)
+        self.assertEqual(
+            ask(cluster.addresses[0], "config", action="delete", address=place[0], port=place[1]),
+            DONE,
+        )
         wait_until(lambda: fourth.wait_ready().role == "removed", LIMIT_S, "it knows")
         with self.assertRaisesRegex(RefusedError, "removed from its cluster: .* add it again"):
             first.config_cluster("add", *place)

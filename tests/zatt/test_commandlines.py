@@ -59,7 +59,7 @@ class CommandLines(unittest.TestCase):
 
     def test_other_nodes_by_flags(self):
         others = " ".join(f"--remote-address {HOST} --remote-port {port}" for port in self.ports)
-        self.start("-p {port} -s 0.persist " + others)      # the node itself may be among them
+        self.start("-p {port} -s 0.persist " + others)  # the node itself may be among them
 
     def test_a_file_for_each(self):
         for number, node in enumerate(self.nodes):

@@ -30,8 +30,11 @@ class Keys:
         return self.items.get(key)
 
     def kv_list(self, prefix: bytes) -> Iterator[tuple[bytes, int, bytes]]:
-        return ((key, item.version, item.value) for key, item in sorted(self.items.items())
-                if key.startswith(prefix))
+        return (
+            (key, item.version, item.value)
+            for key, item in sorted(self.items.items())
+            if key.startswith(prefix)
+        )
 
     def kv_put(self, key: bytes, value: bytes, condition: dict | None = None) -> int:
         if condition and key in self.items:
@@ -65,14 +68,19 @@ class Dictionary(unittest.TestCase):
         d = self.first
         d[7] = b"\0"
         d.update({"a": 1, "b": (1, 2)}, c=3)
-        self.assertEqual((d[7.0], d["b"], d.get("x"), d.get("x", 5), 7 in d, (1, 2) in d),
-                         (b"\0", [1, 2], None, 5, True, False))
+        self.assertEqual(
+            (d[7.0], d["b"], d.get("x"), d.get("x", 5), 7 in d, (1, 2) in d),
+            (b"\0", [1, 2], None, 5, True, False),
+        )
         whole = {"cluster": self.members, 7: b"\0", "a": 1, "b": [1, 2], "c": 3}
         self.assertEqual((d.copy(), dict(d), dict(d.items()), {**d}), (whole,) * 4)
-        self.assertEqual((len(d), set(d), d | {"a": 2}, {"x": 1, "a": 0} | d),
-                         (5, set(whole), whole | {"a": 2}, {"x": 1} | whole))
-        self.assertEqual((d.setdefault("a", 9), d.setdefault("e", 9), d.pop("e"), d.pop("e", 0)),
-                         (1, 9, 9, 0))
+        self.assertEqual(
+            (len(d), set(d), d | {"a": 2}, {"x": 1, "a": 0} | d),
+            (5, set(whole), whole | {"a": 2}, {"x": 1} | whole),
+        )
+        self.assertEqual(
+            (d.setdefault("a", 9), d.setdefault("e", 9), d.pop("e"), d.pop("e", 0)), (1, 9, 9, 0)
+        )
         d |= {"a": 5}
         self.assertEqual((d["a"], repr(self.second)), (5, repr(d.copy())))
         for missing in (lambda: d["e"], lambda: d.pop("e"), lambda: d.__delitem__("e")):
@@ -85,9 +93,13 @@ class Dictionary(unittest.TestCase):
     def test_the_members_are_no_value(self):
         d = self.first
         d["a"] = 1
-        d.update(d.copy())                  # what was read may be written back
-        for change in (lambda: d.__setitem__("cluster", []), lambda: d.__delitem__("cluster"),
-                       lambda: d.update(cluster=1), lambda: d.pop("cluster")):
+        d.update(d.copy())  # what was read may be written back
+        for change in (
+            lambda: d.__setitem__("cluster", []),
+            lambda: d.__delitem__("cluster"),
+            lambda: d.update(cluster=1),
+            lambda: d.pop("cluster"),
+        ):
             with self.assertRaisesRegex(MalformedError, "config_cluster"):
                 change()
         d.clear()
@@ -117,8 +129,9 @@ class Dictionary(unittest.TestCase):
     def test_refresh_policies(self):
         lock = RefreshPolicyLock(False)
         old = DistributedDict(*self.members[0], refresh_policy=lock)
-        counted = DistributedDict(*self.members[0], refresh_policy=refresh_policies
-                                  .RefreshPolicyCount(3))
+        counted = DistributedDict(
+            *self.members[0], refresh_policy=refresh_policies.RefreshPolicyCount(3)
+        )
         self.second["a"] = 1
         self.assertEqual([counted.get("a") for _ in range(3)], [None, None, 1])
         self.assertNotIn("a", old)
@@ -137,7 +150,7 @@ class Dictionary(unittest.TestCase):
             self.assertEqual(reader.get("a"), value)
 
     def test_a_time_between_reads(self):
-        for delta in (timedelta(minutes=1), lambda: timedelta(minutes=1)):      # zatt took this one
+        for delta in (timedelta(minutes=1), lambda: timedelta(minutes=1)):  # zatt took this one
             policy = RefreshPolicyTime(delta)
             self.assertEqual([policy.can_update(), policy.can_update()], [True, False])
             policy.last_update -= 61

@@ -31,8 +31,10 @@ def any_value(chance: random.Random, depth: int = 4) -> object:
         return chance.randbytes(chance.choice((0, 1, 40, 300)))
     if kind == 6:
         return [any_value(chance, depth - 1) for _ in range(chance.choice((0, 2, 20)))]
-    return {chance.choice((f"k{number}", number)): any_value(chance, depth - 1)
-            for number in range(chance.choice((0, 2, 20)))}
+    return {
+        chance.choice((f"k{number}", number)): any_value(chance, depth - 1)
+        for number in range(chance.choice((0, 2, 20)))
+    }
 
 
 class MessagePack(unittest.TestCase):
@@ -43,31 +45,51 @@ class MessagePack(unittest.TestCase):
 
     def test_out_and_back(self):
         chance = random.Random(24)
-        values = [*EDGES, *("x" * size for size in LENGTHS), *(bytes(size) for size in LENGTHS),
-                  *([None] * size for size in LENGTHS),
-                  *({number: None for number in range(size)} for size in (0, 15, 16, 300)),
-                  *(any_value(chance) for _ in range(runs(60, 4_000, longest=20_000)))]
+        values = [
+            *EDGES,
+            *("x" * size for size in LENGTHS),
+            *(bytes(size) for size in LENGTHS),
+            *([None] * size for size in LENGTHS),
+            *({number: None for number in range(size)} for size in (0, 15, 16, 300)),
+            *(any_value(chance) for _ in range(runs(60, 4_000, longest=20_000))),
+        ]
         for value in values:
             data = pack(value)
             self.assertEqual(unpack(data), value)
             incoming, pieces = Incoming(), list(_pieces(data, chance))
-            self.assertEqual([incoming.add(piece) for piece in pieces],
-                             [False] * (len(pieces) - 1) + [True])
+            self.assertEqual(
+                [incoming.add(piece) for piece in pieces], [False] * (len(pieces) - 1) + [True]
+            )
 
     def test_the_shortest_form(self):
-        for value, size in ((127, 1), (128, 2), (-32, 1), (-33, 2), (65535, 3), (2**32 - 1, 5),
-                            (2**64 - 1, 9), ("x" * 31, 32), ("x" * 32, 34), (b"", 2)):
+        for value, size in (
+            (127, 1),
+            (128, 2),
+            (-32, 1),
+            (-33, 2),
+            (65535, 3),
+            (2**32 - 1, 5),
+            (2**64 - 1, 9),
+            ("x" * 31, 32),
+            ("x" * 32, 34),
+            (b"", 2),
+        ):
             self.assertEqual(len(pack(value)), size, value)
 
     def test_forms_that_others_write(self):
         self.assertEqual(unpack(b"\xca" + struct.pack(">f", 0.5)), 0.5)
         self.assertEqual(unpack(b"\xdd\0\0\0\1\xd3" + b"\xff" * 8), [-1])
-        self.assertEqual(unpack(b"\xa2\xff\xfe"), b"\xff\xfe")      # a text that is none
+        self.assertEqual(unpack(b"\xa2\xff\xfe"), b"\xff\xfe")  # a text that is none
         self.assertEqual(unpack_from(b"\1\2", 1), (2, 2))
 
     def test_what_cannot_be_carried(self):
-        for value, error in ((2**64, OverflowError), (-2**63 - 1, OverflowError), ({1}, TypeError),
-                             (object(), TypeError), ("\udc80", UnicodeEncodeError)):
+        for value, error in (
+            (2**64, OverflowError),
+            (-(2**63) - 1, OverflowError),
+            ({1}, TypeError),
+            (object(), TypeError),
+            ("\udc80", UnicodeEncodeError),
+        ):
             with self.assertRaises(error):
                 pack([value])
         deep: object = 1
@@ -79,8 +101,18 @@ class MessagePack(unittest.TestCase):
             unpack(b"\x91" * 100_000 + b"\0")
 
     def test_damage(self):
-        for data in (b"", b"\xc1", b"\x82\1", b"\xd9", b"\xd9\5abc", b"\xdd\xff\xff\xff\xff",
-                     b"\1\2", b"\xd4\1\2", b"\x81\x90\1", b"\xcb\0"):
+        for data in (
+            b"",
+            b"\xc1",
+            b"\x82\1",
+            b"\xd9",
+            b"\xd9\5abc",
+            b"\xdd\xff\xff\xff\xff",
+            b"\1\2",
+            b"\xd4\1\2",
+            b"\x81\x90\1",
+            b"\xcb\0",
+        ):
             with self.assertRaises(MalformedError):
                 unpack(data)
         with self.assertRaises(MalformedError):

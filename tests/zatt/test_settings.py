@@ -17,10 +17,12 @@ ADDRESSES = [f"{host}:{port}" for host, port in NODES]
 BY_ID = {"cluster": {str(number): node for number, node in enumerate(NODES)}}
 LISTED = {"address": NODES[0], "storage": "listed.persist", "cluster": NODES, "debug": True}
 # As docs/server.md of zatt has it.
-LAST_COMMA = ('{"address": ["127.0.0.1", 5254],\n'
-              ' "cluster": [["127.0.0.1", 5255], ["127.0.0.1", 5256],],\n}')
-ELSEWHERE = {"cluster": {"0": ["203.0.113.1", 5254], "1": ["127.0.0.1", 5254],
-                         "2": ["203.0.113.2", 5254]}}
+LAST_COMMA = (
+    '{"address": ["127.0.0.1", 5254],\n "cluster": [["127.0.0.1", 5255], ["127.0.0.1", 5256],],\n}'
+)
+ELSEWHERE = {
+    "cluster": {"0": ["203.0.113.1", 5254], "1": ["127.0.0.1", 5254], "2": ["203.0.113.2", 5254]}
+}
 
 
 class Case(unittest.TestCase):
@@ -39,8 +41,12 @@ class Case(unittest.TestCase):
 
     def read(self, line: str, **environment: str) -> settings.Plan:
         arguments, others = settings.parser().parse_known_args(line.split())
-        return settings.read(arguments, others, {f"ZATT_{name}": value for name, value
-                                                 in environment.items()}, self.said.append)
+        return settings.read(
+            arguments,
+            others,
+            {f"ZATT_{name}": value for name, value in environment.items()},
+            self.said.append,
+        )
 
     def assert_node(self, number: int, storage: str, line: str, **environment: str) -> None:
         """It is that one of the three."""
@@ -85,10 +91,15 @@ class WhatPeopleType(Case):
         self.assertEqual(self.read("-c zatt.conf").storage, "a,]")
 
     def test_all_in_the_command_line(self):
-        self.assert_node(0, "0.persist", "-p 5254 -s 0.persist --remote-address 127.0.0.1 "
-                         "--remote-port 5255 --remote-address 127.0.0.1 --remote-port 5256")
-        self.assertEqual(self.read("--remote-address 203.0.113.1 --remote-port 5254").address,
-                         ADDRESSES[0])
+        self.assert_node(
+            0,
+            "0.persist",
+            "-p 5254 -s 0.persist --remote-address 127.0.0.1 "
+            "--remote-port 5255 --remote-address 127.0.0.1 --remote-port 5256",
+        )
+        self.assertEqual(
+            self.read("--remote-address 203.0.113.1 --remote-port 5254").address, ADDRESSES[0]
+        )
 
     def test_the_environment(self):
         others = {"REMOTE_ADDRESS": "127.0.0.1,127.0.0.1", "REMOTE_PORT": "5254, 5256"}
@@ -112,16 +123,23 @@ class WhatPeopleType(Case):
         self.save(ELSEWHERE)
         self.assertEqual(self.read("-c zatt.conf").address, "127.0.0.1:5254")
         with mock.patch.object(settings, "_is_here", {"203.0.113.2": True}.get):
-            self.save({"cluster": {name: node for name, node in ELSEWHERE["cluster"].items()
-                                   if name != "1"}})
+            self.save(
+                {
+                    "cluster": {
+                        name: node for name, node in ELSEWHERE["cluster"].items() if name != "1"
+                    }
+                }
+            )
             for line in ("-c zatt.conf", "-c zatt.conf -p 5254"):
                 self.assertEqual(self.read(line).address, "203.0.113.2:5254")
 
     def test_options_of_a_node(self):
         self.save(BY_ID | {"memory": "2G", "insecure": True, "no_healing": True, "bind": None})
         plan = self.read("-c zatt.conf --heartbeat 1s --debug")
-        self.assertEqual(plan[3:], (True, ["--memory=2G", "--no-healing", "--log-level", "debug",
-                                           "--heartbeat", "1s"]))
+        self.assertEqual(
+            plan[3:],
+            (True, ["--memory=2G", "--no-healing", "--log-level", "debug", "--heartbeat", "1s"]),
+        )
 
 
 class Precedence(Case):
@@ -130,8 +148,9 @@ class Precedence(Case):
     def test_false_in_the_file_overrides_the_environment(self):
         self.save({"debug": False, "insecure": False})
         self.assertEqual(self.read("-c zatt.conf", DEBUG="1", INSECURE="1")[3:], (False, []))
-        self.assertEqual(self.read("-c zatt.conf --debug --insec")[3:],
-                         (True, ["--log-level", "debug"]))
+        self.assertEqual(
+            self.read("-c zatt.conf --debug --insec")[3:], (True, ["--log-level", "debug"])
+        )
 
     def test_the_log_level_of_the_file_overrides_the_environment(self):
         self.save({"log_level": "error"})
@@ -153,16 +172,19 @@ class Mistakes(Case):
         self.save({"cluster": {"0": NODES[0], "1": NODES[0]}}, "twice.conf")
         self.save('{"cluster": {"0": ["a", 1], "0": ["b", 2]}}', "ids.conf")
         for words, line in (
-                ("file has no node with id 7: 0 is 127.0.0.1:5254", "-c zatt.conf --id 7"),
-                ("1 has the address 127.0.0.1:5255, but", "-c zatt.conf --id 1 -p 5254"),
-                ("cannot tell which node to start", "-c zatt.conf -p 5300"),
-                ("cannot tell which node to start", "-c far.conf"),
-                ("no such file; correct the path, or omit -c", "-c zat.conf -p 5254"),
-                ("1 --remote-address and 0 --remote-port", "--remote-address 127.0.0.1"),
-                ('use " for quotes', "-c quotes.conf"),
-                ('"cluster" must list the nodes', "-c number.conf"),
-                ("have the same address", "-c twice.conf"), ("appears twice", "-c ids.conf"),
-                ("port must be 1 to 65535", "-p 70000"), ("port must be 1 to 65535", "-p 0")):
+            ("file has no node with id 7: 0 is 127.0.0.1:5254", "-c zatt.conf --id 7"),
+            ("1 has the address 127.0.0.1:5255, but", "-c zatt.conf --id 1 -p 5254"),
+            ("cannot tell which node to start", "-c zatt.conf -p 5300"),
+            ("cannot tell which node to start", "-c far.conf"),
+            ("no such file; correct the path, or omit -c", "-c zat.conf -p 5254"),
+            ("1 --remote-address and 0 --remote-port", "--remote-address 127.0.0.1"),
+            ('use " for quotes', "-c quotes.conf"),
+            ('"cluster" must list the nodes', "-c number.conf"),
+            ("have the same address", "-c twice.conf"),
+            ("appears twice", "-c ids.conf"),
+            ("port must be 1 to 65535", "-p 70000"),
+            ("port must be 1 to 65535", "-p 0"),
+        ):
             with self.subTest(line=line), self.assertRaises(MalformedError) as caught:
                 self.read(line)
             self.assertIn(words, str(caught.exception))
@@ -170,8 +192,12 @@ class Mistakes(Case):
             self.read("", PORT="http")
 
     def test_a_missing_file_where_the_others_are_named(self):
-        self.assert_node(0, "zatt.persist", "-c no.conf --remote-address 127.0.0.1 --remote-port "
-                         "5255 --remote-address 127.0.0.1 --remote-port 5256")
+        self.assert_node(
+            0,
+            "zatt.persist",
+            "-c no.conf --remote-address 127.0.0.1 --remote-port "
+            "5255 --remote-address 127.0.0.1 --remote-port 5256",
+        )
         self.assertEqual(self.said, ["no.conf: no such file; continuing without it"])
 
 
@@ -180,8 +206,11 @@ class Starting(Case):
 
     def start(self, line: str) -> tuple[list[str], str]:
         """(its arguments, what was said)."""
-        with (redirect_stderr(io.StringIO()) as told, mock.patch.dict(os.environ),
-              mock.patch.object(command, "run_node") as run):
+        with (
+            redirect_stderr(io.StringIO()) as told,
+            mock.patch.dict(os.environ),
+            mock.patch.object(command, "run_node") as run,
+        ):
             command.run(line.split())
         (words, installed, foreign), _ = run.call_args
         self.assertIs(installed, True)
@@ -190,9 +219,19 @@ class Starting(Case):
 
     def test_each_has_a_folder_of_its_own(self):
         self.save(BY_ID)
-        self.assertEqual(self.start("-c zatt.conf -p 5255 -s all"), ([
-            ADDRESSES[1], "--cluster", ",".join(ADDRESSES), "--data",
-            os.path.join("all", "127.0.0.1-5255")], ""))
+        self.assertEqual(
+            self.start("-c zatt.conf -p 5255 -s all"),
+            (
+                [
+                    ADDRESSES[1],
+                    "--cluster",
+                    ",".join(ADDRESSES),
+                    "--data",
+                    os.path.join("all", "127.0.0.1-5255"),
+                ],
+                "",
+            ),
+        )
 
     def test_the_data_of_zatt_is_left_alone_and_can_be_imported(self):
         os.mkdir("old")
@@ -214,11 +253,16 @@ class Starting(Case):
     def test_a_secret_allows_any_address_and_only_one_source_counts(self):
         self.enterContext(mock.patch.dict(os.environ, RAFTNET_SECRET_FILE="variable"))
         for saved, line, files in (
-                (None, "", ["variable"]), ("file", "", ["file"]), (["a", "b"], "", ["a", "b"]),
-                ("file", "--secret new --secret old", ["new", "old"])):
+            (None, "", ["variable"]),
+            ("file", "", ["file"]),
+            (["a", "b"], "", ["a", "b"]),
+            ("file", "--secret new --secret old", ["new", "old"]),
+        ):
             self.save({"secret": saved})
-            self.assertEqual(self.start(f"-a 203.0.113.1 -c zatt.conf {line}")[0][3:],
-                             [f"--secret={file}" for file in files])
+            self.assertEqual(
+                self.start(f"-a 203.0.113.1 -c zatt.conf {line}")[0][3:],
+                [f"--secret={file}" for file in files],
+            )
         self.save({"secret": True})
         self.assertRaisesRegex(MalformedError, "path of a secret file", self.read, "-c zatt.conf")
 

@@ -14,11 +14,19 @@ from tests.zatt import PERSIST, RECORDS, recorded
 
 class Keys(unittest.TestCase):
     def test_there_and_back(self):
-        for key, name in (("colour", b"zatt/colour"), ("", b"zatt/"), (7, b"zatt/=7"),
-                          ("=7", b"zatt/==7"), (-1.5, b"zatt/=-1.5"), (None, b"zatt/=null"),
-                          (b"\0\xff", b"zatt/=x00ff"), (2**64 - 1, b"zatt/=18446744073709551615"),
-                          (1e300, b"zatt/=1e+300"), (math.inf, b"zatt/=inf"),
-                          ("é/ ", "zatt/é/ ".encode())):
+        for key, name in (
+            ("colour", b"zatt/colour"),
+            ("", b"zatt/"),
+            (7, b"zatt/=7"),
+            ("=7", b"zatt/==7"),
+            (-1.5, b"zatt/=-1.5"),
+            (None, b"zatt/=null"),
+            (b"\0\xff", b"zatt/=x00ff"),
+            (2**64 - 1, b"zatt/=18446744073709551615"),
+            (1e300, b"zatt/=1e+300"),
+            (math.inf, b"zatt/=inf"),
+            ("é/ ", "zatt/é/ ".encode()),
+        ):
             self.assertEqual(stored.key_name(key), name)
             self.assertEqual(stored.key_of(name), key)
             self.assertIs(type(stored.key_of(name)), type(key))
@@ -37,7 +45,7 @@ class Keys(unittest.TestCase):
         with self.assertRaisesRegex(MalformedError, "251 bytes .maximum: 250"):
             stored.key_name("x" * 251)
         for name in (b"zatt/cluster", b"zatt/=07", b"zatt/=a", b"zatt/=nan", b"zatt/\xff"):
-            with self.assertRaises(MalformedError):     # somebody else's
+            with self.assertRaises(MalformedError):  # somebody else's
                 stored.key_of(name)
 
 
@@ -54,13 +62,22 @@ class Values(unittest.TestCase):
             self.assertEqual(stored.read_value(data), value)
 
     def test_what_others_have_put_there(self):
-        for data, value in ((b"blue", "blue"), (b"12", 12), (b"\xff", b"\xff"), (b"", ""),
-                            (b"\xc1\xc1", b"\xc1\xc1"), ("Ądam".encode(), "Ądam")):
+        for data, value in (
+            (b"blue", "blue"),
+            (b"12", 12),
+            (b"\xff", b"\xff"),
+            (b"", ""),
+            (b"\xc1\xc1", b"\xc1\xc1"),
+            ("Ądam".encode(), "Ądam"),
+        ):
             self.assertEqual(stored.read_value(data), value)
 
     def test_what_zatt_could_not_carry(self):
-        for value, error in (({1}, TypeError), ([2**64], OverflowError), (["\ud800"],
-                             UnicodeEncodeError)):
+        for value, error in (
+            ({1}, TypeError),
+            ([2**64], OverflowError),
+            (["\ud800"], UnicodeEncodeError),
+        ):
             with self.assertRaises(error):
                 stored.value_data(value)
 
@@ -82,17 +99,24 @@ class Persisted(unittest.TestCase):
             file.write(data)
 
     def test_it_is_what_zatt_had(self):
-        self.assertEqual(persist.read(self.directory), ({key: value for key, value in recorded(
-            "persist.json")}, ""))
+        self.assertEqual(
+            persist.read(self.directory),
+            ({key: value for key, value in recorded("persist.json")}, ""),
+        )
 
     def test_deleted_keys_and_short_logs(self):
         os.remove(os.path.join(self.directory, "compact"))
-        entries = [{"term": 1, "data": data} for data in (
-            {"action": "change", "key": "a", "value": 1},
-            {"action": "change", "key": "b", "value": 2},
-            {"action": "delete", "key": "a"}, {"action": "delete", "key": "a"},
-            {"action": "change", "key": "cluster", "value": []},
-            {"action": "change", "key": ["of", "a tuple"], "value": 1})]
+        entries = [
+            {"term": 1, "data": data}
+            for data in (
+                {"action": "change", "key": "a", "value": 1},
+                {"action": "change", "key": "b", "value": 2},
+                {"action": "delete", "key": "a"},
+                {"action": "delete", "key": "a"},
+                {"action": "change", "key": "cluster", "value": []},
+                {"action": "change", "key": ["of", "a tuple"], "value": 1},
+            )
+        ]
         log = b"".join(map(messagepack.pack, entries))
         self.change("log", lambda _: bytes((0x90 + len(entries), 0, 0, 0, 0)) + log)
         self.assertEqual(persist.read(self.directory), ({"b": 2}, ""))

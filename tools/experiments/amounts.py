@@ -12,10 +12,10 @@ from tools.experiments.plan import MIB, Experiment, size_text
 from tools.experiments.system import System, Write, free_memory
 
 NODES = 3
-_COPIES = 2.6                   # of all data, that a node may have in memory for a while
-_ITEM_BYTES = 400               # that a node needs for a key beside its value
-_SHORT_S = 0.2                  # what takes no longer tells nothing of larger amounts
-_OUTSTANDING_BYTES = 4 * MIB    # of one client
+_COPIES = 2.6  # of all data, that a node may have in memory for a while
+_ITEM_BYTES = 400  # that a node needs for a key beside its value
+_SHORT_S = 0.2  # what takes no longer tells nothing of larger amounts
+_OUTSTANDING_BYTES = 4 * MIB  # of one client
 
 
 def measure(experiment: Experiment) -> None:
@@ -37,7 +37,8 @@ def _fits(experiment: Experiment, items: int, size: int) -> bool:
     if needed > free_memory():
         experiment.leave_out(
             f"{items:,} items of {size_text(size)}: {NODES} nodes may need {size_text(needed)} of "
-            f"memory, but only {size_text(free_memory())} is free.")
+            f"memory, but only {size_text(free_memory())} is free."
+        )
         return False
     return True
 
@@ -45,7 +46,7 @@ def _fits(experiment: Experiment, items: int, size: int) -> bool:
 def _measure(experiment: Experiment, system: System, size: int, amounts: list[int]) -> None:
     plan = experiment.plan
     slow: set[int] = set()
-    item_s = 0.0                # as the last amount had it
+    item_s = 0.0  # as the last amount had it
     for number in range(plan.rounds):
         for items in amounts:
             if items in slow:
@@ -53,11 +54,14 @@ def _measure(experiment: Experiment, system: System, size: int, amounts: list[in
             if items * item_s > plan.longest_s:
                 experiment.leave_out(
                     f"{items:,} items of {size_text(size)} with {system.name}: the run would take "
-                    f"{items * item_s:.0f} s, and the limit is {plan.longest_s:g} s.")
+                    f"{items * item_s:.0f} s, and the limit is {plan.longest_s:g} s."
+                )
                 slow.add(items)
                 continue
-            experiment.tell(f"{system.name}: {items:,} items of {size_text(size)}, "
-                            f"run {number + 1} of up to {plan.rounds}")
+            experiment.tell(
+                f"{system.name}: {items:,} items of {size_text(size)}, "
+                f"run {number + 1} of up to {plan.rounds}"
+            )
             took_s = _run(experiment, system, items, size, number)
             item_s = took_s / items if took_s > _SHORT_S else 0.0
             if took_s > plan.once_s:
@@ -73,10 +77,16 @@ def _run(experiment: Experiment, system: System, items: int, size: int, number: 
         load.finish()
     everywhere_s = system.wait_everywhere()
     acknowledged_s = load.acks[-1].at_s - load.began_s
-    experiment.add("amounts", system=system.name, items=items, size=size, round=number + 1,
-                   acknowledged_ms=round(acknowledged_s * 1000, 3),
-                   everywhere_ms=round((everywhere_s - load.began_s) * 1000, 3),
-                   load_cpu_ms=round(load.cpu_s * 1000, 3))
+    experiment.add(
+        "amounts",
+        system=system.name,
+        items=items,
+        size=size,
+        round=number + 1,
+        acknowledged_ms=round(acknowledged_s * 1000, 3),
+        everywhere_ms=round((everywhere_s - load.began_s) * 1000, 3),
+        load_cpu_ms=round(load.cpu_s * 1000, 3),
+    )
     return everywhere_s - load.began_s
 
 

@@ -9,9 +9,9 @@ from tools.experiments.system import System
 
 CLIENTS = 16
 PAYLOAD = 100
-SLICES = 8                  # of the time line, in each step
+SLICES = 8  # of the time line, in each step
 _SLICE_S_MIN = 0.1
-_NODES_FOR_TWO = 5          # of which two may be dead
+_NODES_FOR_TWO = 5  # of which two may be dead
 
 
 class _TimeLine:
@@ -33,9 +33,13 @@ class _TimeLine:
         now_s = time.monotonic()
         self._experiment.tell(f"{self._system.name}: {text}")
         self._experiment.add(
-            "events", system=self._system.name, kind=self._kind, event=text,
+            "events",
+            system=self._system.name,
+            kind=self._kind,
+            event=text,
             at_s=round(now_s - self._begin_s, 3),
-            took_s=round(now_s - (now_s if began_s is None else began_s), 3))
+            took_s=round(now_s - (now_s if began_s is None else began_s), 3),
+        )
 
     def finish(self) -> None:
         """Cut the load into slices."""
@@ -45,9 +49,12 @@ class _TimeLine:
         begin_s = self._begin_s
         while begin_s + slice_s <= end_s:
             self._experiment.add(
-                "timeline", system=self._system.name, kind=self._kind,
+                "timeline",
+                system=self._system.name,
+                kind=self._kind,
                 at_s=round(begin_s + slice_s / 2 - self._begin_s, 3),
-                **of_window(self._load.acks, begin_s, begin_s + slice_s))
+                **of_window(self._load.acks, begin_s, begin_s + slice_s),
+            )
             begin_s += slice_s
 
 
@@ -85,12 +92,15 @@ def _add(experiment: Experiment, system: System, line: _TimeLine) -> None:
 
 def _remove(experiment: Experiment, system: System, line: _TimeLine) -> None:
     dead = []
-    deaths = 2 if len(system.nodes) >= _NODES_FOR_TWO else 1        # a majority is left
+    deaths = 2 if len(system.nodes) >= _NODES_FOR_TWO else 1  # a majority is left
     for number in range(deaths):
         leader = system.leader()
         leads = number == deaths - 1 and system.elects
-        dead.append(leader if leads else experiment.random.choice(
-            [node for node in system.running if node is not leader]))
+        dead.append(
+            leader
+            if leads
+            else experiment.random.choice([node for node in system.running if node is not leader])
+        )
         dead[-1].kill()
         line.event("leader killed" if leads else "follower killed")
         line.rest()

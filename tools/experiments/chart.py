@@ -11,30 +11,49 @@ from dataclasses import dataclass, field
 from xml.sax.saxutils import escape
 
 WIDTH = 760
-_LEFT, _RIGHT = 78, 158                 # of a panel: numbers, and names of lines
-_TOP, _BOTTOM = 44, 46                  # title, and axis
+_LEFT, _RIGHT = 78, 158  # of a panel: numbers, and names of lines
+_TOP, _BOTTOM = 44, 46  # title, and axis
 _TEXT = 13
-_SIZE = 4.5                             # of a mark
-_LEVELS = 2                             # rows of notes above a panel
+_SIZE = 4.5  # of a mark
+_LEVELS = 2  # rows of notes above a panel
 # For light pages, and for dark ones: each at least 3:1 against its background.
-_COLOURS = (("#0b62a8", "#6cb6ff"), ("#c2410c", "#ff9e64"), ("#15803d", "#5fd38d"),
-            ("#8b2fb0", "#d7a3f5"), ("#8a6500", "#e6c04a"), ("#a3195b", "#ff8fb8"))
-_PLAIN = {"back": ("#ffffff", "#16191f"), "ink": ("#1c2026", "#e8eaee"),
-          "soft": ("#555d68", "#a9b1bd"), "grid": ("#dde1e6", "#343a44")}
+_COLOURS = (
+    ("#0b62a8", "#6cb6ff"),
+    ("#c2410c", "#ff9e64"),
+    ("#15803d", "#5fd38d"),
+    ("#8b2fb0", "#d7a3f5"),
+    ("#8a6500", "#e6c04a"),
+    ("#a3195b", "#ff8fb8"),
+)
+_PLAIN = {
+    "back": ("#ffffff", "#16191f"),
+    "ink": ("#1c2026", "#e8eaee"),
+    "soft": ("#555d68", "#a9b1bd"),
+    "grid": ("#dde1e6", "#343a44"),
+}
 
 
 def _style() -> str:
     def rules(place: int) -> str:
         plain = {name: colours[place] for name, colours in _PLAIN.items()}
-        lines = [f".back{{fill:{plain['back']}}}", f"text{{fill:{plain['ink']}}}",
-                 f".soft{{fill:{plain['soft']}}}", f".grid{{stroke:{plain['grid']}}}",
-                 f".axis{{stroke:{plain['soft']}}}"]
-        lines += [f".c{number}{{stroke:{pair[place]}}}.f{number}{{fill:{pair[place]}}}"
-                  for number, pair in enumerate(_COLOURS)]
+        lines = [
+            f".back{{fill:{plain['back']}}}",
+            f"text{{fill:{plain['ink']}}}",
+            f".soft{{fill:{plain['soft']}}}",
+            f".grid{{stroke:{plain['grid']}}}",
+            f".axis{{stroke:{plain['soft']}}}",
+        ]
+        lines += [
+            f".c{number}{{stroke:{pair[place]}}}.f{number}{{fill:{pair[place]}}}"
+            for number, pair in enumerate(_COLOURS)
+        ]
         return "".join(lines)
-    return (f"<style>text{{font:{_TEXT}px system-ui,'DejaVu Sans',sans-serif}}"
-            f".title{{font-size:16px;font-weight:600}}.line{{fill:none;stroke-width:2}}"
-            f"{rules(0)}@media(prefers-color-scheme:dark){{{rules(1)}}}</style>")
+
+    return (
+        f"<style>text{{font:{_TEXT}px system-ui,'DejaVu Sans',sans-serif}}"
+        f".title{{font-size:16px;font-weight:600}}.line{{fill:none;stroke-width:2}}"
+        f"{rules(0)}@media(prefers-color-scheme:dark){{{rules(1)}}}</style>"
+    )
 
 
 def number(value: float) -> str:
@@ -46,7 +65,7 @@ def number(value: float) -> str:
 class Axis:
     """From `low` to `high`; `ticks` are marked."""
 
-    title: str                  # with its unit
+    title: str  # with its unit
     low: float
     high: float
     ticks: tuple[float, ...]
@@ -69,8 +88,12 @@ def linear(title: str, values: Iterable[float], low: float = 0.0) -> Axis:
     unit = 10.0 ** math.floor(math.log10(rough))
     step = next(unit * factor for factor in (1, 2, 2.5, 5, 10) if unit * factor >= rough)
     count = math.ceil((high - low) / step - 1e-9)
-    return Axis(title, low, low + count * step,
-                tuple(round(low + place * step, 10) for place in range(count + 1)))
+    return Axis(
+        title,
+        low,
+        low + count * step,
+        tuple(round(low + place * step, 10) for place in range(count + 1)),
+    )
 
 
 def logarithmic(title: str, values: Iterable[float]) -> Axis:
@@ -79,14 +102,22 @@ def logarithmic(title: str, values: Iterable[float]) -> Axis:
     low, high = math.log10(min(found)), math.log10(max(found))
     if high - low > 2:
         first, last = math.floor(low + 1e-9), math.ceil(high - 1e-9)
-        return Axis(title, 10.0 ** first, 10.0 ** last,
-                    tuple(10.0 ** place for place in range(first, last + 1)), True)
-    steps = [factor * 10.0 ** place for place in range(math.floor(low) - 1, math.ceil(high) + 2)
-             for factor in (1, 2, 5)]
+        return Axis(
+            title,
+            10.0**first,
+            10.0**last,
+            tuple(10.0**place for place in range(first, last + 1)),
+            True,
+        )
+    steps = [
+        factor * 10.0**place
+        for place in range(math.floor(low) - 1, math.ceil(high) + 2)
+        for factor in (1, 2, 5)
+    ]
     begin = max(place for place, step in enumerate(steps) if step <= min(found) * (1 + 1e-9))
     end = min(place for place, step in enumerate(steps) if step >= max(found) * (1 - 1e-9))
     end = max(end, begin + 1)
-    return Axis(title, steps[begin], steps[end], tuple(steps[begin:end + 1]), True)
+    return Axis(title, steps[begin], steps[end], tuple(steps[begin : end + 1]), True)
 
 
 @dataclass(frozen=True)
@@ -135,8 +166,16 @@ def _mark(x: float, y: float, look: int, size: float = _SIZE) -> str:
         _polygon(((x, y - 1.3 * s), (x + 1.2 * s, y + s), (x - 1.2 * s, y + s)), colour),
         _polygon(((x, y - 1.4 * s), (x + 1.4 * s, y), (x, y + 1.4 * s), (x - 1.4 * s, y)), colour),
         _polygon(((x, y + 1.3 * s), (x + 1.2 * s, y - s), (x - 1.2 * s, y - s)), colour),
-        _polygon(((x - 1.4 * s, y - 0.6 * s), (x + 1.4 * s, y - 0.6 * s),
-                  (x + 1.4 * s, y + 0.6 * s), (x - 1.4 * s, y + 0.6 * s)), colour))
+        _polygon(
+            (
+                (x - 1.4 * s, y - 0.6 * s),
+                (x + 1.4 * s, y - 0.6 * s),
+                (x + 1.4 * s, y + 0.6 * s),
+                (x - 1.4 * s, y + 0.6 * s),
+            ),
+            colour,
+        ),
+    )
     return shapes[look % len(shapes)]
 
 
@@ -150,8 +189,10 @@ def _text(x: float, y: float, text: str, more: str = "") -> str:
 
 
 def _stroke(x1: float, y1: float, x2: float, y2: float, kind: str, more: str = "") -> str:
-    return (f'<line x1="{x1:.1f}" y1="{y1:.1f}" x2="{x2:.1f}" y2="{y2:.1f}" class="{kind}"'
-            f'{" " + more if more else ""}/>')
+    return (
+        f'<line x1="{x1:.1f}" y1="{y1:.1f}" x2="{x2:.1f}" y2="{y2:.1f}" class="{kind}"'
+        f"{' ' + more if more else ''}/>"
+    )
 
 
 def _apart(places: list[float], low: float, high: float, room: float) -> list[float]:
@@ -171,10 +212,14 @@ def _x_axis(axis: Axis, left: float, right: float, top: float, bottom: float) ->
     parts = []
     for tick in axis.ticks:
         x = left + axis.share(tick) * (right - left)
-        parts += [_stroke(x, top, x, bottom, "grid"),
-                  _text(x, bottom + 17, number(tick), 'text-anchor="middle" class="soft"')]
-    parts += [_stroke(left, bottom, right, bottom, "axis"),
-              _text((left + right) / 2, bottom + 36, axis.title, 'text-anchor="middle"')]
+        parts += [
+            _stroke(x, top, x, bottom, "grid"),
+            _text(x, bottom + 17, number(tick), 'text-anchor="middle" class="soft"'),
+        ]
+    parts += [
+        _stroke(left, bottom, right, bottom, "axis"),
+        _text((left + right) / 2, bottom + 36, axis.title, 'text-anchor="middle"'),
+    ]
     return parts
 
 
@@ -185,46 +230,67 @@ def _panel(panel: Panel, top: float) -> list[str]:
     upper, lower = top + _TOP + notes_height, top + panel.height - _BOTTOM
 
     def place(x: float, y: float) -> tuple[float, float]:
-        return (left + panel.x.share(x) * (right - left),
-                lower - panel.y.share(y) * (lower - upper))
+        return (
+            left + panel.x.share(x) * (right - left),
+            lower - panel.y.share(y) * (lower - upper),
+        )
+
     parts = [_text(left, top + 20, panel.title, 'font-weight="600"')]
     parts += _x_axis(panel.x, left, right, upper, lower)
     for tick in panel.y.ticks:
         _, y = place(panel.x.low, tick)
-        parts += [_stroke(left, y, right, y, "grid"),
-                  _text(left - 8, y + 4, number(tick), 'text-anchor="end" class="soft"')]
+        parts += [
+            _stroke(left, y, right, y, "grid"),
+            _text(left - 8, y + 4, number(tick), 'text-anchor="end" class="soft"'),
+        ]
     middle = (upper + lower) / 2
-    parts.append(_text(16, middle, panel.y.title,
-                       f'text-anchor="middle" transform="rotate(-90 16 {middle:.1f})"'))
+    parts.append(
+        _text(
+            16,
+            middle,
+            panel.y.title,
+            f'text-anchor="middle" transform="rotate(-90 16 {middle:.1f})"',
+        )
+    )
     for order, (at, text) in enumerate(panel.notes):
         x, _ = place(at, panel.y.low)
         level = upper - 6 - 16 * (order % _LEVELS)
-        parts += [_stroke(x, level + 3, x, lower, "axis", 'stroke-dasharray="2 3"'),
-                  _text(x, level, text, 'text-anchor="middle" class="soft" font-size="12"')]
+        parts += [
+            _stroke(x, level + 3, x, lower, "axis", 'stroke-dasharray="2 3"'),
+            _text(x, level, text, 'text-anchor="middle" class="soft" font-size="12"'),
+        ]
     for x, y, look in panel.dots:
         parts.append(f'<g opacity=".45">{_mark(*place(x, y), look, _SIZE * 0.6)}</g>')
     return parts + _lines(panel.lines, place, upper, lower, right)
 
 
-def _lines(lines: Sequence[Line], place: Callable[[float, float], tuple[float, float]],
-           upper: float, lower: float, right: float) -> list[str]:
+def _lines(
+    lines: Sequence[Line],
+    place: Callable[[float, float], tuple[float, float]],
+    upper: float,
+    lower: float,
+    right: float,
+) -> list[str]:
     """The lines, each with its name beside its end."""
     parts = []
     drawn = [line for line in lines if line.points]
     ends = [place(*line.points[-1])[1] for line in drawn]
-    if len({line.points[-1][0] for line in drawn}) > 1:     # some end earlier: the last on top
+    if len({line.points[-1][0] for line in drawn}) > 1:  # some end earlier: the last on top
         ends = [upper + (_TEXT + 6) * order for order in reversed(range(len(drawn)))]
     for line, level in zip(drawn, _apart(ends, upper, lower, _TEXT + 4), strict=True):
         points = [place(*point) for point in line.points]
         path = " ".join(f"{x:.1f},{y:.1f}" for x, y in points)
         dashes = ' stroke-dasharray="7 4"' if line.dashed else ""
-        parts.append(f'<polyline points="{path}" class="line c{line.look % len(_COLOURS)}"'
-                     f"{dashes}/>")
+        parts.append(
+            f'<polyline points="{path}" class="line c{line.look % len(_COLOURS)}"{dashes}/>'
+        )
         if line.marks:
             parts += [_mark(x, y, line.look) for x, y in points]
         sample = right + 10
-        parts.append(f'<polyline points="{sample},{level:.1f} {sample + 22},{level:.1f}" '
-                     f'class="line c{line.look % len(_COLOURS)}"{dashes}/>')
+        parts.append(
+            f'<polyline points="{sample},{level:.1f} {sample + 22},{level:.1f}" '
+            f'class="line c{line.look % len(_COLOURS)}"{dashes}/>'
+        )
         if line.marks:
             parts.append(_mark(sample + 11, level, line.look))
         parts.append(_text(sample + 28, level + 4, line.name))
@@ -233,11 +299,19 @@ def _lines(lines: Sequence[Line], place: Callable[[float, float], tuple[float, f
 
 def _whole(title: str, description: str, height: float, parts: list[str]) -> str:
     size = f'viewBox="0 0 {WIDTH} {height:.0f}" width="{WIDTH}" height="{height:.0f}"'
-    return "\n".join([
-        f'<svg xmlns="http://www.w3.org/2000/svg" {size} role="img">',
-        f"<title>{escape(title)}</title>", f"<desc>{escape(description)}</desc>", _style(),
-        f'<rect width="{WIDTH}" height="{height:.0f}" class="back"/>',
-        _text(16, 28, title, 'class="title"'), *parts, "</svg>", ""])
+    return "\n".join(
+        [
+            f'<svg xmlns="http://www.w3.org/2000/svg" {size} role="img">',
+            f"<title>{escape(title)}</title>",
+            f"<desc>{escape(description)}</desc>",
+            _style(),
+            f'<rect width="{WIDTH}" height="{height:.0f}" class="back"/>',
+            _text(16, 28, title, 'class="title"'),
+            *parts,
+            "</svg>",
+            "",
+        ]
+    )
 
 
 def panels(title: str, description: str, found: Sequence[Panel]) -> str:
@@ -257,11 +331,18 @@ def rows(title: str, description: str, axis: Axis, found: Sequence[Row]) -> str:
     for order, row in enumerate(found):
         y = top + room * (order + 0.62)
         parts.append(_text(left - 12, y + 4, row.name, 'text-anchor="end"'))
-        parts += [f'<g opacity=".5">{_mark(left + axis.share(value) * (right - left), y, row.look)}'
-                  "</g>" for value in row.values]
+        parts += [
+            f'<g opacity=".5">{_mark(left + axis.share(value) * (right - left), y, row.look)}</g>'
+            for value in row.values
+        ]
         x = left + axis.share(row.median) * (right - left)
-        parts += [_stroke(x, y - 11, x, y + 11, f"c{row.look % len(_COLOURS)}",
-                          'stroke-width="3"'),
-                  _text(x, y - 15, number(float(f"{row.median:.2g}")),
-                        'text-anchor="middle" font-weight="600" font-size="12"')]
+        parts += [
+            _stroke(x, y - 11, x, y + 11, f"c{row.look % len(_COLOURS)}", 'stroke-width="3"'),
+            _text(
+                x,
+                y - 15,
+                number(float(f"{row.median:.2g}")),
+                'text-anchor="middle" font-weight="600" font-size="12"',
+            ),
+        ]
     return _whole(title, description, bottom + _BOTTOM + 4, parts)

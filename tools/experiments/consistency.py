@@ -20,10 +20,10 @@ from tools.processes import NodeProcess
 
 _CLIENTS = 8
 _VALUE_BYTES = 100
-_DELETED_OF = 4                 # one key of so many is deleted again
+_DELETED_OF = 4  # one key of so many is deleted again
 _QUEUE = "experiment"
-_STEADY = 300                   # acknowledgements between two faults
-_PAUSE_S = 0.3                  # that a node is stopped or dead
+_STEADY = 300  # acknowledgements between two faults
+_PAUSE_S = 0.3  # that a node is stopped or dead
 _REST_S = 0.002
 _CLIENT_S = 60.0
 
@@ -53,9 +53,9 @@ class _QueueUser(Thread):
 
     def __init__(self, endpoint: Endpoint) -> None:
         super().__init__(name="queue user", daemon=True)
-        self.left: deque[tuple[int, bytes]] = deque()       # what must be in the queue
+        self.left: deque[tuple[int, bytes]] = deque()  # what must be in the queue
         self.error: BaseException | None = None
-        self.wrong = 0                  # messages that came in another order
+        self.wrong = 0  # messages that came in another order
         self.ends = Event()
         self._endpoint = endpoint
 
@@ -73,7 +73,7 @@ class _QueueUser(Thread):
                         first = self.left.popleft()
                         self.wrong += message is None or (message.id, message.data) != first
                     self.ends.wait(_REST_S)
-        except BaseException as error:      # noqa: BLE001  # raised again by the main thread
+        except BaseException as error:  # noqa: BLE001  # raised again by the main thread
             self.error = error
 
 
@@ -110,13 +110,19 @@ def _measure(experiment: Experiment, system: System) -> None:
     for node in system.nodes:
         held = system.copy(node)
         experiment.add(
-            "consistency", system=system.name, node=node.address, position=system.position(node),
-            digest=system.digest(node), acknowledged=acknowledged, keys=len(held.keys),
+            "consistency",
+            system=system.name,
+            node=node.address,
+            position=system.position(node),
+            digest=system.digest(node),
+            acknowledged=acknowledged,
+            keys=len(held.keys),
             messages=sum(map(len, held.queues.values())),
             missing=len(known.keys.keys() - held.keys.keys()),
             unexpected=len(held.keys.keys() - known.keys.keys()),
             different=sum(held.keys.get(key, value) != value for key, value in known.keys.items()),
-            queue_differs=held.queues != queues or bool(user.wrong))
+            queue_differs=held.queues != queues or bool(user.wrong),
+        )
 
 
 def _fault(experiment: Experiment, system: System, number: int) -> None:

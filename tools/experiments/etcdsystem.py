@@ -40,8 +40,10 @@ class _Gateway(Conversation):
             if value is None:
                 path, body = "/v3/kv/deleterange", {"key": _text(key)}
             content = json.dumps(body).encode()
-            self._new.append(b"POST %b HTTP/1.1\r\nHost: etcd\r\nContent-Length: %d\r\n\r\n%b" % (
-                path.encode(), len(content), content))
+            self._new.append(
+                b"POST %b HTTP/1.1\r\nHost: etcd\r\nContent-Length: %d\r\n\r\n%b"
+                % (path.encode(), len(content), content)
+            )
 
     def output(self) -> bytes:
         new, self._new = self._new, deque()
@@ -53,7 +55,7 @@ class _Gateway(Conversation):
         count = 0
         while (answer := self._take()) is not None:
             if not answer.startswith(b"HTTP/1.1 200"):
-                time.sleep(_RETRY_S)        # without a leader, mostly; a write may be repeated
+                time.sleep(_RETRY_S)  # without a leader, mostly; a write may be repeated
                 raise ConnectionError(answer[:200].decode("utf-8", "replace"))
             self._unanswered.popleft()
             count += 1
@@ -67,7 +69,7 @@ class _Gateway(Conversation):
         length = re.search(rb"(?i)\r\ncontent-length: *(\d+)", head)
         if length is not None:
             size = int(length[1])
-        elif rest.endswith(b"0\r\n\r\n"):       # chunked: nothing follows before the next question
+        elif rest.endswith(b"0\r\n\r\n"):  # chunked: nothing follows before the next question
             size = len(rest)
         else:
             return None
@@ -87,18 +89,22 @@ class Etcd(Servers):
     name = "etcd"
     program = "etcd"
     bulk = (64, 1)
-    note = ("The clients write to etcd through its JSON gateway, which is slower than gRPC. Each "
-            "connection has one write in flight at a time.")
+    note = (
+        "The clients write to etcd through its JSON gateway, which is slower than gRPC. Each "
+        "connection has one write in flight at a time."
+    )
     _elected = re.compile(r'"ts":"([^"]+)"[^\n]* elected leader [0-9a-f]+ at term')
 
     def __init__(self) -> None:
         super().__init__()
-        self._peers: dict[str, str] = {}        # client address -> URL for other members
+        self._peers: dict[str, str] = {}  # client address -> URL for other members
 
     def _found(self, count: int) -> None:
         ports = free_ports(2 * count)
-        self._peers = {f"{HOST}:{port}": f"http://{HOST}:{peer}"
-                       for port, peer in zip(ports[:count], ports[count:], strict=True)}
+        self._peers = {
+            f"{HOST}:{port}": f"http://{HOST}:{peer}"
+            for port, peer in zip(ports[:count], ports[count:], strict=True)
+        }
         for address in list(self._peers):
             self._start_etcd(address, "new")
         for node in self.nodes:
@@ -106,14 +112,31 @@ class Etcd(Servers):
         self.leader()
 
     def _start_etcd(self, address: str, state: str) -> NodeProcess:
-        return self._start_node(parse_address(address)[1], [
-            "--name", address, "--data-dir", "{data}", "--listen-client-urls", f"http://{address}",
-            "--advertise-client-urls", f"http://{address}",
-            "--listen-peer-urls", self._peers[address],
-            "--initial-advertise-peer-urls", self._peers[address], "--initial-cluster",
-            ",".join(f"{name}={url}" for name, url in self._peers.items()),
-            "--initial-cluster-state", state, "--logger", "zap",
-            "--quota-backend-bytes", str(_DATA_BYTES_MAX)])
+        return self._start_node(
+            parse_address(address)[1],
+            [
+                "--name",
+                address,
+                "--data-dir",
+                "{data}",
+                "--listen-client-urls",
+                f"http://{address}",
+                "--advertise-client-urls",
+                f"http://{address}",
+                "--listen-peer-urls",
+                self._peers[address],
+                "--initial-advertise-peer-urls",
+                self._peers[address],
+                "--initial-cluster",
+                ",".join(f"{name}={url}" for name, url in self._peers.items()),
+                "--initial-cluster-state",
+                state,
+                "--logger",
+                "zap",
+                "--quota-backend-bytes",
+                str(_DATA_BYTES_MAX),
+            ],
+        )
 
     def add(self) -> NodeProcess:
         port, peer = free_ports(2)
@@ -124,6 +147,7 @@ class Etcd(Servers):
             with contextlib.suppress(RaftnetError):
                 return bool(self._ask(self.leader(), "cluster/member/add", {"peerURLs": [url]}))
             return False
+
         wait_until(added, READY_S, "etcd adds a member")
         self._peers[address] = url
         node = self._start_etcd(address, "existing")
@@ -141,6 +165,7 @@ class Etcd(Servers):
             with contextlib.suppress(RaftnetError):
                 return bool(self._ask(other, "cluster/member/remove", {"ID": number}))
             return False
+
         wait_until(removed, READY_S, "etcd removes a member")
 
     def conversation(self) -> Conversation:
@@ -166,10 +191,20 @@ class Etcd(Servers):
         keys: dict[bytes, bytes] = {}
         begin = b"\0"
         while True:
-            found = self._ask(node, "kv/range", {"key": _text(begin), "range_end": _text(b"\0"),
-                                                 "limit": _PAGE, "serializable": True})
-            page = {b64decode(item["key"]): b64decode(item.get("value", ""))
-                    for item in found.get("kvs", ())}
+            found = self._ask(
+                node,
+                "kv/range",
+                {
+                    "key": _text(begin),
+                    "range_end": _text(b"\0"),
+                    "limit": _PAGE,
+                    "serializable": True,
+                },
+            )
+            page = {
+                b64decode(item["key"]): b64decode(item.get("value", ""))
+                for item in found.get("kvs", ())
+            }
             keys |= page
             if not found.get("more"):
                 return Copy(keys, {})

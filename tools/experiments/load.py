@@ -21,17 +21,17 @@ from tools.experiments.system import Conversation, System, Write
 from tools.measure.dialer import dial
 
 _READ_BYTES = 256 * 1024
-_LOOK_S = 0.05              # for a wish to stop
-_AGAIN_S = 0.002            # between two looks for the leader
+_LOOK_S = 0.05  # for a wish to stop
+_AGAIN_S = 0.002  # between two looks for the leader
 _CONNECT_S = 1.0
-_SILENT_S = 60.0            # without any answer, it is given up
+_SILENT_S = 60.0  # without any answer, it is given up
 
 
 class Ack(NamedTuple):
     """Writes that were acknowledged together."""
 
-    at_s: float             # of time.monotonic()
-    latency_s: float        # since they were submitted
+    at_s: float  # of time.monotonic()
+    latency_s: float  # since they were submitted
     writes: int
 
 
@@ -43,7 +43,7 @@ class _Client:
         self.writes = writes
         self.sock: socket.socket | None = None
         self.out = b""
-        self.waiting: deque[list[float]] = deque()      # [how many, since when]
+        self.waiting: deque[list[float]] = deque()  # [how many, since when]
         self.outstanding = 0
 
     def fill(self, window: int) -> None:
@@ -71,19 +71,18 @@ class Load(threading.Thread):
     """`writes`: for each client, what it writes; the load ends when all of it is acknowledged, or
     after `stop`. `window`: writes of a client without an answer. A context manager."""
 
-    def __init__(self, system: System, writes: Sequence[Iterator[Write]],
-                 window: int = 1) -> None:
+    def __init__(self, system: System, writes: Sequence[Iterator[Write]], window: int = 1) -> None:
         super().__init__(name=f"load on {system.name}", daemon=True)
         self.acks: list[Ack] = []
-        self.began_s = 0.0              # when the first write was submitted
-        self.cpu_s = 0.0                # that the load itself took, once it has ended
+        self.began_s = 0.0  # when the first write was submitted
+        self.cpu_s = 0.0  # that the load itself took, once it has ended
         self._system = system
         self._window = window
         self._clients = [_Client(system.conversation(), each) for each in writes]
         self._selector = selectors.DefaultSelector()
         self._buffer = memoryview(bytearray(_READ_BYTES))
-        self._ends = threading.Event()          # no new writes
-        self._aborts = threading.Event()        # nor answers
+        self._ends = threading.Event()  # no new writes
+        self._aborts = threading.Event()  # nor answers
         self._error: BaseException | None = None
 
     def __enter__(self) -> Self:
@@ -127,7 +126,7 @@ class Load(threading.Thread):
     def run(self) -> None:
         try:
             self._work()
-        except BaseException as error:      # noqa: BLE001  # raised again by who measures
+        except BaseException as error:  # noqa: BLE001  # raised again by who measures
             self._error = error
         finally:
             self.cpu_s = time.thread_time()
@@ -158,8 +157,9 @@ class Load(threading.Thread):
 
     def _connect(self) -> None:
         """All clients that are without a connection, to whoever takes writes."""
-        while (lost := [each for each in self._clients if each.sock is None]) \
-                and not self._aborts.is_set():
+        while (
+            lost := [each for each in self._clients if each.sock is None]
+        ) and not self._aborts.is_set():
             node = self._system.writer()
             if node is None:
                 time.sleep(_AGAIN_S)
@@ -196,13 +196,14 @@ class Load(threading.Thread):
         client.out += client.conversation.output()
         if client.out:
             with contextlib.suppress(BlockingIOError):
-                client.out = client.out[client.sock.send(client.out):]
+                client.out = client.out[client.sock.send(client.out) :]
         if had != bool(client.out):
             events = selectors.EVENT_READ | (selectors.EVENT_WRITE if client.out else 0)
             self._selector.modify(client.sock, events, client)
 
 
 # --- what is written
+
 
 def value_of(size: int) -> bytes:
     """So many letters, made at once: the time of the load counts."""

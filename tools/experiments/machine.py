@@ -48,8 +48,14 @@ def disk(directory: str) -> str:
     """Where the nodes' files are: its file system, and what kind of disk the kernel calls it."""
     device = os.stat(directory).st_dev
     number = f"{os.major(device)}:{os.minor(device)}"
-    mounted = next((line.split() for line in _read("/proc/self/mountinfo").splitlines()
-                    if line.split()[2] == number), None)
+    mounted = next(
+        (
+            line.split()
+            for line in _read("/proc/self/mountinfo").splitlines()
+            if line.split()[2] == number
+        ),
+        None,
+    )
     if mounted is None:
         return ""
     system = mounted[mounted.index("-") + 1]
@@ -57,7 +63,7 @@ def disk(directory: str) -> str:
         return f"{system}: in memory, so a sync costs nothing here (set TMPDIR to use a disk)"
     place = os.path.realpath(f"/sys/dev/block/{number}")
     if not os.path.exists(os.path.join(place, "queue")):
-        place = os.path.dirname(place)              # a partition's disk
+        place = os.path.dirname(place)  # a partition's disk
     turns = _read(os.path.join(place, "queue", "rotational"))
     kind = {"0": " (non-rotational)", "1": " (rotational or unknown)"}.get(turns, "")
     return f"{os.path.basename(place)}{kind}, {system}"
@@ -66,8 +72,12 @@ def disk(directory: str) -> str:
 def _commit() -> str:
     """Of the checkout, if it is one."""
     with contextlib.suppress(OSError):
-        done = subprocess.run(["git", "-C", ROOT, "rev-parse", "--short", "HEAD"],
-                              capture_output=True, text=True, check=False)
+        done = subprocess.run(
+            ["git", "-C", ROOT, "rev-parse", "--short", "HEAD"],
+            capture_output=True,
+            text=True,
+            check=False,
+        )
         if done.returncode == 0:
             return f", commit {done.stdout.strip()}"
     return ""
@@ -83,8 +93,9 @@ class Busy:
     def others_percent(self) -> int:
         """Of all cores."""
         now = self._times()
-        wall_s, busy_s, own_s = (after - before
-                                 for before, after in zip(self._began, now, strict=True))
+        wall_s, busy_s, own_s = (
+            after - before for before, after in zip(self._began, now, strict=True)
+        )
         return round(100 * max(0.0, busy_s - own_s) / max(wall_s * (os.cpu_count() or 1), 1e-9))
 
     @staticmethod

@@ -7,7 +7,7 @@ from tools.experiments.load import Load, numbered
 from tools.experiments.plan import Experiment
 from tools.experiments.system import System
 
-LOADS = {"alone": 1, "together": 32}        # clients, each with one write at a time
+LOADS = {"alone": 1, "together": 32}  # clients, each with one write at a time
 PAYLOAD = 100
 _WARMUP_S = 0.3
 
@@ -17,15 +17,23 @@ def measure(experiment: Experiment) -> None:
     plan = experiment.plan
     for number in range(plan.rounds):
         # There and back, so that no number of nodes always comes first.
-        for count in plan.node_counts[::-1 if number % 2 else 1]:
+        for count in plan.node_counts[:: -1 if number % 2 else 1]:
             for system in experiment.in_turn(number):
-                experiment.tell(f"{system.name} with {count} nodes, "
-                                f"round {number + 1} of {plan.rounds}")
+                experiment.tell(
+                    f"{system.name} with {count} nodes, round {number + 1} of {plan.rounds}"
+                )
                 with system.cluster(count):
                     for load, clients in LOADS.items():
                         found = _measure(system, clients, plan.measured_s)
-                        experiment.add("nodes", system=system.name, nodes=count, load=load,
-                                       clients=clients, round=number + 1, **found)
+                        experiment.add(
+                            "nodes",
+                            system=system.name,
+                            nodes=count,
+                            load=load,
+                            clients=clients,
+                            round=number + 1,
+                            **found,
+                        )
 
 
 def _measure(system: System, clients: int, seconds: float) -> dict[str, float]:

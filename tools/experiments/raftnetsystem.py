@@ -38,9 +38,14 @@ class _Session(Conversation):
         self._reader = FrameReader()
 
     def submit(self, writes: list[Write]) -> None:
-        self._session.submit_many([
-            kvcommands.encode_kv_delete(key) if value is None
-            else kvcommands.encode_kv_put(key, value) for key, value in writes])
+        self._session.submit_many(
+            [
+                kvcommands.encode_kv_delete(key)
+                if value is None
+                else kvcommands.encode_kv_put(key, value)
+                for key, value in writes
+            ]
+        )
 
     def output(self) -> bytes:
         return self._session.output(clock())
@@ -61,8 +66,10 @@ class _Session(Conversation):
         for answer in answers:
             for status, payload in answer.results or ():
                 if status not in (Status.OK, Status.EMPTY):
-                    raise RaftnetError(f"a write failed: {commands.Status(status).name} "
-                                       f"{payload.decode('utf-8', 'replace')}")
+                    raise RaftnetError(
+                        f"a write failed: {commands.Status(status).name} "
+                        f"{payload.decode('utf-8', 'replace')}"
+                    )
         return sum(answer.count for answer in answers)
 
     def lost(self) -> None:
@@ -120,8 +127,9 @@ class Raftnet(System):
 
     def _is_voter(self, address: str) -> bool:
         status = self.leader().status()
-        return status is not None and any(member.address == address and member.voter
-                                          for member in status.members)
+        return status is not None and any(
+            member.address == address and member.voter for member in status.members
+        )
 
     def remove(self, node: NodeProcess) -> None:
         with self._client() as client:
@@ -140,13 +148,17 @@ class Raftnet(System):
         return node.endpoint
 
     def writer(self) -> NodeProcess | None:
-        found = {node.address: status for node in self.running
-                 if (status := node.status()) is not None}
-        leaders = [status for status in found.values() if status.role == "leader"
-                   and status.founded]
+        found = {
+            node.address: status for node in self.running if (status := node.status()) is not None
+        }
+        leaders = [
+            status for status in found.values() if status.role == "leader" and status.founded
+        ]
         newest = max(leaders, key=lambda status: status.term, default=None)
-        return next((node for node in self.nodes
-                     if newest is not None and node.address == newest.address), None)
+        return next(
+            (node for node in self.nodes if newest is not None and node.address == newest.address),
+            None,
+        )
 
     def position(self, node: NodeProcess) -> int:
         status = self._status(node)
@@ -179,6 +191,6 @@ class Raftnet(System):
             keys = {key: value for key, _, value in client.kv_list(local=node.address)}
             queues = {}
             for name, size in client.queues(local=node.address):
-                messages = (client.queue(name).peek(size, local=node.address) if size else [])
+                messages = client.queue(name).peek(size, local=node.address) if size else []
                 queues[name] = [(message.id, message.data) for message in messages]
         return Copy(keys, queues)

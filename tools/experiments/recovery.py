@@ -14,11 +14,11 @@ from tools.experiments.system import System
 
 NODES = 3
 CLIENTS = 4
-_HELD = 10_000                  # keys that a node reads when it starts again
+_HELD = 10_000  # keys that a node reads when it starts again
 _PAYLOAD = 100
-_PHASE_S = 0.2                  # the kill comes at any moment between heartbeats
-_BLOCK = 5                      # kills of one system before the next one's turn
-_STEADY = 200                   # acknowledgements before the next kill
+_PHASE_S = 0.2  # the kill comes at any moment between heartbeats
+_BLOCK = 5  # kills of one system before the next one's turn
+_STEADY = 200  # acknowledgements before the next kill
 
 
 def measure(experiment: Experiment) -> None:
@@ -34,15 +34,18 @@ def measure(experiment: Experiment) -> None:
 
 def _measure(experiment: Experiment, system: System, kills: int) -> None:
     clients, window = system.bulk
-    held = [islice(numbered(client, _PAYLOAD, _HELD), _HELD // clients)
-            for client in range(clients)]
+    held = [
+        islice(numbered(client, _PAYLOAD, _HELD), _HELD // clients) for client in range(clients)
+    ]
     with Load(system, held, window) as load:
         load.finish()
     with Load(system, [numbered(client, _PAYLOAD) for client in range(CLIENTS)]) as load:
         for _ in range(kills):
             done = len(experiment.rows.get("recovery", ())) + 1
-            experiment.tell(f"{system.name}: kill -9 of the leader, {done} of "
-                            f"{experiment.plan.kills * len(experiment.systems)}")
+            experiment.tell(
+                f"{system.name}: kill -9 of the leader, {done} of "
+                f"{experiment.plan.kills * len(experiment.systems)}"
+            )
             load.wait_for_acks(_STEADY)
             _kill(experiment, system, load)
         load.stop()
@@ -57,11 +60,15 @@ def _kill(experiment: Experiment, system: System, load: Load) -> None:
         load.wait_for_acks(_STEADY)
     start_s = time.monotonic()
     leader.start()
-    if not system.elects:           # only its new start brings writes back
+    if not system.elects:  # only its new start brings writes back
         load.wait_for_acks(_STEADY)
     back_s = system.wait_everywhere([leader]) - start_s
     elected_s = system.elected_after_s(wall_s)
     gap_s = longest_gap_s(load.acks, begin_s, time.monotonic())
-    experiment.add("recovery", system=system.name,
-                   elected_ms=None if elected_s is None else round(elected_s * 1000, 1),
-                   answered_ms=round(gap_s * 1000, 1), back_ms=round(back_s * 1000, 1))
+    experiment.add(
+        "recovery",
+        system=system.name,
+        elected_ms=None if elected_s is None else round(elected_s * 1000, 1),
+        answered_ms=round(gap_s * 1000, 1),
+        back_ms=round(back_s * 1000, 1),
+    )

@@ -11,13 +11,14 @@ from tools.experiments.system import Conversation, Copy, Write
 from tools.processes import HOST, READY_S, NodeProcess, free_ports, wait_until
 
 _ANSWER_S = 30.0
-_PAGE = 1_000               # keys a SCAN
+_PAGE = 1_000  # keys a SCAN
 
 
 def command(*words: bytes) -> bytes:
     """As the protocol has it: an array of strings."""
-    return b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%b\r\n" % (len(word), word)
-                                             for word in words)
+    return b"*%d\r\n" % len(words) + b"".join(
+        b"$%d\r\n%b\r\n" % (len(word), word) for word in words
+    )
 
 
 class _Pipeline(Conversation):
@@ -29,8 +30,10 @@ class _Pipeline(Conversation):
         self._rest = b""
 
     def submit(self, writes: list[Write]) -> None:
-        self._new += [command(b"DEL", key) if value is None else command(b"SET", key, value)
-                      for key, value in writes]
+        self._new += [
+            command(b"DEL", key) if value is None else command(b"SET", key, value)
+            for key, value in writes
+        ]
 
     def output(self) -> bytes:
         new, self._new = self._new, []
@@ -44,7 +47,7 @@ class _Pipeline(Conversation):
                 raise ConnectionError("Redis is still loading its data")
             if line.startswith(b"-"):
                 raise RaftnetError(f"a write was refused: {line.decode('utf-8', 'replace')}")
-        del self._unanswered[:len(lines)]
+        del self._unanswered[: len(lines)]
         return len(lines)
 
     def lost(self) -> None:
@@ -66,8 +69,10 @@ class Redis(Servers):
         "removing": "In the step that kills raftnet's leader, a Redis replica is killed instead, "
         "because Redis accepts no writes without its primary.",
     }
-    note = ("Redis acknowledges a write as soon as its primary has synced it (`appendfsync "
-            "always`). The replicas receive the write later.")
+    note = (
+        "Redis acknowledges a write as soon as its primary has synced it (`appendfsync "
+        "always`). The replicas receive the write later."
+    )
 
     @property
     def _primary(self) -> NodeProcess:
@@ -80,19 +85,41 @@ class Redis(Servers):
             self.add()
 
     def _start_redis(self, port: int, *more: str) -> NodeProcess:
-        node = self._start_node(port, [
-            "--bind", HOST, "--port", str(port), "--dir", "{data}", "--save", "",
-            "--appendonly", "yes", "--appendfsync", "always", "--enable-debug-command", "local",
-            "--repl-diskless-sync-delay", "0", *more])
+        node = self._start_node(
+            port,
+            [
+                "--bind",
+                HOST,
+                "--port",
+                str(port),
+                "--dir",
+                "{data}",
+                "--save",
+                "",
+                "--appendonly",
+                "yes",
+                "--appendfsync",
+                "always",
+                "--enable-debug-command",
+                "local",
+                "--repl-diskless-sync-delay",
+                "0",
+                *more,
+            ],
+        )
         self._wait_listening(node)
         return node
 
     def add(self) -> NodeProcess:
         (port,) = free_ports(1)
-        node = self._start_redis(port, "--replicaof", *map(str, parse_address(
-            self._primary.address)))
-        wait_until(lambda: self._info(node, "master_link_status") == "up", READY_S,
-                   f"{node.address} connects to the primary")
+        node = self._start_redis(
+            port, "--replicaof", *map(str, parse_address(self._primary.address))
+        )
+        wait_until(
+            lambda: self._info(node, "master_link_status") == "up",
+            READY_S,
+            f"{node.address} connects to the primary",
+        )
         return node
 
     def writer(self) -> NodeProcess | None:
@@ -136,7 +163,7 @@ class Redis(Servers):
         return found[1] if found else ""
 
 
-def _ask(address: str, question: bytes) -> Any:      # what the command gives
+def _ask(address: str, question: bytes) -> Any:  # what the command gives
     """The answer to one command, in Python's values."""
     with socket.create_connection(parse_address(address), _ANSWER_S) as sock:
         sock.sendall(question)

@@ -26,13 +26,15 @@ class Servers(System):
         self._made = 0
         self._path = shutil.which(self.program, path=_PATH) or ""
         if not self._path:
-            raise RaftnetError(f"{self.name} cannot be measured: the program {self.program} is "
-                               "not installed")
+            raise RaftnetError(
+                f"{self.name} cannot be measured: the program {self.program} is not installed"
+            )
 
     @property
     def version(self) -> str:
-        done = subprocess.run([self._path, "--version"], capture_output=True, text=True,
-                              check=False)
+        done = subprocess.run(
+            [self._path, "--version"], capture_output=True, text=True, check=False
+        )
         found = re.search(r"\d+(\.\d+)+", done.stdout)
         return found[0] if found else ""
 
@@ -67,14 +69,20 @@ class Servers(System):
         self._made += 1
         data = os.path.join(self._directory, str(self._made))
         os.mkdir(data)
-        node = ServerProcess(f"{HOST}:{port}", [
-            self._path, *(word.replace("{data}", data) for word in words)], f"{data}.log")
+        node = ServerProcess(
+            f"{HOST}:{port}",
+            [self._path, *(word.replace("{data}", data) for word in words)],
+            f"{data}.log",
+        )
         self.nodes.append(node)
         node.start()
         return node
 
     def _wait_listening(self, node: NodeProcess) -> None:
-        wait_until(lambda: not node.running or port_is_taken(node.address), _LISTENS_S,
-                   f"{self.program} accepts connections at {node.address}")
+        wait_until(
+            lambda: not node.running or port_is_taken(node.address),
+            _LISTENS_S,
+            f"{self.program} accepts connections at {node.address}",
+        )
         if not node.running:
             raise RaftnetError(f"{self.program} exited right after starting: {node.last_line()}")

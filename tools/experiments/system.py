@@ -18,17 +18,17 @@ from raftnet.client.core.endpoint import Endpoint
 from tools.measure.benchusage import cpu_s
 from tools.processes import NodeProcess, wait_until
 
-Write = tuple[bytes, bytes | None]      # key and value; None: the key is deleted
+Write = tuple[bytes, bytes | None]  # key and value; None: the key is deleted
 
-SETTLE_S = 120.0            # until all nodes have what one of them has
-_GONE_LOOK_S = 0.0005       # between two looks whether a node has it all
+SETTLE_S = 120.0  # until all nodes have what one of them has
+_GONE_LOOK_S = 0.0005  # between two looks whether a node has it all
 
 
 class Copy(NamedTuple):
     """What one node holds, as it knows by itself."""
 
     keys: dict[bytes, bytes]
-    queues: dict[str, list[tuple[int, bytes]]]      # id and message, in their order
+    queues: dict[str, list[tuple[int, bytes]]]  # id and message, in their order
 
 
 class Conversation(ABC):
@@ -56,8 +56,8 @@ class System(ABC):
     """A cluster that is started again and again."""
 
     name = ""
-    bulk = (1, 1000)                # clients and writes outstanding of each, for much data
-    elects = True                   # another leader, when the leader has died
+    bulk = (1, 1000)  # clients and writes outstanding of each, for much data
+    elects = True  # another leader, when the leader has died
     # What to know when figures are read: of a measurement, by its name, and of all.
     remarks: ClassVar[dict[str, str]] = {}
     note = ""
@@ -150,8 +150,10 @@ class System(ABC):
         give_up_s = time.monotonic() + SETTLE_S
         while missing := [node for node in missing if self.position(node) < target]:
             if time.monotonic() > give_up_s:
-                raise TimeoutError(f"{missing[0].address} did not catch up within {SETTLE_S:g} s; "
-                                   f"its last log line is: {missing[0].last_line()}")
+                raise TimeoutError(
+                    f"{missing[0].address} did not catch up within {SETTLE_S:g} s; "
+                    f"its last log line is: {missing[0].last_line()}"
+                )
             time.sleep(_GONE_LOOK_S)
         return time.monotonic()
 
@@ -163,7 +165,7 @@ class System(ABC):
             with contextlib.suppress(OSError):
                 for stamp in self._elected.findall(node.log_text()):
                     after_s = datetime.fromisoformat(stamp).timestamp() - killed_wall_s
-                    if after_s > -0.001:            # logs cut off what is less than a millisecond
+                    if after_s > -0.001:  # logs cut off what is less than a millisecond
                         found.append(max(0.0, after_s))
         return min(found, default=None)
 

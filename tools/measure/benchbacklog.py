@@ -27,13 +27,13 @@ from tools.measure.benchusage import (
 )
 from tools.processes import LocalCluster
 
-KINDS = {"plain": 0, "ttl": 86_400}     # the messages' time to live in seconds; 0 is none
+KINDS = {"plain": 0, "ttl": 86_400}  # the messages' time to live in seconds; 0 is none
 PAYLOAD = 1024
 IDLE_S = 60.0
 MESSAGES_MIN = 100
-_PAGE = 100                 # messages in a listing
-_SAMPLES = 5                # of each command on a single message
-_LISTING_VERSION = 4        # the first state version with listings and `cancel`
+_PAGE = 100  # messages in a listing
+_SAMPLES = 5  # of each command on a single message
+_LISTING_VERSION = 4  # the first state version with listings and `cancel`
 _NOISE_STARTS = 4093
 
 
@@ -51,7 +51,7 @@ class Bodies:
     def body(self, number: int) -> bytes:
         """Return the body with this number."""
         start = number % _NOISE_STARTS
-        return b"%0*d%s" % (NUMBER_BYTES, number, self._noise[start:start + self._size])
+        return b"%0*d%s" % (NUMBER_BYTES, number, self._noise[start : start + self._size])
 
     def check(self, pieces: Iterable[list[Message]], removed: Collection[int] = ()) -> None:
         """Raise RaftnetError unless the pieces hold exactly these bodies, in order, without the
@@ -62,8 +62,10 @@ class Bodies:
                 number = next(expected, None)
                 if number is None or message.data != self.body(number):
                     wanted = "no more messages" if number is None else f"message {number}"
-                    raise RaftnetError(f"expected {wanted}, but the queue returned a different "
-                                       f"body that starts with {message.data[:NUMBER_BYTES]!r}")
+                    raise RaftnetError(
+                        f"expected {wanted}, but the queue returned a different "
+                        f"body that starts with {message.data[:NUMBER_BYTES]!r}"
+                    )
         if (number := next(expected, None)) is not None:
             raise RaftnetError(f"the queue ended before message {number} of {self.count}")
 
@@ -89,6 +91,7 @@ class Peaks:
     def watching(self) -> Iterator[None]:
         """Take samples in a thread while the block runs. The block must start no process, because
         nodes are started by a fork that runs Python code."""
+
         def watch() -> None:
             while not ended.wait(POLL_S):
                 self.sample()
@@ -110,7 +113,7 @@ class _Run:
         self._nodes = Nodes(cluster, client, bodies.count * len(bodies.body(0)))
         self._client, self._bodies, self._queue = client, bodies, self._nodes.queue
         self._peaks = Peaks(cluster)
-        self._cancelled: set[int] = set()       # the numbers of those messages
+        self._cancelled: set[int] = set()  # the numbers of those messages
 
     def measure(self, ttl_s: float, idle_s: float) -> Figures:
         """Return the figures of all steps. Without an idle time, the drain is the last step."""
@@ -132,9 +135,11 @@ class _Run:
         if idle_s:
             figures |= self._nodes.usage("drained")
             figures |= self._nodes.restart(0, "drained_restart")
-        return figures | {"peak_memory_mib": round(self._peaks.memory / MIB),
-                          "peak_snapshot_memory_mib": round(self._peaks.snapshot_memory / MIB),
-                          "peak_files_mib": round(self._peaks.files / MIB)}
+        return figures | {
+            "peak_memory_mib": round(self._peaks.memory / MIB),
+            "peak_snapshot_memory_mib": round(self._peaks.snapshot_memory / MIB),
+            "peak_files_mib": round(self._peaks.files / MIB),
+        }
 
     def _fill(self, ttl_s: float) -> dict[int, int]:
         """Enqueue all messages. Return the ids of some in the middle, by their numbers. They are
@@ -142,11 +147,13 @@ class _Run:
         count = self._bodies.count
         chosen = {count // 2 + (step - _SAMPLES) * (count // 100) for step in range(3 * _SAMPLES)}
         ids = self._queue.enqueue_stream(self._bodies, ttl_s=ttl_s)
-        return {number: id for number, id in enumerate(ids)
-                if number in chosen and isinstance(id, int)}
+        return {
+            number: id for number, id in enumerate(ids) if number in chosen and isinstance(id, int)
+        }
 
     def _look_at(self, ids: dict[int, int]) -> Figures:
         """Return the median response times of commands on the messages with these ids."""
+
         def inspect(number: int) -> bool:
             found = self._queue.inspect(id=ids[number])[1]
             return [each.message for each in found] == [self._bodies.body(number)]
@@ -159,14 +166,18 @@ class _Run:
             self._cancelled.add(number)
             return self._queue.cancel(ids[number]) == {ids[number]: "cancelled"}
 
-        return {f"{command.__name__}_ms": _median_ms(command, list(ids)[at::3])
-                for at, command in enumerate((inspect, page, cancel))}
+        return {
+            f"{command.__name__}_ms": _median_ms(command, list(ids)[at::3])
+            for at, command in enumerate((inspect, page, cancel))
+        }
 
     def _drain(self) -> Figures:
         began, cpu_s = time.monotonic(), total_cpu_s(self._nodes.pids())
         self._bodies.check(self._queue.dequeue_pieces(), self._cancelled)
-        return {"drain_s": round(time.monotonic() - began, 2),
-                "drain_cpu_s": round(total_cpu_s(self._nodes.pids()) - cpu_s, 2)}
+        return {
+            "drain_s": round(time.monotonic() - began, 2),
+            "drain_cpu_s": round(total_cpu_s(self._nodes.pids()) - cpu_s, 2),
+        }
 
 
 def _median_ms(command: Callable[[int], bool], numbers: list[int]) -> float:
@@ -182,9 +193,12 @@ def _median_ms(command: Callable[[int], bool], numbers: list[int]) -> float:
 
 def measure_backlog(arguments: argparse.Namespace) -> Iterator[dict]:
     """Yield the median figures of each of `arguments.kinds`."""
+
     def measure(kind: str, other: bool) -> Figures:
-        with (cluster_of(checkout_of(arguments, other), arguments.local) as cluster,
-              Client(cluster.start().endpoint, WAIT_S) as client):
+        with (
+            cluster_of(checkout_of(arguments, other), arguments.local) as cluster,
+            Client(cluster.start().endpoint, WAIT_S) as client,
+        ):
             run = _Run(cluster, client, Bodies(arguments.fill, arguments.payload))
             return run.measure(KINDS[kind], 0 if other else arguments.idle)
 

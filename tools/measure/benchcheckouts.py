@@ -42,8 +42,12 @@ def cluster_of(checkout: str, nodes: int) -> LocalCluster:
     return _Cluster(checkout, nodes)
 
 
-def alternate(measure: Callable[[str, bool], Figures], arguments: argparse.Namespace,
-              peers: Collection[str] = (), unreleased: Collection[str] = ()) -> Iterator[dict]:
+def alternate(
+    measure: Callable[[str, bool], Figures],
+    arguments: argparse.Namespace,
+    peers: Collection[str] = (),
+    unreleased: Collection[str] = (),
+) -> Iterator[dict]:
     """Measure each of `arguments.kinds` once per round, then yield a summary of each.
 
     `measure(kind, other)` performs one run, on the checkout `arguments.against` if `other` is true.
@@ -51,7 +55,8 @@ def alternate(measure: Callable[[str, bool], Figures], arguments: argparse.Names
     `unreleased`, because the other checkout may lack their feature.
     """
     runs: dict[str, dict[bool, list[Figures]]] = {
-        kind: {False: [], True: []} for kind in arguments.kinds}
+        kind: {False: [], True: []} for kind in arguments.kinds
+    }
     for number in range(arguments.runs):
         for kind, found in runs.items():
             is_compared = arguments.against and kind not in peers and kind not in unreleased
@@ -59,17 +64,25 @@ def alternate(measure: Callable[[str, bool], Figures], arguments: argparse.Names
             for other in reversed(sides) if number % 2 else sides:
                 found[other].append(measure(kind, other))
     for kind, found in runs.items():
-        yield {"work": arguments.work, "kind": kind, "payload": arguments.payload,
-               "nodes": 1 if kind in peers else arguments.local,
-               **summarize(found[False], found[True])}
+        yield {
+            "work": arguments.work,
+            "kind": kind,
+            "payload": arguments.payload,
+            "nodes": 1 if kind in peers else arguments.local,
+            **summarize(found[False], found[True]),
+        }
 
 
 def compare_rates(arguments: argparse.Namespace) -> Iterator[dict]:
     """Yield the medians of a workload of benchworks.py on both checkouts."""
+
     def run(_: str, other: bool) -> Figures:
         with cluster_of(checkout_of(arguments, other), arguments.local) as cluster:
-            found = benchload.measure(cluster.start().endpoint,
-                                      [node.pid for node in cluster.nodes if node.pid], arguments)
+            found = benchload.measure(
+                cluster.start().endpoint,
+                [node.pid for node in cluster.nodes if node.pid],
+                arguments,
+            )
         return {name: found[name] for name in _RATE_FIGURES}
 
     return alternate(run, argparse.Namespace(**vars(arguments) | {"kinds": [arguments.work]}))
@@ -87,8 +100,11 @@ def summarize(own: list[Figures], other: list[Figures]) -> dict:
     summary: dict = {"runs": len(own), **medians}
     if other:
         against = summary["against"] = _medians(other)
-        summary["ratios"] = {name: round(figure / against[name], 3)
-                             for name, figure in medians.items() if against.get(name)}
+        summary["ratios"] = {
+            name: round(figure / against[name], 3)
+            for name, figure in medians.items()
+            if against.get(name)
+        }
     return summary
 
 

@@ -18,7 +18,7 @@ from typing import Any
 
 VARIABLE = "BENCH_JOBS"
 QUEUE = "bench"
-NUMBER_BYTES = 10           # each body starts with its number
+NUMBER_BYTES = 10  # each body starts with its number
 _BATCH_BYTES = 500_000
 _RUN = json.loads(os.environ.get(VARIABLE, "{}"))
 
@@ -87,9 +87,11 @@ def consume() -> None:
 
 def consume_async() -> None:
     """Run one asyncio consumer."""
+
     async def loop() -> None:
         async for message in _queue("AsyncClient").consume():
             handle(message)
+
     asyncio.run(loop())
 
 

@@ -20,7 +20,7 @@ from tools.processes import HOST, LocalCluster, NodeProcess, free_ports, wait_un
 
 WAIT_S = 300.0
 POLL_S = 0.02
-_QUIET_S = 1.5              # without a snapshot or a compaction, before the next step
+_QUIET_S = 1.5  # without a snapshot or a compaction, before the next step
 _SNAPSHOT_BYTES = 32 * MIB  # less data causes no snapshot to wait for
 
 
@@ -49,8 +49,9 @@ class Nodes:
         def is_idle() -> bool:
             nonlocal busy_at
             if any(map(descendants, self.pids())) or any(
-                    os.path.exists(os.path.join(self.cluster.data_of(node.address), "log.new"))
-                    for node in self.cluster.nodes):
+                os.path.exists(os.path.join(self.cluster.data_of(node.address), "log.new"))
+                for node in self.cluster.nodes
+            ):
                 busy_at = time.monotonic()
             return time.monotonic() >= busy_at + self._quiet_s
 
@@ -60,13 +61,18 @@ class Nodes:
 
     def usage(self, state: str) -> Figures:
         """Return the memory and the disk space of the node that uses the most."""
-        files = max(file_bytes(node.pid or 0, self.cluster.data_of(node.address))
-                    for node in self.cluster.nodes)
-        return {f"{state}_memory_mib": round(max(map(memory_bytes, self.pids())) / MIB),
-                f"{state}_files_mib": round(files / MIB)}
+        files = max(
+            file_bytes(node.pid or 0, self.cluster.data_of(node.address))
+            for node in self.cluster.nodes
+        )
+        return {
+            f"{state}_memory_mib": round(max(map(memory_bytes, self.pids())) / MIB),
+            f"{state}_files_mib": round(files / MIB),
+        }
 
-    def cost(self, name: str, step: Callable[[], object],
-             pids: Callable[[], list[int]] | None = None) -> Figures:
+    def cost(
+        self, name: str, step: Callable[[], object], pids: Callable[[], list[int]] | None = None
+    ) -> Figures:
         """Return the time of a step, and what all nodes use for it and for the snapshots that it
         starts. With `pids`, only those processes count."""
         pids = pids or self.pids
@@ -74,16 +80,21 @@ class Nodes:
         step()
         seconds = time.monotonic() - began
         self.wait_for_snapshots()
-        return {f"{name}_s": round(seconds, 2),
-                f"{name}_cpu_s": round(total_cpu_s(pids()) - cpu_s, 3),
-                f"{name}_written_mib": round((written_bytes(pids()) - written) / MIB, 1)}
+        return {
+            f"{name}_s": round(seconds, 2),
+            f"{name}_cpu_s": round(total_cpu_s(pids()) - cpu_s, 3),
+            f"{name}_written_mib": round((written_bytes(pids()) - written) / MIB, 1),
+        }
 
     def restart(self, messages: int, name: str = "restart") -> Figures:
         """Kill a follower. Return what it uses from its start until it has applied the log."""
         node, committed = self.follower(), self.client.leader_status().commit_index
         node.kill()
-        return self.cost(name, lambda: self._catch_up(node, committed, messages),
-                         lambda: [node.pid] if node.pid and node.running else [])
+        return self.cost(
+            name,
+            lambda: self._catch_up(node, committed, messages),
+            lambda: [node.pid] if node.pid and node.running else [],
+        )
 
     def join(self, messages: int) -> Figures:
         """Add an empty node. Return what all nodes use until it has applied the log."""

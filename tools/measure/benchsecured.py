@@ -18,7 +18,7 @@ from tools.measure.benchdelay import CLIENTS, OUTSTANDING
 from tools.measure.benchload import measure
 from tools.processes import LocalCluster
 
-PREFIX = "bench"            # of every queue and key in benchworks.py
+PREFIX = "bench"  # of every queue and key in benchworks.py
 # The number of clients, and the outstanding requests of each.
 LOADS = {"1 client": (1, 1), "64 clients": (64, 1), "pipelined": (CLIENTS, OUTSTANDING)}
 _KINDS = ("plain", "root", "token")
@@ -33,8 +33,10 @@ def check_rights(endpoint: Endpoint) -> None:
     with Client(endpoint) as client:
         grant = client.rights()
     if grant.role < Role.WRITE or not PREFIX.encode().startswith(grant.prefix):
-        raise RaftnetError(f"this token may not write names that start with {PREFIX!r}: use the "
-                           f"URL from `raftnet token create NAME --prefix {PREFIX}`")
+        raise RaftnetError(
+            f"this token may not write names that start with {PREFIX!r}: use the "
+            f"URL from `raftnet token create NAME --prefix {PREFIX}`"
+        )
 
 
 def measure_local(arguments: argparse.Namespace, secret: str | None, with_token: bool) -> dict:
@@ -55,11 +57,16 @@ def compare(arguments: argparse.Namespace) -> Iterator[dict]:
         if not arguments.secret:
             create_secret(secret)
         for name, (clients, outstanding) in LOADS.items():
-            load = argparse.Namespace(**vars(arguments)
-                                      | {"clients": clients, "outstanding": outstanding})
-            rounds = [{kind: measure_local(load, None if kind == "plain" else secret,
-                                           kind == "token") for kind in _KINDS}
-                      for _ in range(arguments.runs)]
+            load = argparse.Namespace(
+                **vars(arguments) | {"clients": clients, "outstanding": outstanding}
+            )
+            rounds = [
+                {
+                    kind: measure_local(load, None if kind == "plain" else secret, kind == "token")
+                    for kind in _KINDS
+                }
+                for _ in range(arguments.runs)
+            ]
             yield {"load": name} | summarize(rounds)
 
 
@@ -70,10 +77,12 @@ def summarize(rounds: list[dict[str, dict]]) -> dict:
         raise RaftnetError("a run completed no operations: increase --seconds")
     summary: dict = {"runs": len(rounds), "errors": sum(run["errors"] for run in runs)}
     for kind in _KINDS:
-        summary[kind] = {name: statistics.median_low(each[kind][name] for each in rounds)
-                         for name in _FIGURES}
+        summary[kind] = {
+            name: statistics.median_low(each[kind][name] for each in rounds) for name in _FIGURES
+        }
         if kind != "plain":
             for name, ratio in _RATIOS.items():
-                summary[kind][ratio] = round(statistics.median(
-                    each[kind][name] / each["plain"][name] for each in rounds), 3)
+                summary[kind][ratio] = round(
+                    statistics.median(each[kind][name] / each["plain"][name] for each in rounds), 3
+                )
     return summary

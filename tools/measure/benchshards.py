@@ -23,10 +23,10 @@ from tools.measure.benchusage import cpu_s
 from tools.measure.benchworks import Work
 from tools.processes import LocalCluster
 
-CLIENTS, OUTSTANDING = 4, 5     # for each shard
-ROUNDS_PER_S = 50               # in a round, each client sends its outstanding requests
+CLIENTS, OUTSTANDING = 4, 5  # for each shard
+ROUNDS_PER_S = 50  # in a round, each client sends its outstanding requests
 _ANSWER_WAIT_S = 10
-_NAMES = 10_000                 # enough to have one on each shard
+_NAMES = 10_000  # enough to have one on each shard
 
 
 class _Enqueue(Work):
@@ -43,27 +43,38 @@ class _Enqueue(Work):
 
 def measure_shards(arguments: argparse.Namespace) -> Iterator[dict]:
     """Yield the medians of alternating runs."""
-    runs = [(_run(1, arguments)[0], _run(arguments.shards, arguments))
-            for _ in range(arguments.runs)]
+    runs = [
+        (_run(1, arguments)[0], _run(arguments.shards, arguments)) for _ in range(arguments.runs)
+    ]
 
     def medians(figure: Any) -> list[float]:
-        return [round(statistics.median(figure(single, sharded[place]) for single, sharded in runs),
-                      2) for place in range(arguments.shards)]
+        return [
+            round(statistics.median(figure(single, sharded[place]) for single, sharded in runs), 2)
+            for place in range(arguments.shards)
+        ]
 
-    yield {"work": "enq", "shards": arguments.shards, "nodes": arguments.local,
-           "clients": arguments.clients, "outstanding": arguments.outstanding,
-           "runs": arguments.runs, "ops_per_s": medians(lambda _, shard: shard[0]),
-           "leader_cpu_us_per_op": medians(lambda _, shard: shard[1]),
-           "single_ops_per_s": medians(lambda single, _: single[0])[0],
-           "single_leader_cpu_us_per_op": medians(lambda single, _: single[1])[0],
-           "cpu_ratios": medians(lambda single, shard: shard[1] / single[1])}
+    yield {
+        "work": "enq",
+        "shards": arguments.shards,
+        "nodes": arguments.local,
+        "clients": arguments.clients,
+        "outstanding": arguments.outstanding,
+        "runs": arguments.runs,
+        "ops_per_s": medians(lambda _, shard: shard[0]),
+        "leader_cpu_us_per_op": medians(lambda _, shard: shard[1]),
+        "single_ops_per_s": medians(lambda single, _: single[0])[0],
+        "single_leader_cpu_us_per_op": medians(lambda single, _: single[1])[0],
+        "cpu_ratios": medians(lambda single, shard: shard[1] / single[1]),
+    }
 
 
 def _run(count: int, arguments: argparse.Namespace) -> list[tuple[float, float]]:
     """Return the rate of each new cluster, and its leader's CPU microseconds per operation."""
     with contextlib.ExitStack() as stack:
-        clusters = [stack.enter_context(LocalCluster(arguments.local, secret=arguments.secret))
-                    for _ in range(count)]
+        clusters = [
+            stack.enter_context(LocalCluster(arguments.local, secret=arguments.secret))
+            for _ in range(count)
+        ]
         for cluster in clusters:
             cluster.start()
         loads = []
@@ -72,8 +83,10 @@ def _run(count: int, arguments: argparse.Namespace) -> list[tuple[float, float]]
             load.work, load.draining = _Enqueue(arguments.batch, arguments.payload, queue), True
             load.connect()
             loads.append(load)
-        pids = [cluster.node(load.leader).pid or 0
-                for cluster, load in zip(clusters, loads, strict=True)]
+        pids = [
+            cluster.node(load.leader).pid or 0
+            for cluster, load in zip(clusters, loads, strict=True)
+        ]
         _pace(loads, arguments.warmup)
         for load in loads:
             load.reset()
@@ -82,8 +95,10 @@ def _run(count: int, arguments: argparse.Namespace) -> list[tuple[float, float]]
         seconds = time.monotonic() - began
         if any(load.errors or not load.operations for load in loads):
             raise RaftnetError("requests failed, or none was answered: try a longer --seconds")
-        return [(load.operations / seconds, (cpu_s(pid) - cpu) / load.operations * 1e6)
-                for load, pid, cpu in zip(loads, pids, before, strict=True)]
+        return [
+            (load.operations / seconds, (cpu_s(pid) - cpu) / load.operations * 1e6)
+            for load, pid, cpu in zip(loads, pids, before, strict=True)
+        ]
 
 
 def _queues(clusters: list[LocalCluster]) -> list[bytes]:

@@ -24,11 +24,11 @@ from tools.measure.benchload import Load, LoadClient
 from tools.measure.benchnodes import POLL_S, WAIT_S, Nodes
 from tools.measure.benchusage import MIB
 
-_SMALL = 100                # bytes of a value or message in the loads of single operations
-_BATCH = 500                # messages in a request that fills or drains a queue
-_BESIDE = 200_000           # waiting messages beside other traffic
-_GROUP = 50                 # messages in each group
-_LEASE = 100                # messages in a request that drains the groups
+_SMALL = 100  # bytes of a value or message in the loads of single operations
+_BATCH = 500  # messages in a request that fills or drains a queue
+_BESIDE = 200_000  # waiting messages beside other traffic
+_GROUP = 50  # messages in each group
+_LEASE = 100  # messages in a request that drains the groups
 _FORKS = 3
 _PING_S = 0.001
 
@@ -40,15 +40,18 @@ class _NewKeys(benchworks.Work):
 
     def commands(self, client: LoadClient, count: int) -> list[bytes]:
         self.made += count
-        return [kvcommands.encode_kv_put(b"bench-%d" % number, self.message)
-                for number in range(self.made - count, self.made)]
+        return [
+            kvcommands.encode_kv_put(b"bench-%d" % number, self.message)
+            for number in range(self.made - count, self.made)
+        ]
 
 
 class _Run:
     """One run. Each public method is a load, and returns its figures."""
 
-    def __init__(self, checkout: str, arguments: argparse.Namespace,
-                 stack: contextlib.ExitStack) -> None:
+    def __init__(
+        self, checkout: str, arguments: argparse.Namespace, stack: contextlib.ExitStack
+    ) -> None:
         self._checkout, self._arguments, self._stack = checkout, arguments, stack
         self._start()
 
@@ -66,16 +69,22 @@ class _Run:
     def keys(self) -> Figures:
         """Store a million keys."""
         return self._nodes.cost(
-            "store", lambda: self._pipeline(_NewKeys(1, _SMALL), self._scaled(1_000_000)))
+            "store", lambda: self._pipeline(_NewKeys(1, _SMALL), self._scaled(1_000_000))
+        )
 
     def backlog(self, ttl_s: float = 0) -> Figures:
         """Fill a queue, restart a node, and add an empty node."""
         count = self._scaled(1_000_000)
-        return (self._fill(count, PAYLOAD, ttl_s) | self._nodes.usage("full")
-                | self._nodes.restart(count) | self._nodes.join(count))
+        return (
+            self._fill(count, PAYLOAD, ttl_s)
+            | self._nodes.usage("full")
+            | self._nodes.restart(count)
+            | self._nodes.join(count)
+        )
 
     def traffic(self) -> Figures:
         """Pass 900 MB through a queue, on an empty cluster and then beside a backlog."""
+
         def pass_through() -> None:
             queue, batch = self._nodes.client.queue("bench-other"), list(Bodies(_BATCH, PAYLOAD))
             for _ in range(0, self._scaled(880_000), _BATCH):
@@ -98,12 +107,16 @@ class _Run:
     def groups(self) -> Figures:
         """Fill 10,000 groups, and drain them with leases and acknowledgements."""
         groups = self._scaled(10_000)
-        bodies = iter(Bodies(groups * _GROUP, PAYLOAD))     # a snapshot would share equal bodies
+        bodies = iter(Bodies(groups * _GROUP, PAYLOAD))  # a snapshot would share equal bodies
         for group in range(groups):
             self._nodes.queue.enqueue_batch(itertools.islice(bodies, _GROUP), group=str(group))
         self._nodes.wait_for_snapshots()
-        figures = self._nodes.usage("full") | self._nodes.cost("drain", lambda: self._pipeline(
-            benchworks.LeaseAck(_LEASE, PAYLOAD), groups * _GROUP, outstanding=4))
+        figures = self._nodes.usage("full") | self._nodes.cost(
+            "drain",
+            lambda: self._pipeline(
+                benchworks.LeaseAck(_LEASE, PAYLOAD), groups * _GROUP, outstanding=4
+            ),
+        )
         return figures | {"drained_per_s": round(groups * _GROUP / figures["drain_s"])}
 
     def fork(self) -> Figures:
@@ -142,9 +155,18 @@ class _Run:
 
     def _pipeline(self, work: benchworks.Work, count: int, outstanding: int = OUTSTANDING) -> None:
         """Perform at least this many operations. A work that leases ends with an empty queue."""
-        self._load = load = Load(self._nodes.cluster.endpoint, argparse.Namespace(
-            work="enq", clients=CLIENTS, outstanding=outstanding, batch=1, payload=0, groups=0,
-            subscribers=0))
+        self._load = load = Load(
+            self._nodes.cluster.endpoint,
+            argparse.Namespace(
+                work="enq",
+                clients=CLIENTS,
+                outstanding=outstanding,
+                batch=1,
+                payload=0,
+                groups=0,
+                subscribers=0,
+            ),
+        )
         load.work = work
         deadline = time.monotonic() + WAIT_S
         with contextlib.closing(load):
@@ -152,11 +174,14 @@ class _Run:
             while load.operations < count or work.fills and self._nodes.queue.describe().held_bytes:
                 load.run(POLL_S)
                 if load.errors or time.monotonic() > deadline:
-                    raise RaftnetError(f"only {load.operations} of {count} operations ended, and "
-                                       f"{load.errors} failed")
+                    raise RaftnetError(
+                        f"only {load.operations} of {count} operations ended, and "
+                        f"{load.errors} failed"
+                    )
 
     def _per_operation(self, work: benchworks.Work, count: int) -> Figures:
         """A snapshot on every node ends the load, so that no work is left for later."""
+
         def operate() -> None:
             self._pipeline(work, count)
             self._snapshot()
@@ -166,7 +191,7 @@ class _Run:
 
     def _longest_pause_ms(self, address: str) -> float:
         """Return the longest time between a node's answers to `status` during a snapshot."""
-        self._nodes.client.kv_put("bench", "")      # an unchanged state needs no new snapshot
+        self._nodes.client.kv_put("bench", "")  # an unchanged state needs no new snapshot
         with Client(self._nodes.cluster.endpoint, WAIT_S) as pinger, ThreadPoolExecutor() as pool:
             pinger.status(address)
             times, snapshot = [time.monotonic()], pool.submit(self._nodes.client.snapshot, address)
@@ -180,13 +205,21 @@ class _Run:
 
 
 KINDS: dict[str, Callable[[_Run], Figures]] = {
-    "put": _Run.puts, "lease-ack": _Run.lease_acks, "keys": _Run.keys, "plain": _Run.backlog,
-    "ttl": lambda run: run.backlog(TTLS["ttl"]), "traffic": _Run.traffic, "replay": _Run.replay,
-    "groups": _Run.groups, "fork": _Run.fork}
+    "put": _Run.puts,
+    "lease-ack": _Run.lease_acks,
+    "keys": _Run.keys,
+    "plain": _Run.backlog,
+    "ttl": lambda run: run.backlog(TTLS["ttl"]),
+    "traffic": _Run.traffic,
+    "replay": _Run.replay,
+    "groups": _Run.groups,
+    "fork": _Run.fork,
+}
 
 
 def measure_snapshots(arguments: argparse.Namespace) -> Iterator[dict]:
     """Yield the median figures of each of `arguments.kinds`, as soon as its runs have ended."""
+
     def measure(kind: str, other: bool) -> Figures:
         with contextlib.ExitStack() as stack:
             return KINDS[kind](_Run(checkout_of(arguments, other), arguments, stack))

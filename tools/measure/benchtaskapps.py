@@ -16,7 +16,7 @@ from typing import Any
 
 Send = Callable[..., Callable[[], Any]]
 _RUN = json.loads(os.environ.get("BENCH_JOBS", "{}"))
-_POLL = {"polling_interval_sec": 0.01}      # for DBOS, whose default is a second
+_POLL = {"polling_interval_sec": 0.01}  # for DBOS, whose default is a second
 
 
 @functools.cache
@@ -69,11 +69,15 @@ def _celery() -> tuple[Any, Send]:
 def _dramatiq() -> tuple[Any, Send]:
     dramatiq, url = import_module("dramatiq"), _RUN["url"]
     dramatiq.set_broker(broker := import_module("dramatiq.brokers.redis").RedisBroker(url=url))
-    broker.add_middleware(import_module("dramatiq.results").Results(
-        backend=import_module("dramatiq.results.backends").RedisBackend(url=url)))
+    broker.add_middleware(
+        import_module("dramatiq.results").Results(
+            backend=import_module("dramatiq.results.backends").RedisBackend(url=url)
+        )
+    )
     task = dramatiq.actor(work, store_results=True)
-    return broker, lambda _, *args: functools.partial(task.send(*args).get_result, block=True,
-                                                      timeout=600_000)
+    return broker, lambda _, *args: functools.partial(
+        task.send(*args).get_result, block=True, timeout=600_000
+    )
 
 
 def _dbos() -> tuple[Any, Send]:
@@ -95,14 +99,21 @@ def _dbos() -> tuple[Any, Send]:
         handles = [queue.enqueue(task, 0, 10) for _ in range(count)]
         return len([handle.get_result(**_POLL) for handle in handles])
 
-    return app, lambda name, *args: functools.partial(client().enqueue(
-        {"queue_name": "bench", "workflow_name": name}, *args).get_result, **_POLL)
+    return app, lambda name, *args: functools.partial(
+        client().enqueue({"queue_name": "bench", "workflow_name": name}, *args).get_result, **_POLL
+    )
 
 
 def serve_dbos(threads: int | None, polls_often: bool) -> None:
     """Run a worker process of DBOS."""
-    app(config={"name": "bench", "system_database_url": _RUN["url"], "enable_otlp": False,
-                "executor_id": str(os.getpid())})
+    app(
+        config={
+            "name": "bench",
+            "system_database_url": _RUN["url"],
+            "enable_otlp": False,
+            "executor_id": str(os.getpid()),
+        }
+    )
     app.launch()
     app.register_queue("bench", worker_concurrency=threads, **_POLL if polls_often else {})
     Path(_RUN["ready"]).write_bytes(b".")
@@ -112,6 +123,7 @@ def serve_dbos(threads: int | None, polls_often: bool) -> None:
 def drive(jobs: int, calls: int, job: list[Any], workers: list[int], path: str) -> None:
     """Write the seconds that the jobs take to a file. A backlog is enqueued while the workers are
     stopped, and timed from their first call. A single job is timed from its enqueue."""
+
     def wait_for(count: int) -> float:
         while os.fstat(_tally()).st_size < count:
             time.sleep(0.005)
@@ -144,4 +156,5 @@ def drive_serially(jobs: int, job: list[Any], path: str) -> None:
 
 if _RUN:
     app, send = {"celery": _celery, "dramatiq": _dramatiq, "dbos": _dbos}.get(
-        _RUN["system"], _raftnet)()
+        _RUN["system"], _raftnet
+    )()

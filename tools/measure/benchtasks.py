@@ -30,19 +30,28 @@ class Load(NamedTuple):
     jobs: int
     name: str
     args: tuple[int, ...]
-    is_serial: bool = False     # whether each job is enqueued after the result of the one before
+    is_serial: bool = False  # whether each job is enqueued after the result of the one before
 
 
-LOADS = {"empty": Load(4_000, "work", (0, 10)), "blocking": Load(300, "work", (50, 10)),
-         "threads": Load(4_000, "work", (50, 10)), "flows": Load(200, "steps", (10, 100)),
-         "steps": Load(1, "steps", (1_000, 100)), "large-steps": Load(1, "steps", (100, 10_000)),
-         "fan-out": Load(1, "fan", (1_000,)), "lone": Load(1_000, "work", (0, 10), is_serial=True)}
+LOADS = {
+    "empty": Load(4_000, "work", (0, 10)),
+    "blocking": Load(300, "work", (50, 10)),
+    "threads": Load(4_000, "work", (50, 10)),
+    "flows": Load(200, "steps", (10, 100)),
+    "steps": Load(1, "steps", (1_000, 100)),
+    "large-steps": Load(1, "steps", (100, 10_000)),
+    "fan-out": Load(1, "fan", (1_000,)),
+    "lone": Load(1_000, "work", (0, 10), is_serial=True),
+}
 # dramatiq has no workflows, and Celery's client recurses along a chain.
-PEERS = [f"{name}:{system}" for name, load in LOADS.items()
-         for system in ("celery", "dramatiq", "dbos")
-         if (system != "dramatiq" or load.name == "work") and (name, system) != ("steps", "celery")]
+PEERS = [
+    f"{name}:{system}"
+    for name, load in LOADS.items()
+    for system in ("celery", "dramatiq", "dbos")
+    if (system != "dramatiq" or load.name == "work") and (name, system) != ("steps", "celery")
+]
 KINDS = [*LOADS, *(f"{name}:auto" for name in LOADS), *PEERS]
-_THREADS = {"celery": (2, 100), "dramatiq": (4, 25), "dbos": (2, 400)}      # processes, threads
+_THREADS = {"celery": (2, 100), "dramatiq": (4, 25), "dbos": (2, 400)}  # processes, threads
 _APPS = "benchtaskapps"
 _CALM_S, _CALM_TRIES = 0.3, 30
 
@@ -55,15 +64,35 @@ def _workers(system: str, load: str) -> list[list[Any]]:
     """Return the Python arguments of each worker command."""
     processes, threads = _THREADS.get(system, (2, 200)) if load == "threads" else (1, None)
     if system == "celery":
-        return [["-m", "celery", "-A", _APPS, "worker", "-n", f"w{n}", "--without-gossip",
-                 "--without-mingle", *(["-P", "threads", "-c", threads] if threads else ["-c", 4])]
-                for n in range(processes)]
+        return [
+            [
+                "-m",
+                "celery",
+                "-A",
+                _APPS,
+                "worker",
+                "-n",
+                f"w{n}",
+                "--without-gossip",
+                "--without-mingle",
+                *(["-P", "threads", "-c", threads] if threads else ["-c", 4]),
+            ]
+            for n in range(processes)
+        ]
     if system == "dramatiq":
         return [["-m", "dramatiq", _APPS, *(["-p", processes, "-t", threads] if threads else [])]]
-    if system == "dbos":        # it drains empty tasks faster with its default interval
+    if system == "dbos":  # it drains empty tasks faster with its default interval
         return [_call(f"serve_dbos({threads}, {load != 'empty'})")] * processes
-    return [["-m", "raftnet", "work", f"{_APPS}:app", *(["--prefetch", "auto"] if system else []),
-             *(["--processes", processes, "--concurrency", threads] if threads else [])]]
+    return [
+        [
+            "-m",
+            "raftnet",
+            "work",
+            f"{_APPS}:app",
+            *(["--prefetch", "auto"] if system else []),
+            *(["--processes", processes, "--concurrency", threads] if threads else []),
+        ]
+    ]
 
 
 class _TaskRun(Run):
@@ -75,14 +104,19 @@ class _TaskRun(Run):
         if self._kind in PEERS:
             self._settings["url"] = self._postgres() if system == "dbos" else self._redis()[0]
         else:
-            self._settings["servers"] = self._stack.enter_context(
-                cluster_of(self._checkout, self._arguments.local)).start().addresses
+            self._settings["servers"] = (
+                self._stack.enter_context(cluster_of(self._checkout, self._arguments.local))
+                .start()
+                .addresses
+            )
         for words in _workers(system, load):
             self._workers.append(self._start([sys.executable, *map(str, words)]))
-            self._wait(lambda: system != "dbos" or bool(os.path.getsize(self._ready.name)),
-                       "DBOS has made its tables")
+            self._wait(
+                lambda: system != "dbos" or bool(os.path.getsize(self._ready.name)),
+                "DBOS has made its tables",
+            )
         pids = [each.pid for each in self._workers]
-        for _ in range(_CALM_TRIES):        # until all worker processes have started
+        for _ in range(_CALM_TRIES):  # until all worker processes have started
             before = total_cpu_s(pids)
             time.sleep(_CALM_S)
             if total_cpu_s(pids) - before < _CALM_S / 4:
@@ -126,19 +160,23 @@ class _TaskRun(Run):
         (port,), user = free_ports(1), None if os.getuid() else "nobody"
         if user:
             shutil.chown(self._folder, user)
-        if self._start(["initdb", "-N", "-E", "UTF8", "-U", "bench", "-A", "trust", "--no-locale",
-                        "pg"], user).wait():
+        if self._start(
+            ["initdb", "-N", "-E", "UTF8", "-U", "bench", "-A", "trust", "--no-locale", "pg"], user
+        ).wait():
             raise self._failure("initdb failed")
         server = self._start(["postgres", "-D", "pg", "-h", HOST, "-p", str(port), "-k", ""], user)
         self._stack.callback(server.wait)
-        self._stack.callback(server.send_signal, signal.SIGQUIT)    # it frees its shared memory
-        self._wait(lambda: b"ready to accept" in Path(self._log.name).read_bytes(),
-                   "PostgreSQL accepts connections")
+        self._stack.callback(server.send_signal, signal.SIGQUIT)  # it frees its shared memory
+        self._wait(
+            lambda: b"ready to accept" in Path(self._log.name).read_bytes(),
+            "PostgreSQL accepts connections",
+        )
         return f"postgresql://bench@{HOST}:{port}/postgres"
 
 
 def measure_tasks(arguments: argparse.Namespace) -> Iterator[dict]:
     """Yield the median figures of each of `arguments.kinds`."""
+
     def measure(kind: str, other: bool) -> Figures:
         with contextlib.ExitStack() as stack:
             return _TaskRun(kind, checkout_of(arguments, other), arguments, stack).measure()
@@ -147,7 +185,9 @@ def measure_tasks(arguments: argparse.Namespace) -> Iterator[dict]:
         if system != "dbos":
             check_installed(system)
         elif not (importlib.util.find_spec("dbos") and shutil.which("initdb")):
-            raise RaftnetError("the kinds of DBOS need `pip install dbos`, and PostgreSQL's initdb "
-                               "and postgres on PATH")
+            raise RaftnetError(
+                "the kinds of DBOS need `pip install dbos`, and PostgreSQL's initdb "
+                "and postgres on PATH"
+            )
     for line in alternate(measure, arguments, PEERS, [f"{name}:auto" for name in LOADS]):
         yield {name: value for name, value in line.items() if name != "payload"}

@@ -11,8 +11,8 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 
 MIB = 1 << 20
-_BLOCK_BYTES = 512          # the unit of st_blocks
-_BEFORE_EXEC_S = 0.01       # more CPU time than a child uses before it loads another program
+_BLOCK_BYTES = 512  # the unit of st_blocks
+_BEFORE_EXEC_S = 0.01  # more CPU time than a child uses before it loads another program
 
 
 def _read(pid: int, name: str) -> str:
@@ -32,20 +32,30 @@ def _list(directory: str) -> list[str]:
 
 def descendants(pid: int) -> list[int]:
     """Return the ids of a process's children, of their children, and so on."""
-    children = [int(child) for task in _list(f"/proc/{pid}/task")
-                for child in _read(pid, f"task/{task}/children").split()]
+    children = [
+        int(child)
+        for task in _list(f"/proc/{pid}/task")
+        for child in _read(pid, f"task/{task}/children").split()
+    ]
     return [each for child in children for each in (child, *descendants(child))]
 
 
 def _figure(pid: int, name: str, key: str) -> int:
     """Return the number after `key:` in a file in /proc, or 0 if the process has ended."""
-    return next((int(line.split()[1]) for line in _read(pid, name).splitlines()
-                 if line.startswith(f"{key}:")), 0)
+    return next(
+        (
+            int(line.split()[1])
+            for line in _read(pid, name).splitlines()
+            if line.startswith(f"{key}:")
+        ),
+        0,
+    )
 
 
 def _total(used: Callable[[int], float], pids: Iterable[int]) -> float:
     """Add up a figure over these processes and their descendants. A reaped child's figure moves to
     its parent, so the sum is repeated if a child comes or goes meanwhile."""
+
     def family() -> list[int]:
         return [each for top in tops for each in (top, *descendants(top))]
 
@@ -62,7 +72,7 @@ def _cpu_s(pid: int) -> float:
     if not (reaped := _read(pid, "stat").rpartition(")")[2].split()[13:15]):
         return 0.0
     try:
-        own_s = time.clock_gettime(~pid << 3 | 2)       # the id from clock_getcpuclockid
+        own_s = time.clock_gettime(~pid << 3 | 2)  # the id from clock_getcpuclockid
     except OSError:
         return 0.0
     return own_s + sum(map(int, reaped)) / os.sysconf("SC_CLK_TCK")
@@ -97,6 +107,7 @@ def proportional_bytes(pid: int) -> int:
 def child_peak_bytes(pid: int) -> int:
     """Return the most memory that a running child of a process adds to the process's own. That is
     the peak of another program, or the memory that a fork does not share with its parent now."""
+
     def added(child: int) -> int:
         if _read(child, "cmdline") != command:
             return memory_bytes(child, peak=True)
@@ -114,7 +125,7 @@ def file_bytes(pid: int, directory: str) -> int:
     sizes = {}
     for folder, named in ((directory, True), (f"/proc/{pid}/fd", False)):
         for name in _list(folder):
-            with contextlib.suppress(OSError):      # it has just been closed or removed
+            with contextlib.suppress(OSError):  # it has just been closed or removed
                 file = os.stat(os.path.join(folder, name))
                 if stat.S_ISREG(file.st_mode) and (named or not file.st_nlink):
                     sizes[file.st_dev, file.st_ino] = file.st_blocks * _BLOCK_BYTES

@@ -36,7 +36,7 @@ from tools.processes import (
 )
 
 PROCESSES = 4
-JOBS_PER_PROCESS_MIN = 50       # with fewer, some processes could prefetch all jobs
+JOBS_PER_PROCESS_MIN = 50  # with fewer, some processes could prefetch all jobs
 _STALL_S = 60.0
 _POLL_S = 0.005
 
@@ -44,9 +44,9 @@ _POLL_S = 0.005
 class Kind(NamedTuple):
     """One way to run workers."""
 
-    jobs: int               # the default number per process: enough for a second or more
-    words: list[str]        # of the Python command line; {} is the number of processes
-    is_pool: bool = True    # one command starts all processes
+    jobs: int  # the default number per process: enough for a second or more
+    words: list[str]  # of the Python command line; {} is the number of processes
+    is_pool: bool = True  # one command starts all processes
 
 
 def _call(expression: str) -> list[str]:
@@ -61,18 +61,34 @@ OWN = {
 }
 TASKS = {"task": Kind(500, _call("work_tasks()")), "task-keep": Kind(500, _call("work_tasks()"))}
 PEERS = {
-    "celery": Kind(400, ["-m", "celery", "-A", "benchjobs", "worker", "-c", "{}", "-l", "ERROR",
-                         "--without-gossip", "--without-mingle", "--without-heartbeat"]),
+    "celery": Kind(
+        400,
+        [
+            "-m",
+            "celery",
+            "-A",
+            "benchjobs",
+            "worker",
+            "-c",
+            "{}",
+            "-l",
+            "ERROR",
+            "--without-gossip",
+            "--without-mingle",
+            "--without-heartbeat",
+        ],
+    ),
     "dramatiq": Kind(500, ["-m", "dramatiq", "benchjobs", "-p", "{}", "-t", "1"]),
-    "huey": Kind(1_000, ["-m", "huey.bin.huey_consumer", "benchjobs.app", "-q", "-k", "process",
-                         "-w", "{}"]),
+    "huey": Kind(
+        1_000, ["-m", "huey.bin.huey_consumer", "benchjobs.app", "-q", "-k", "process", "-w", "{}"]
+    ),
 }
 KINDS = OWN | TASKS | PEERS
 
 
 def check_done(tally: bytes, jobs: int) -> None:
     """Raise RaftnetError unless the tally holds the number of each job exactly once."""
-    numbers = [int(tally[at:at + NUMBER_BYTES]) for at in range(0, len(tally), NUMBER_BYTES)]
+    numbers = [int(tally[at : at + NUMBER_BYTES]) for at in range(0, len(tally), NUMBER_BYTES)]
     missing, repeated = len(set(range(jobs)).difference(numbers)), len(numbers) - len(set(numbers))
     if missing or repeated:
         raise RaftnetError(f"of {jobs} jobs, {missing} were not done and {repeated} were repeated")
@@ -95,36 +111,67 @@ def _end(process: subprocess.Popen) -> None:
 class Run:
     """The files and processes of one run. The stack removes and ends them."""
 
-    def __init__(self, kind: str, checkout: str, arguments: argparse.Namespace,
-                 stack: contextlib.ExitStack) -> None:
+    def __init__(
+        self, kind: str, checkout: str, arguments: argparse.Namespace, stack: contextlib.ExitStack
+    ) -> None:
         self._kind, self._checkout, self._arguments, self._stack = kind, checkout, arguments, stack
         self._folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="raftnet-")))
         self._tally, self._ready, self._log = (
             stack.enter_context((self._folder / name).open("ab"))
-            for name in ("tally", "ready", "log"))
-        self._settings = {"kind": kind, "processes": arguments.clients, "tally": self._tally.name,
-                          "ready": self._ready.name}
+            for name in ("tally", "ready", "log")
+        )
+        self._settings = {
+            "kind": kind,
+            "processes": arguments.clients,
+            "tally": self._tally.name,
+            "ready": self._ready.name,
+        }
         self._workers: list[subprocess.Popen] = []
 
     def _redis(self) -> tuple[str, int]:
         """Start a Redis server that syncs before each reply. Returns its URL and its pid."""
         (port,) = free_ports(1)
-        redis = self._start(["redis-server", "--bind", HOST, "--port", str(port), "--dir",
-                             str(self._folder), "--appendonly", "yes", "--appendfsync", "always"])
-        wait_until(lambda: redis.poll() is not None or port_is_taken(f"{HOST}:{port}"), _STALL_S,
-                   "redis-server accepts connections")
+        redis = self._start(
+            [
+                "redis-server",
+                "--bind",
+                HOST,
+                "--port",
+                str(port),
+                "--dir",
+                str(self._folder),
+                "--appendonly",
+                "yes",
+                "--appendfsync",
+                "always",
+            ]
+        )
+        wait_until(
+            lambda: redis.poll() is not None or port_is_taken(f"{HOST}:{port}"),
+            _STALL_S,
+            "redis-server accepts connections",
+        )
         if redis.returncode is not None:
             raise self._failure("redis-server exited")
         return f"redis://{HOST}:{port}", redis.pid
 
     def _start(self, command: list[str], user: str | None = None) -> subprocess.Popen:
         environment = own_environment() | {
-            benchjobs.VARIABLE: json.dumps(self._settings), "C_FORCE_ROOT": "1",    # for Celery
-            "PYTHONPATH": os.pathsep.join([self._checkout, os.path.dirname(benchjobs.__file__)])}
+            benchjobs.VARIABLE: json.dumps(self._settings),
+            "C_FORCE_ROOT": "1",  # for Celery
+            "PYTHONPATH": os.pathsep.join([self._checkout, os.path.dirname(benchjobs.__file__)]),
+        }
         process = subprocess.Popen(
-            command, cwd=self._folder, env=environment, stdin=subprocess.DEVNULL, stdout=self._log,
-            stderr=self._log, start_new_session=True, user=user,
-            preexec_fn=die_with_parent)     # noqa: PLW1509  # it only calls prctl
+            command,
+            cwd=self._folder,
+            env=environment,
+            stdin=subprocess.DEVNULL,
+            stdout=self._log,
+            stderr=self._log,
+            start_new_session=True,
+            user=user,
+            preexec_fn=die_with_parent,  # noqa: PLW1509  # it only calls prctl
+        )
         self._stack.callback(_end, process)
         return process
 
@@ -188,35 +235,45 @@ class _Run(Run):
         first = self._sample(0, servers)
         fcntl.flock(self._tally, fcntl.LOCK_UN)
         before, after = (self._sample(share, servers) for share in (0.1, 0.9))
-        if after[0] == before[0]:       # so few jobs that all were done between two samples
+        if after[0] == before[0]:  # so few jobs that all were done between two samples
             before = first
         self._sample(1, servers)
         check_done(Path(self._tally.name).read_bytes(), self._jobs)
         jobs, seconds, workers_s, servers_s = (b - a for a, b in zip(before, after))
-        return {"jobs_per_s": round(jobs / seconds),
-                "worker_cpu_us_per_job": round(workers_s / jobs * 1e6),
-                "node_cpu_us_per_job": round(servers_s / jobs * 1e6)}
+        return {
+            "jobs_per_s": round(jobs / seconds),
+            "worker_cpu_us_per_job": round(workers_s / jobs * 1e6),
+            "node_cpu_us_per_job": round(servers_s / jobs * 1e6),
+        }
 
     def _sample(self, share: float, servers: list[int]) -> tuple[float, float, float, float]:
         """Wait for this share of the jobs. Return the number of finished jobs, the time, and the
         CPU times of the workers and of the servers."""
         self._wait(lambda: self._done() >= share * self._jobs, f"all {self._jobs} jobs are done")
-        return (self._done(), time.monotonic(), total_cpu_s(each.pid for each in self._workers),
-                total_cpu_s(servers))
+        return (
+            self._done(),
+            time.monotonic(),
+            total_cpu_s(each.pid for each in self._workers),
+            total_cpu_s(servers),
+        )
 
 
 def check_installed(peer: str) -> None:
     """Raise RaftnetError unless this task queue and Redis are installed."""
     if not all(map(importlib.util.find_spec, (peer, "redis"))):
-        raise RaftnetError(f"--kinds {peer} needs Python packages: run "
-                           f"`pip install '{peer}[redis]'`")
+        raise RaftnetError(
+            f"--kinds {peer} needs Python packages: run `pip install '{peer}[redis]'`"
+        )
     if not shutil.which("redis-server"):
-        raise RaftnetError(f"--kinds {peer} needs the program redis-server: install it, or add its "
-                           "directory to PATH")
+        raise RaftnetError(
+            f"--kinds {peer} needs the program redis-server: install it, or add its "
+            "directory to PATH"
+        )
 
 
 def measure_workers(arguments: argparse.Namespace) -> Iterator[dict]:
     """Yield the median figures of each of `arguments.kinds`."""
+
     def measure(kind: str, other: bool) -> Figures:
         with contextlib.ExitStack() as stack:
             run = _Run(kind, checkout_of(arguments, other), arguments, stack)

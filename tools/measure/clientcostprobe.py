@@ -24,14 +24,13 @@ sys.path.insert(0, os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspa
 
 import raftnet
 
-if TYPE_CHECKING:           # the processes of other clients do not load raftnet's
+if TYPE_CHECKING:  # the processes of other clients do not load raftnet's
     from raftnet.client.core.endpoint import Endpoint
 
-OPERATIONS = {"put": "enqueue", "take": "dequeue",
-              "set": "set a key"}
+OPERATIONS = {"put": "enqueue", "take": "dequeue", "set": "set a key"}
 FACES = ("blocking", "asyncio")
 TASKS_MAX = 64
-_NAME = "cost"              # of the queue, the stream, the bucket and the key
+_NAME = "cost"  # of the queue, the stream, the bucket and the key
 _MESSAGE = b"m" * 100
 
 Blocking = dict[str, Callable[[], object]]
@@ -40,13 +39,17 @@ Asyncio = dict[str, Callable[[], Awaitable[object]]]
 
 # --- the clients; every operation gives something true
 
+
 def _raftnet(endpoint: "Endpoint") -> Blocking:
     from raftnet.client import Client
 
     client = Client(endpoint)
     queue = client.queue(_NAME)
-    return {"put": lambda: queue.enqueue(_MESSAGE), "take": queue.dequeue,
-            "set": lambda: client.kv_put(_NAME, _MESSAGE)}
+    return {
+        "put": lambda: queue.enqueue(_MESSAGE),
+        "take": queue.dequeue,
+        "set": lambda: client.kv_put(_NAME, _MESSAGE),
+    }
 
 
 async def _raftnet_asyncio(endpoint: "Endpoint") -> Asyncio:
@@ -54,20 +57,29 @@ async def _raftnet_asyncio(endpoint: "Endpoint") -> Asyncio:
 
     client = AsyncClient(endpoint)
     queue = client.queue(_NAME)
-    return {"put": lambda: queue.enqueue(_MESSAGE), "take": queue.dequeue,
-            "set": lambda: client.kv_put(_NAME, _MESSAGE)}
+    return {
+        "put": lambda: queue.enqueue(_MESSAGE),
+        "take": queue.dequeue,
+        "set": lambda: client.kv_put(_NAME, _MESSAGE),
+    }
 
 
 def _redis(address: str) -> Blocking:
     client = importlib.import_module("redis").Redis.from_url(f"redis://{address}")
-    return {"put": lambda: client.lpush(_NAME, _MESSAGE), "take": lambda: client.rpop(_NAME),
-            "set": lambda: client.set("key", _MESSAGE)}
+    return {
+        "put": lambda: client.lpush(_NAME, _MESSAGE),
+        "take": lambda: client.rpop(_NAME),
+        "set": lambda: client.set("key", _MESSAGE),
+    }
 
 
 async def _redis_asyncio(address: str) -> Asyncio:
     client = importlib.import_module("redis.asyncio").Redis.from_url(f"redis://{address}")
-    return {"put": lambda: client.lpush(_NAME, _MESSAGE), "take": lambda: client.rpop(_NAME),
-            "set": lambda: client.set("key", _MESSAGE)}
+    return {
+        "put": lambda: client.lpush(_NAME, _MESSAGE),
+        "take": lambda: client.rpop(_NAME),
+        "set": lambda: client.set("key", _MESSAGE),
+    }
 
 
 async def _nats_asyncio(address: str) -> Asyncio:
@@ -85,19 +97,23 @@ async def _nats_asyncio(address: str) -> Asyncio:
         free.append(subscription)
         return True
 
-    return {"put": lambda: stream.publish(_NAME, _MESSAGE), "take": take,
-            "set": lambda: keys.put("key", _MESSAGE)}
+    return {
+        "put": lambda: stream.publish(_NAME, _MESSAGE),
+        "take": take,
+        "set": lambda: keys.put("key", _MESSAGE),
+    }
 
 
-CLIENTS: dict[str, tuple[Callable[[Any], Blocking] | None,
-                         Callable[[Any], Awaitable[Asyncio]]]] = {
+CLIENTS: dict[str, tuple[Callable[[Any], Blocking] | None, Callable[[Any], Awaitable[Asyncio]]]] = {
     "raftnet": (_raftnet, _raftnet_asyncio),
     "redis": (_redis, _redis_asyncio),
-    "nats": (None, _nats_asyncio)}
-PACKAGES = {"redis": "redis", "nats": "nats-py"}        # as they are installed
+    "nats": (None, _nats_asyncio),
+}
+PACKAGES = {"redis": "redis", "nats": "nats-py"}  # as they are installed
 
 
 # --- the work
+
 
 def _perform(operation: Callable[[], object], count: int) -> None:
     for _ in range(count):
@@ -128,8 +144,9 @@ async def _serve_asyncio(begin: Callable[[Any], Awaitable[Asyncio]], server: obj
         if tasks == "1":
             await _perform_asyncio(operations[name], each)
         else:
-            await asyncio.gather(*[_perform_asyncio(operations[name], each)
-                                   for _ in range(int(tasks))])
+            await asyncio.gather(
+                *[_perform_asyncio(operations[name], each) for _ in range(int(tasks))]
+            )
         print(time.process_time() - began, flush=True)
 
 
@@ -137,8 +154,10 @@ def main() -> None:
     """Serve until stdin ends."""
     name, face = sys.argv[1:]
     server = pickle.loads(bytes.fromhex(sys.stdin.readline()))
-    print(importlib.metadata.version(PACKAGES[name]) if name in PACKAGES else raftnet.VERSION,
-          flush=True)
+    print(
+        importlib.metadata.version(PACKAGES[name]) if name in PACKAGES else raftnet.VERSION,
+        flush=True,
+    )
     begin, begin_asyncio = CLIENTS[name]
     if face == "asyncio":
         asyncio.run(_serve_asyncio(begin_asyncio, server))
@@ -149,4 +168,4 @@ def main() -> None:
 if __name__ == "__main__":
     main()
     sys.stdout.flush()
-    os._exit(0)             # nothing is left to tell the servers, which end too
+    os._exit(0)  # nothing is left to tell the servers, which end too

@@ -17,10 +17,10 @@ from raftnet.wire import commands, jobs, queuecommands, queueresults, requests
 from raftnet.wire.operations import STATE_VERSION
 from tools.measure.countprobe import Bytecodes, Calls
 
-BACKLOGS = ((1_000, 10), (1_000_000, 10), (1_000_000, 100_000))     # messages, groups
-SPREAD_MAX = 1.1            # of the highest count to the lowest
+BACKLOGS = ((1_000, 10), (1_000_000, 10), (1_000_000, 100_000))  # messages, groups
+SPREAD_MAX = 1.1  # of the highest count to the lowest
 _QUEUE, _MESSAGE = b"counted", b"m" * 100
-_SEND_MAX = 1_000           # messages in one command that fills the queue
+_SEND_MAX = 1_000  # messages in one command that fills the queue
 _WARM_ROUNDS, _ROUNDS = 20, 200
 _LEASE = queuecommands.newest_form(queuecommands.encode_lease(_QUEUE, 60_000))
 _TITLE_WIDTH, _COLUMN_WIDTH = 38, 18
@@ -42,16 +42,21 @@ class _Backlog:
     def _execute(self, command: bytes, counter: Calls | None = None) -> tuple[bytes, int]:
         """Apply an entry with the command. Returns its result and what the counter counted."""
         request = requests.encode_request(requests.NO_SESSION, 1, 0, [command])
-        entry = encode_entry(self._machine.applied_index + 1, 1, EntryKind.BATCH,
-                             commands.encode_batch(1, [request]))
+        entry = encode_entry(
+            self._machine.applied_index + 1, 1, EntryKind.BATCH, commands.encode_batch(1, [request])
+        )
         if counter is not None:
             counter.forget()
             counter.start()
         (reply,) = self._machine.apply(entry).replies
         if counter is not None:
-            for set_hook in (sys.settrace, sys.setprofile, threading.settrace,
-                             threading.setprofile):
-                set_hook(None)      # type: ignore[arg-type]
+            for set_hook in (
+                sys.settrace,
+                sys.setprofile,
+                threading.settrace,
+                threading.setprofile,
+            ):
+                set_hook(None)  # type: ignore[arg-type]
         ((status, payload),) = requests.decode_reply(reply or b"").results or []
         if status != commands.Status.OK:
             raise RaftnetError(f"a counted command failed: {commands.Status(status).name}")
@@ -84,23 +89,27 @@ def count_backlog(messages: int, groups: int) -> Counts:
 
 def spreads(rows: list[Counts]) -> Counts:
     """Return, for each count, the ratio of its highest value to its lowest."""
-    return {name: max(row[name] for row in rows) / min(row[name] for row in rows)
-            for name in rows[0]}
+    return {
+        name: max(row[name] for row in rows) / min(row[name] for row in rows) for name in rows[0]
+    }
 
 
 def _lines(rows: dict[str, Counts]) -> Iterator[str]:
     names = next(iter(rows.values()))
     yield " " * _TITLE_WIDTH + "".join(name.rjust(_COLUMN_WIDTH) for name in names)
     for title, counts in rows.items():
-        yield title.ljust(_TITLE_WIDTH) + "".join(f"{count:{_COLUMN_WIDTH}.2f}"
-                                                  for count in counts.values())
+        yield title.ljust(_TITLE_WIDTH) + "".join(
+            f"{count:{_COLUMN_WIDTH}.2f}" for count in counts.values()
+        )
 
 
 def check_groups() -> int:
     """Print the counts for all backlogs. Returns the exit status: 1 if they differ too much."""
-    gc.disable()        # as in a node; collections would walk the backlog while it is filled
-    rows = {f"{messages:,} messages in {groups:,} groups": count_backlog(messages, groups)
-            for messages, groups in BACKLOGS}
+    gc.disable()  # as in a node; collections would walk the backlog while it is filled
+    rows = {
+        f"{messages:,} messages in {groups:,} groups": count_backlog(messages, groups)
+        for messages, groups in BACKLOGS
+    }
     ratios = spreads(list(rows.values()))
     print("\n".join(_lines(rows | {f"highest / lowest (at most {SPREAD_MAX})": ratios})))
     return int(max(ratios.values()) > SPREAD_MAX)

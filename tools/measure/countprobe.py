@@ -29,9 +29,9 @@ from collections.abc import Callable
 from types import CodeType, FrameType
 from typing import Any
 
-CONTROL_FD = 900            # of the socket to count.py: strace's lines with it are not counted
-_COMMAND_BYTES = 200        # small: memory for more would be mapped anew each time
-_MESSAGE = b"m" * 100       # what a client enqueues and puts
+CONTROL_FD = 900  # of the socket to count.py: strace's lines with it are not counted
+_COMMAND_BYTES = 200  # small: memory for more would be mapped anew each time
+_MESSAGE = b"m" * 100  # what a client enqueues and puts
 _OWN_FILE = __file__
 _PR_SET_PDEATHSIG, _PR_SET_PTRACER = 1, 0x59616D61
 
@@ -40,8 +40,8 @@ class Calls:
     """Counts the calls of Python functions in all threads, and the files that they are in."""
 
     def __init__(self) -> None:
-        self._counts: dict[int, int] = {}       # by the id of the function's code
-        self._codes: dict[int, CodeType] = {}   # these, kept alive so that no id is used again
+        self._counts: dict[int, int] = {}  # by the id of the function's code
+        self._codes: dict[int, CodeType] = {}  # these, kept alive so that no id is used again
 
     def start(self) -> None:
         """Count from here on."""
@@ -77,7 +77,7 @@ class Calls:
     def place(self, code: CodeType, checkout: str) -> str:
         """Under which name that function is counted: its file's, if that is the checkout's."""
         name = code.co_filename
-        return name[len(checkout) + 1:] if name.startswith(checkout + os.sep) else ""
+        return name[len(checkout) + 1 :] if name.startswith(checkout + os.sep) else ""
 
 
 class Bytecodes(Calls):
@@ -101,6 +101,7 @@ class Bytecodes(Calls):
                 counts = self._counts
                 counts[key] = counts.get(key, 0) + 1
             return count
+
         return count
 
     def place(self, code: CodeType, checkout: str) -> str:
@@ -117,20 +118,22 @@ class Steps:
         self._checkout = checkout
         self._select = selectors.DefaultSelector.select
         self._monotonic = time.monotonic
-        self._filenos: dict[Any, int] = {}      # of selectors: asking them would be counted
+        self._filenos: dict[Any, int] = {}  # of selectors: asking them would be counted
         self._stepping = False
-        self._now = 0.0             # the node's clock while it steps
-        self._ahead = 0.0           # of the real one, while it runs freely
-        self._owes_answer = False   # a turn that a `step` began is under way
+        self._now = 0.0  # the node's clock while it steps
+        self._ahead = 0.0  # of the real one, while it runs freely
+        self._owes_answer = False  # a turn that a `step` began is under way
         self._turns = 0
-        self._turn_began_s = 0.0    # in CPU time of the main thread, as the next
-        self._turns_s = 0.0         # of all turns since the last counts
-        self._others_s = 0.0        # of the other threads, until the last counts
+        self._turn_began_s = 0.0  # in CPU time of the main thread, as the next
+        self._turns_s = 0.0  # of all turns since the last counts
+        self._others_s = 0.0  # of the other threads, until the last counts
 
     def install(self) -> None:
         """Before the node's own code is imported."""
+
         def stepped(selector: Any, timeout: float | None = None) -> list:
             return self.select(selector, timeout)
+
         selectors.DefaultSelector.select = stepped  # type: ignore[assignment, method-assign]
         time.monotonic = self.clock
         time.monotonic_ns = lambda: int(self.clock() * 1e9)
@@ -147,7 +150,8 @@ class Steps:
                     except queue.Empty:
                         if not (block and timeout) or clock() >= deadline:
                             raise
-        queue.SimpleQueue = SteppedQueue    # type: ignore[assignment, misc]
+
+        queue.SimpleQueue = SteppedQueue  # type: ignore[assignment, misc]
 
     def clock(self) -> float:
         """In the place of time.monotonic."""
@@ -232,13 +236,16 @@ def run_client(control: socket.socket, calls: Calls | None, checkout: str) -> No
     time.monotonic = lambda: began
     time.clock_gettime = lambda clock: began
     if calls is not None:
-        calls.start()       # before the library can start a thread
+        calls.start()  # before the library can start a thread
     from raftnet.client import Client  # the checkout's, which leads sys.path
+
     with Client(sys.argv[1].split(",")) as client:
         jobs = client.queue("count-client")
         operations: dict[str, Callable[[], object]] = {
-            "enqueue": lambda: jobs.enqueue(_MESSAGE), "dequeue": jobs.dequeue,
-            "kv_put": lambda: client.kv_put("count-client", _MESSAGE)}
+            "enqueue": lambda: jobs.enqueue(_MESSAGE),
+            "dequeue": jobs.dequeue,
+            "kv_put": lambda: client.kv_put("count-client", _MESSAGE),
+        }
         while command := control.recv(_COMMAND_BYTES).decode():
             _, name, count = command.split()
             operation = operations[name]
@@ -260,8 +267,8 @@ def main() -> None:
         os.dup2(made.fileno(), CONTROL_FD, inheritable=False)
     control = socket.socket(fileno=CONTROL_FD)
     libc = ctypes.CDLL(None)
-    libc.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)       # nobody else ends it then
-    if mode == "steps":     # some systems let only a parent trace a process; strace is a sibling
+    libc.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)  # nobody else ends it then
+    if mode == "steps":  # some systems let only a parent trace a process; strace is a sibling
         libc.prctl(_PR_SET_PTRACER, ctypes.c_ulong(-1), 0, 0, 0)
     control.send(str(os.getpid()).encode())
     sys.path[0] = checkout

@@ -35,7 +35,7 @@ class Series(NamedTuple):
     work: str
     clients: int
     outstanding: int
-    rounds: int             # counted
+    rounds: int  # counted
 
 
 SERIES = (
@@ -43,9 +43,13 @@ SERIES = (
     Series("enqueue-64", "enqueue, 64 concurrent clients", "enq", 64, 1, 10),
     Series("enqueue-pipelined", "enqueue, 250 pipelined", "enq", 1, 250, 10),
     Series("enqueue-dequeue", "alternating enqueue, dequeue", "enq-deq", 1, 1, 30),
-    Series("put", "key put, one client", "put", 1, 1, 30))
-CLIENT_OPERATIONS = {"enqueue": "Client: enqueue", "dequeue": "Client: dequeue",
-                     "kv_put": "Client: kv_put"}
+    Series("put", "key put, one client", "put", 1, 1, 30),
+)
+CLIENT_OPERATIONS = {
+    "enqueue": "Client: enqueue",
+    "dequeue": "Client: dequeue",
+    "kv_put": "Client: kv_put",
+}
 CHANGES = {"enqueue": "an enqueue", "membership": "adding and removing a node"}
 TRACED = ("syscalls", "socket_bytes", "file_bytes")
 _PAYLOAD_BYTES = 100
@@ -56,14 +60,14 @@ _CPU_RUNS, _CLIENT_CPU_RUNS = 5, 20
 # instead of the loop, until the average sync time is below 2 ms and for 5 s more. The average loses
 # a tenth with each write, so this many rounds are enough even for an average of seconds.
 _QUICK_ROUNDS = 70
-_LARGE_ROUNDS = 20          # for a series with large entries, which the thread always writes
-_QUIET_S = 6.0              # of the nodes' time
-_IDLE_S = 5.0               # in which an idle node enters what it enters
-_REPEATS = 3                # of membership
+_LARGE_ROUNDS = 20  # for a series with large entries, which the thread always writes
+_QUIET_S = 6.0  # of the nodes' time
+_IDLE_S = 5.0  # in which an idle node enters what it enters
+_REPEATS = 3  # of membership
 # Entered during only some changes of membership, depending on their timing. On a busy machine, that
 # can be all of the repeats.
 _ENTERED_NOW_AND_THEN = {"raftnet/storage/records.py"}
-_TRIES = 3                  # where the leader changes
+_TRIES = 3  # where the leader changes
 
 
 def again(measure: Callable[[str], Result], checkout: str) -> Result:
@@ -88,8 +92,9 @@ def count_calls(checkout: str) -> Figures:
             counts, operations = _run_series(cluster, series)
             for what, key in (("turns", "turns"), ("calls", "count")):
                 figures[f"nodes.{series.name}.{what}"] = (
-                    sum(count[key] for count in counts) / operations)
-            if series.name == "enqueue":        # some enter another one now and then
+                    sum(count[key] for count in counts) / operations
+                )
+            if series.name == "enqueue":  # some enter another one now and then
                 parts, _ = _run_parts(cluster, series, _REPEATS)
                 figures["files.enqueue"] = len(set.intersection(*map(_files, parts)) - idle)
         cluster.free()
@@ -107,10 +112,12 @@ def count_bytecodes(checkout: str) -> tuple[Figures, dict[str, Counter[str]]]:
         for series in SERIES:
             counts, operations = _run_series(cluster, series)
             figures[f"nodes.{series.name}.bytecodes"] = (
-                sum(count["count"] for count in counts) / operations)
+                sum(count["count"] for count in counts) / operations
+            )
             total = sum((Counter(count["places"]) for count in counts), Counter[str]())
             functions[series.name] = Counter(
-                {name: count / operations for name, count in total.items()})
+                {name: count / operations for name, count in total.items()}
+            )
         cluster.free()
         cluster.check_leader()
     return figures, functions
@@ -137,8 +144,9 @@ def count_system_calls(checkout: str) -> Figures:
                 _ask_client(cluster, pid, name, _CLIENT_COUNT)
             counts = trace.counts()
             for name in CLIENT_OPERATIONS:
-                _add_traced(figures, f"client.{name}", counts[f"{name} {_CLIENT_COUNT}"],
-                            _CLIENT_COUNT)
+                _add_traced(
+                    figures, f"client.{name}", counts[f"{name} {_CLIENT_COUNT}"], _CLIENT_COUNT
+                )
         traces = [stack.enter_context(_traced(cluster, node.pid)) for node in cluster.nodes]
         operations = {series.name: _run_series(cluster, series)[1] for series in SERIES}
         cluster.free()
@@ -157,15 +165,22 @@ def measure_cpu(checkout: str) -> Figures:
         cluster.begin()
         with _client(cluster) as pid:
             for name in CLIENT_OPERATIONS:
-                least = min(_ask_client(cluster, pid, name, _CLIENT_CPU_COUNT)["cpu_s"]
-                            for _ in range(_CLIENT_CPU_RUNS))
+                least = min(
+                    _ask_client(cluster, pid, name, _CLIENT_CPU_COUNT)["cpu_s"]
+                    for _ in range(_CLIENT_CPU_RUNS)
+                )
                 figures[f"client.{name}.cpu_us"] = least / _CLIENT_CPU_COUNT * 1e6
         for series in SERIES:
             short = series._replace(rounds=series.rounds // _CPU_RUNS)
             runs, operations = _run_parts(cluster, short, _CPU_RUNS)
-            figures[f"nodes.{series.name}.cpu_us"] = 1e6 / operations * sum(
-                min(counts[node]["cpu_s"] for counts in runs)
-                for node in range(len(cluster.nodes)))
+            figures[f"nodes.{series.name}.cpu_us"] = (
+                1e6
+                / operations
+                * sum(
+                    min(counts[node]["cpu_s"] for counts in runs)
+                    for node in range(len(cluster.nodes))
+                )
+            )
         cluster.free()
         cluster.check_leader()
     return figures
@@ -173,19 +188,30 @@ def measure_cpu(checkout: str) -> Figures:
 
 # --- the nodes under a load
 
+
 @contextlib.contextmanager
 def _load(cluster: MeasuredCluster, series: Series) -> Iterator[Load]:
     """The clients of a series, connected to the leader; they have sent nothing yet."""
-    load = Load(cluster.endpoint, argparse.Namespace(
-        work=series.work, clients=series.clients, outstanding=series.outstanding, batch=1,
-        payload=_PAYLOAD_BYTES, groups=None, subscribers=None))
+    load = Load(
+        cluster.endpoint,
+        argparse.Namespace(
+            work=series.work,
+            clients=series.clients,
+            outstanding=series.outstanding,
+            batch=1,
+            payload=_PAYLOAD_BYTES,
+            groups=None,
+            subscribers=None,
+        ),
+    )
     load.draining = True
     try:
         load.connect()
         yield load
-    except OSError as error:        # the leader ends the connections when it is none any more
-        raise LeaderChangedError("the load generator lost its connection to the leader: "
-                                 f"{error}") from error
+    except OSError as error:  # the leader ends the connections when it is none any more
+        raise LeaderChangedError(
+            f"the load generator lost its connection to the leader: {error}"
+        ) from error
     finally:
         load.close()
 
@@ -196,8 +222,9 @@ def _run_series(cluster: MeasuredCluster, series: Series) -> tuple[list[dict], i
     return counts, operations
 
 
-def _run_parts(cluster: MeasuredCluster, series: Series,
-               parts: int) -> tuple[list[list[dict]], int]:
+def _run_parts(
+    cluster: MeasuredCluster, series: Series, parts: int
+) -> tuple[list[list[dict]], int]:
     """The series so many times without a break: for each the counts of each node, and how many
     operations one has."""
     cluster.free()
@@ -206,7 +233,7 @@ def _run_parts(cluster: MeasuredCluster, series: Series,
         for _ in range(_QUICK_ROUNDS if is_single else _LARGE_ROUNDS):
             cluster.serve(load)
         cluster.idle(_QUIET_S)
-        for _ in range(_WARM_ROUNDS):       # with what nodes do at the first request in a while
+        for _ in range(_WARM_ROUNDS):  # with what nodes do at the first request in a while
             cluster.serve(load)
         load.reset()
         cluster.mark(f"mark {series.name}")
@@ -252,14 +279,18 @@ def _files(counts: list[dict]) -> set[str]:
 
 # --- the blocking client
 
+
 @contextlib.contextmanager
 def _client(cluster: MeasuredCluster) -> Iterator[int]:
     """A process with the checkout's Client; its id."""
     process = subprocess.Popen(
         [sys.executable, *cluster.probe, "client", ",".join(cluster.addresses)],
-        stdin=subprocess.DEVNULL, env=own_environment(), start_new_session=True)
+        stdin=subprocess.DEVNULL,
+        env=own_environment(),
+        start_new_session=True,
+    )
     try:
-        for name in CLIENT_OPERATIONS:      # it connects, and has a session
+        for name in CLIENT_OPERATIONS:  # it connects, and has a session
             _ask_client(cluster, process.pid, name, _CLIENT_WARM)
         yield process.pid
     finally:
@@ -273,6 +304,7 @@ def _ask_client(cluster: MeasuredCluster, pid: int, name: str, count: int) -> di
 
 
 # --- strace
+
 
 @contextlib.contextmanager
 def _traced(cluster: MeasuredCluster, pid: int | None) -> Iterator[Trace]:

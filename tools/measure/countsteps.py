@@ -19,16 +19,16 @@ from tools.measure.benchload import Load
 from tools.processes import LocalCluster, NodeProcess
 
 PROBE = os.path.join(os.path.dirname(os.path.abspath(__file__)), "countprobe.py")
-ANSWER_S = 30.0             # until a measured process answers a command
+ANSWER_S = 30.0  # until a measured process answers a command
 _MESSAGE_BYTES = 1 << 20
-_SETTLE_S = 5.0             # of the nodes' time, after their start
-_ROUND_S = 0.0001           # that the nodes' clocks move in a round
-_CLEAR_S = 0.04             # without a timer: enough for a series
-_SEARCH_S = 1.0             # for such a while
-_STALLED_ROUNDS = 20        # without a turn, though answers are missing: then a timer must be due
-_STALLED_S = 0.001          # between two of these
-_ROUNDS_MAX = 20_000        # for one load
-_LOOK_S = 0.0001            # between two looks at threads that run
+_SETTLE_S = 5.0  # of the nodes' time, after their start
+_ROUND_S = 0.0001  # that the nodes' clocks move in a round
+_CLEAR_S = 0.04  # without a timer: enough for a series
+_SEARCH_S = 1.0  # for such a while
+_STALLED_ROUNDS = 20  # without a turn, though answers are missing: then a timer must be due
+_STALLED_S = 0.001  # between two of these
+_ROUNDS_MAX = 20_000  # for one load
+_LOOK_S = 0.0001  # between two looks at threads that run
 
 
 class LeaderChangedError(RaftnetError):
@@ -89,7 +89,7 @@ class MeasuredCluster(LocalCluster):
         self.controls = Controls(f"{os.path.basename(self.directory)}-count")
         self.probe = [PROBE, self.controls.name, mode, checkout]
         self.nodes = [self.measured(node) for node in self.nodes]
-        self._order: list[int] = []     # process ids, the leader's first
+        self._order: list[int] = []  # process ids, the leader's first
         self._term = 0
 
     def __enter__(self) -> Self:
@@ -179,8 +179,11 @@ def wait_asleep(pids: Iterable[int]) -> None:
     deadline = time.monotonic() + ANSWER_S
     while time.monotonic() < deadline:
         try:
-            found = [_thread_state(f"/proc/{pid}/task/{task}/status")
-                     for pid in pids for task in os.listdir(f"/proc/{pid}/task")]
+            found = [
+                _thread_state(f"/proc/{pid}/task/{task}/status")
+                for pid in pids
+                for task in os.listdir(f"/proc/{pid}/task")
+            ]
         except FileNotFoundError as error:
             raise RaftnetError("a node exited during the measurement") from error
         asleep = all(state[0] == "S" for state in found)

@@ -18,7 +18,7 @@ from tools.measure.countprobe import CONTROL_FD
 _ATTACH_S = 15.0
 _END_S = 15.0
 _LOOK_S = 0.005
-_TEXT_BYTES = 40            # of a string that strace shows: a mark fits
+_TEXT_BYTES = 40  # of a string that strace shows: a mark fits
 _LINE = re.compile(r"(\d+) +(<\.\.\. )?(\w+)(.*)", re.DOTALL)
 _CONTROL = re.compile(rf"\(({CONTROL_FD}\b|\[\{{fd={CONTROL_FD}\b)")
 _MARK = re.compile(r'"mark ([^"]*)"')
@@ -45,10 +45,27 @@ class Trace:
         if program is None:
             raise NoTraceError("strace is not installed")
         self._process = subprocess.Popen(
-            [program, "-f", "-p", str(pid), "-s", str(_TEXT_BYTES), "-e", "trace=!futex",
-             "-e", "signal=none", "-o", path], stdin=subprocess.DEVNULL,
-            stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True, errors="replace",
-            start_new_session=True)     # it ends with the process that it looks at
+            [
+                program,
+                "-f",
+                "-p",
+                str(pid),
+                "-s",
+                str(_TEXT_BYTES),
+                "-e",
+                "trace=!futex",
+                "-e",
+                "signal=none",
+                "-o",
+                path,
+            ],
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.PIPE,
+            text=True,
+            errors="replace",
+            start_new_session=True,
+        )  # it ends with the process that it looks at
         try:
             self._wait_attached(pid)
         except BaseException:
@@ -57,8 +74,10 @@ class Trace:
 
     def _wait_attached(self, pid: int) -> None:
         deadline = time.monotonic() + _ATTACH_S
-        while not all(_is_traced(f"/proc/{pid}/task/{task}/status")
-                      for task in os.listdir(f"/proc/{pid}/task")):
+        while not all(
+            _is_traced(f"/proc/{pid}/task/{task}/status")
+            for task in os.listdir(f"/proc/{pid}/task")
+        ):
             if self._process.poll() is not None:
                 assert self._process.stderr is not None
                 said = self._process.stderr.read().strip().splitlines()
@@ -91,9 +110,9 @@ def read_trace(text: str) -> dict[str, Counter[str]]:
     writes room for later records behind one. So what a log got is seen from where the next write
     begins."""
     found: dict[str, Counter[str]] = {}
-    counts: Counter[str] = Counter()        # before the first mark: nobody's
-    control: dict[str, bool] = {}           # by thread: whether its unfinished call is a control's
-    places: dict[str, int] = {}             # by file: where the last write to a log began
+    counts: Counter[str] = Counter()  # before the first mark: nobody's
+    control: dict[str, bool] = {}  # by thread: whether its unfinished call is a control's
+    places: dict[str, int] = {}  # by file: where the last write to a log began
     for line in text.splitlines():
         match = _LINE.match(line)
         if match is None:
@@ -129,4 +148,4 @@ def _is_traced(path: str) -> bool:
         with open(path, encoding="ascii", errors="replace") as file:
             return "TracerPid:\t0\n" not in file.read()
     except (FileNotFoundError, ProcessLookupError):
-        return True             # that thread has ended
+        return True  # that thread has ended

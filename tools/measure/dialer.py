@@ -20,8 +20,9 @@ def dial(server: Endpoint | str, timeout_s: float) -> socket.socket:
     request id it did not send, as ClientSession does. A node that refuses the greeting closes the
     connection. An Endpoint with a credential needs `dial_node`."""
     assert not (isinstance(server, Endpoint) and server.credentials)
-    address, greeting = ((server.address, server.greeting()) if isinstance(server, Endpoint)
-                         else (server, b""))
+    address, greeting = (
+        (server.address, server.greeting()) if isinstance(server, Endpoint) else (server, b"")
+    )
     sock = socket.create_connection(parse_address(address), timeout_s)
     try:
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -41,7 +42,7 @@ def dial_node(node: Endpoint, timeout_s: float) -> "tuple[socket.socket, Tls | N
     sock, tls = open_socket(node, clock() + timeout_s)
     assert tls is not None
     try:
-        sock.sendall(tls.encrypt(node.greeting()))      # a new socket has room for it
+        sock.sendall(tls.encrypt(node.greeting()))  # a new socket has room for it
     except BaseException:
         sock.close()
         raise

@@ -36,7 +36,7 @@ class Measured(NamedTuple):
     took: float
     p50: float
     p99: float
-    cpu: float              # of the servers' processes, for all requests
+    cpu: float  # of the servers' processes, for all requests
 
 
 class Load:
@@ -66,7 +66,7 @@ class Load:
         began = time.perf_counter()
         end = began + seconds
         waiting = 0
-        for client in self._clients[:int(min(count, len(self._clients)))]:
+        for client in self._clients[: int(min(count, len(self._clients)))]:
             client.ask(asking.request)
             waiting += 1
         count -= waiting
@@ -88,8 +88,13 @@ class Load:
         took = time.perf_counter() - began
         latencies.sort()
         found = len(latencies)
-        return Measured(found, took, latencies[found // 2], latencies[found * 99 // 100],
-                        sum(map(cpu_s, self._pids)) - cpu)
+        return Measured(
+            found,
+            took,
+            latencies[found // 2],
+            latencies[found * 99 // 100],
+            sum(map(cpu_s, self._pids)) - cpu,
+        )
 
 
 class _Client:
@@ -98,7 +103,7 @@ class _Client:
     def __init__(self, address: str) -> None:
         self.sock = dial(address, _ANSWER_WAIT_S)
         self.asked = 0.0
-        self._begin = b""           # of an answer
+        self._begin = b""  # of an answer
 
     def ask(self, request: bytes) -> None:
         """Send it: it is short, and nothing else is on its way there."""

@@ -52,55 +52,80 @@ def rabbitmq(queue: str) -> Iterator[RabbitMQ]:
         environment = _environment(folder, amqp, distribution, names, port)
         address = f"{HOST}:{port}"
         # Erlang's register of names; the server would start one that outlives it.
-        with _process(["epmd", "-address", HOST, "-port", str(names)], environment, folder), \
-                _process(["rabbitmq-server"], environment, folder) as server:
+        with (
+            _process(["epmd", "-address", HOST, "-port", str(names)], environment, folder),
+            _process(["rabbitmq-server"], environment, folder) as server,
+        ):
+
             def answers() -> str:
                 if server.poll() is not None:
                     raise RaftnetError(f"rabbitmq-server exited: {_last_line(folder)}")
-                with contextlib.suppress(OSError, RaftnetError):    # it listens before it is ready
+                with contextlib.suppress(OSError, RaftnetError):  # it listens before it is ready
                     return _ask(address, "GET", "/api/overview")["rabbitmq_version"]
                 return ""
+
             version = str(wait_until(answers, _READY_S, "rabbitmq-server answers /api/overview"))
-            _ask(address, "PUT", f"/api/queues/%2F/{queue}",
-                 {"durable": True, "arguments": {"x-queue-type": "quorum"}})
+            _ask(
+                address,
+                "PUT",
+                f"/api/queues/%2F/{queue}",
+                {"durable": True, "arguments": {"x-queue-type": "quorum"}},
+            )
             yield RabbitMQ(address, server.pid, version)
 
 
-def _environment(folder: str, amqp: int, distribution: int, names: int,
-                 port: int) -> dict[str, str]:
+def _environment(
+    folder: str, amqp: int, distribution: int, names: int, port: int
+) -> dict[str, str]:
     settings, plugins = os.path.join(folder, "rabbitmq.conf"), os.path.join(folder, "plugins")
     with open(settings, "w", encoding="ascii") as file:
-        file.write(f"listeners.tcp.1 = {HOST}:{amqp}\n"
-                   f"management.tcp.ip = {HOST}\nmanagement.tcp.port = {port}\n"
-                   "management.tcp.max_keepalive = 1000000000\n"
-                   "log.file.level = warning\n")
+        file.write(
+            f"listeners.tcp.1 = {HOST}:{amqp}\n"
+            f"management.tcp.ip = {HOST}\nmanagement.tcp.port = {port}\n"
+            "management.tcp.max_keepalive = 1000000000\n"
+            "log.file.level = warning\n"
+        )
     with open(plugins, "w", encoding="ascii") as file:
         file.write("[rabbitmq_management].\n")
     loopback = "{" + HOST.replace(".", ",") + "}"
     return {name: value for name, value in os.environ.items() if "RABBITMQ" not in name} | {
-        "HOME": folder, "ERL_EPMD_ADDRESS": HOST, "ERL_EPMD_PORT": str(names),
+        "HOME": folder,
+        "ERL_EPMD_ADDRESS": HOST,
+        "ERL_EPMD_PORT": str(names),
         "RABBITMQ_NODENAME": f"{_NODE}-{os.getpid()}@localhost",
-        "RABBITMQ_NODE_IP_ADDRESS": HOST, "RABBITMQ_NODE_PORT": str(amqp),
-        "RABBITMQ_DIST_PORT": str(distribution), "RABBITMQ_MNESIA_BASE": folder,
-        "RABBITMQ_LOG_BASE": folder, "RABBITMQ_CONFIG_FILE": settings,
+        "RABBITMQ_NODE_IP_ADDRESS": HOST,
+        "RABBITMQ_NODE_PORT": str(amqp),
+        "RABBITMQ_DIST_PORT": str(distribution),
+        "RABBITMQ_MNESIA_BASE": folder,
+        "RABBITMQ_LOG_BASE": folder,
+        "RABBITMQ_CONFIG_FILE": settings,
         "RABBITMQ_ENABLED_PLUGINS_FILE": plugins,
         "RABBITMQ_CONF_ENV_FILE": os.path.join(folder, "none"),
         # Its script becomes the server then, and does not wait for that beside it.
         "RABBITMQ_ALLOW_INPUT": "1",
         "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS": (
-            f"-noinput -kernel inet_dist_use_interface {loopback}")}
+            f"-noinput -kernel inet_dist_use_interface {loopback}"
+        ),
+    }
 
 
 @contextlib.contextmanager
-def _process(command: list[str], environment: dict[str, str],
-             folder: str) -> Iterator[subprocess.Popen[bytes]]:
+def _process(
+    command: list[str], environment: dict[str, str], folder: str
+) -> Iterator[subprocess.Popen[bytes]]:
     path = shutil.which(command[0], path=_PATH)
     assert path is not None
     with open(os.path.join(folder, "output"), "ab") as output:
         process = subprocess.Popen(
-            [path, *command[1:]], env=environment, cwd=folder, stdin=subprocess.DEVNULL,
-            stdout=output, stderr=output, start_new_session=True,
-            preexec_fn=die_with_parent if sys.platform == "linux" else None)    # noqa: PLW1509
+            [path, *command[1:]],
+            env=environment,
+            cwd=folder,
+            stdin=subprocess.DEVNULL,
+            stdout=output,
+            stderr=output,
+            start_new_session=True,
+            preexec_fn=die_with_parent if sys.platform == "linux" else None,  # noqa: PLW1509
+        )
     try:
         yield process
     finally:
@@ -116,8 +141,12 @@ def _last_line(folder: str) -> str:
 def _ask(address: str, method: str, path: str, body: object = None) -> dict:
     connection = http.client.HTTPConnection(*parse_address(address), timeout=_READY_S)
     with contextlib.closing(connection):
-        connection.request(method, path, None if body is None else json.dumps(body),
-                           {"Authorization": AUTHORIZATION})
+        connection.request(
+            method,
+            path,
+            None if body is None else json.dumps(body),
+            {"Authorization": AUTHORIZATION},
+        )
         answer = connection.getresponse()
         text = answer.read()
     if answer.status >= 300:

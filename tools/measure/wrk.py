@@ -9,7 +9,7 @@ from typing import NamedTuple
 from raftnet.errors import RaftnetError
 
 _FAILURES = ("Non-2xx", "Socket errors")
-_TIMEOUT = "30s"            # of a request
+_TIMEOUT = "30s"  # of a request
 
 
 class Report(NamedTuple):
@@ -19,14 +19,28 @@ class Report(NamedTuple):
     per_s: float
 
 
-def run_wrk(url: str, script: str, clients: int, seconds: float,
-            arguments: Sequence[str] = ()) -> Report:
+def run_wrk(
+    url: str, script: str, clients: int, seconds: float, arguments: Sequence[str] = ()
+) -> Report:
     """Send the requests of a Lua script, whose `init` gets the `arguments`. Each client has one
     request in flight. Raises RaftnetError if a request fails."""
-    command = ["wrk", "--threads", "1", "--connections", str(clients), "--duration",
-               f"{math.ceil(seconds)}s", "--timeout", _TIMEOUT, "--script", script, url, "--",
-               *arguments]
-    if seconds % 1:     # wrk takes only whole seconds, but it reports after SIGINT too
+    command = [
+        "wrk",
+        "--threads",
+        "1",
+        "--connections",
+        str(clients),
+        "--duration",
+        f"{math.ceil(seconds)}s",
+        "--timeout",
+        _TIMEOUT,
+        "--script",
+        script,
+        url,
+        "--",
+        *arguments,
+    ]
+    if seconds % 1:  # wrk takes only whole seconds, but it reports after SIGINT too
         command = ["timeout", "--signal=INT", str(seconds), *command]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     requests = re.search(r"(\d+) requests in", done.stdout)

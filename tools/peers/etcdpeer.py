@@ -15,5 +15,13 @@ def _start() -> Iterator[Cluster]:
         yield Cluster(leader, etcd.version, f"http://{leader}/v3/kv/put")
 
 
-ETCD = Peer("etcd", "etcd", ("etcd",), _start, "a put of a new key, over gRPC",
-            "the write-ahead log, on two of three nodes", has_consumers=False, has_http=True)
+ETCD = Peer(
+    "etcd",
+    "etcd",
+    ("etcd",),
+    _start,
+    "a put of a new key, over gRPC",
+    "the write-ahead log, on two of three nodes",
+    has_consumers=False,
+    has_http=True,
+)

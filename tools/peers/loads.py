@@ -11,7 +11,7 @@ from tools.measure.wrk import run_wrk
 from tools.peers.peer import Cluster, Peer, find_program
 
 _FOLDER = Path(__file__).parent
-Figures = dict[str, float]      # per_s; from the generator also p50_ms and p99_ms
+Figures = dict[str, float]  # per_s; from the generator also p50_ms and p99_ms
 
 
 class Row(NamedTuple):
@@ -44,11 +44,17 @@ class Load(NamedTuple):
 
 
 LOADS = {
-    "lone": Load((Row("one enqueue at a time, p50 latency", "p50_ms"),
-                  Row("one enqueue at a time, p99 latency", "p99_ms")), producers=1),
+    "lone": Load(
+        (
+            Row("one enqueue at a time, p50 latency", "p50_ms"),
+            Row("one enqueue at a time, p99 latency", "p99_ms"),
+        ),
+        producers=1,
+    ),
     "clients": Load((Row("64 clients, one enqueue in flight each"),), producers=64),
-    "consumers": Load((Row("32 producers and 32 consumers, acknowledged messages"),), producers=32,
-                      consumers=32),
+    "consumers": Load(
+        (Row("32 producers and 32 consumers, acknowledged messages"),), producers=32, consumers=32
+    ),
     "pipelined": Load((Row("pipelined enqueues, 2,000 in flight"),), producers=8, in_flight=250),
     "large": Load((Row("4 clients, messages of 1 MB"),), producers=4, message_bytes=1_000_000),
     "http": Load((Row("32 HTTP clients, one enqueue in flight each"),), producers=32, is_http=True),
@@ -58,13 +64,27 @@ LOADS = {
 def build_generator(folder: str) -> Path:
     """Compile the load generator into the folder, and return its path. Raises RaftnetError."""
     program = Path(folder, "load")
-    done = subprocess.run([find_program("cc"), "-O2", "-Wall", "-o", program,
-                           *_FOLDER.glob("generator/*.c"), "-lnghttp2", "-lz"],
-                          capture_output=True, text=True, check=False)
+    done = subprocess.run(
+        [
+            find_program("cc"),
+            "-O2",
+            "-Wall",
+            "-o",
+            program,
+            *_FOLDER.glob("generator/*.c"),
+            "-lnghttp2",
+            "-lz",
+        ],
+        capture_output=True,
+        text=True,
+        check=False,
+    )
     if done.returncode != 0:
         errors = [line for line in done.stderr.splitlines() if "error" in line]
-        raise RaftnetError("cannot compile the load generator, which needs libnghttp2-dev and "
-                           f"zlib1g-dev: {errors[0] if errors else done.stderr.strip()}")
+        raise RaftnetError(
+            "cannot compile the load generator, which needs libnghttp2-dev and "
+            f"zlib1g-dev: {errors[0] if errors else done.stderr.strip()}"
+        )
     return program
 
 
@@ -77,8 +97,9 @@ def run_load(load: Load, peer: Peer, cluster: Cluster, generator: Path, seconds:
         return {"per_s": report.per_s}
     _, port = parse_address(cluster.leader)
     numbers = port, load.producers, load.consumers, load.in_flight, load.message_bytes, seconds
-    done = subprocess.run([generator, peer.protocol, *map(str, numbers)], capture_output=True,
-                          text=True, check=False)
+    done = subprocess.run(
+        [generator, peer.protocol, *map(str, numbers)], capture_output=True, text=True, check=False
+    )
     if done.returncode != 0:
         raise RaftnetError(f"the load on {peer.name} failed: {' '.join(done.stderr.split())}")
     return dict(json.loads(done.stdout))

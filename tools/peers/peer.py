@@ -12,7 +12,7 @@ from tools.experiments.system import ServerProcess
 from tools.processes import port_is_taken, wait_until
 
 NODES = 3
-START_S = 120.0         # only a guard against hanging
+START_S = 120.0  # only a guard against hanging
 # Debian's rabbitmq-server on the usual path changes to a user who has no access to our files.
 _PATH = os.pathsep.join(("/usr/lib/rabbitmq/bin", os.environ.get("PATH", os.defpath), "/usr/sbin"))
 
@@ -20,20 +20,20 @@ _PATH = os.pathsep.join(("/usr/lib/rabbitmq/bin", os.environ.get("PATH", os.defp
 class Cluster(NamedTuple):
     """A cluster that is ready for the load."""
 
-    leader: str             # its address for clients
+    leader: str  # its address for clients
     version: str
-    http_url: str = ""      # to which the HTTP load is sent
+    http_url: str = ""  # to which the HTTP load is sent
 
 
 class Peer(NamedTuple):
     """A system, and the loads that suit it."""
 
     name: str
-    protocol: str                   # of the load generator
-    programs: tuple[str, ...]       # that must be installed
+    protocol: str  # of the load generator
+    programs: tuple[str, ...]  # that must be installed
     start: Callable[[], AbstractContextManager[Cluster]]
-    writes: str                     # for the report: how an enqueue is stored
-    syncs: str                      # likewise: what is on disk before the reply
+    writes: str  # for the report: how an enqueue is stored
+    syncs: str  # likewise: what is on disk before the reply
     has_consumers: bool = True
     has_http: bool = False
 
@@ -50,8 +50,10 @@ def find_program(name: str) -> str:
 def servers(commands: dict[str, list[str]], folder: str) -> Iterator[None]:
     """Run a command for each address, and wait until all of them accept connections there."""
     with contextlib.ExitStack() as stack:
-        processes = [ServerProcess(address, command, os.path.join(folder, f"{address}.log"))
-                     for address, command in commands.items()]
+        processes = [
+            ServerProcess(address, command, os.path.join(folder, f"{address}.log"))
+            for address, command in commands.items()
+        ]
         for process in processes:
             stack.enter_context(process).start()
         for process in processes:
@@ -60,7 +62,10 @@ def servers(commands: dict[str, list[str]], folder: str) -> Iterator[None]:
 
 
 def _wait_listening(process: ServerProcess) -> None:
-    wait_until(lambda: not process.running or port_is_taken(process.address), START_S,
-               f"a server accepts connections at {process.address}")
+    wait_until(
+        lambda: not process.running or port_is_taken(process.address),
+        START_S,
+        f"a server accepts connections at {process.address}",
+    )
     if not process.running:
         raise RaftnetError(f"the server for {process.address} exited: {process.last_line()}")

@@ -18,5 +18,6 @@ def _start() -> Iterator[Cluster]:
         yield Cluster(cluster.leader(START_S).address, VERSION, f"http://{web.address}/queues/q")
 
 
-RAFTNET = Peer("raftnet", "raftnet", (), _start, "an enqueue",
-               "the log, on two of three nodes", has_http=True)
+RAFTNET = Peer(
+    "raftnet", "raftnet", (), _start, "an enqueue", "the log, on two of three nodes", has_http=True
+)

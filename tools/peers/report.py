@@ -14,24 +14,35 @@ class Results:
 
     peer: Peer
     version: str = ""
-    runs: dict[str, list[Figures]] = field(default_factory=dict)        # by the name of the load
+    runs: dict[str, list[Figures]] = field(default_factory=dict)  # by the name of the load
 
 
 def report_lines(results: list[Results]) -> Iterator[str]:
     """Yield a table of the medians, with each row's best in bold, and a table of the systems."""
     results = [each for each in results if each.runs]
-    rows = [[row.title, *_cells(name, row, results)] for name, load in LOADS.items()
-            if any(name in each.runs for each in results) for row in load.rows]
+    rows = [
+        [row.title, *_cells(name, row, results)]
+        for name, load in LOADS.items()
+        if any(name in each.runs for each in results)
+        for row in load.rows
+    ]
     yield from _table(["load", *(each.peer.name for each in results)], rows)
     yield ""
-    yield from _table(["system", "an enqueue is", "synced before the reply"],
-                      [[f"{each.peer.name} {each.version}", each.peer.writes, each.peer.syncs]
-                       for each in results])
+    yield from _table(
+        ["system", "an enqueue is", "synced before the reply"],
+        [
+            [f"{each.peer.name} {each.version}", each.peer.writes, each.peer.syncs]
+            for each in results
+        ],
+    )
 
 
 def _cells(load: str, row: Row, results: list[Results]) -> Iterator[str]:
-    medians = {each.peer.name: statistics.median(run[row.figure] for run in each.runs[load])
-               for each in results if load in each.runs}
+    medians = {
+        each.peer.name: statistics.median(run[row.figure] for run in each.runs[load])
+        for each in results
+        if load in each.runs
+    }
     best = min(medians.values()) if row.is_latency else max(medians.values())
     for each in results:
         median = medians.get(each.peer.name)

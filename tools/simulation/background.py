@@ -18,14 +18,19 @@ class SimulatedBackground:
     """That of one life of a node. `later(delay_ms, event)` lets something happen in that life;
     `turn_soon()` is called after each task."""
 
-    def __init__(self, seed: str, scheduler: Scheduler, later: Callable[[int, Callable], None],
-                 turn_soon: Callable[[], None]) -> None:
+    def __init__(
+        self,
+        seed: str,
+        scheduler: Scheduler,
+        later: Callable[[int, Callable], None],
+        turn_soon: Callable[[], None],
+    ) -> None:
         self._chosen = random.Random(f"background {seed}")
         self._scheduler = scheduler
         self._later = later
         self._turn_soon = turn_soon
-        self._free_ms = 0           # when all that was given is done
-        self._deferred = 0          # tasks whose work is not done yet, which later work must follow
+        self._free_ms = 0  # when all that was given is done
+        self._deferred = 0  # tasks whose work is not done yet, which later work must follow
 
     def run(self, work: Callable[[], object]) -> Task:
         """Do this after all that was given before."""
@@ -37,8 +42,9 @@ class SimulatedBackground:
         def attempt() -> None:
             try:
                 work()
-            except StorageError as error:       # a page could not be read; the loop raises it
+            except StorageError as error:  # a page could not be read; the loop raises it
                 task.error = error
+
         if at_once:
             attempt()
 
@@ -48,5 +54,6 @@ class SimulatedBackground:
                 attempt()
             task.done = True
             self._turn_soon()
+
         self._later(self._free_ms - now_ms, end)
         return task

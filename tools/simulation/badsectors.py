@@ -18,7 +18,7 @@ from raftnet.storage.spotcheck import spot_check
 from tools.simulation.promises import InvariantError
 
 HIT, REPLACED = "files damaged under running nodes", "files replaced from memory"
-CHECK_MS_MAX = 10_000       # in place of an hour, so that nodes find all damage within a run
+CHECK_MS_MAX = 10_000  # in place of an hour, so that nodes find all damage within a run
 _LOOK_MS = 1_000
 _SECTOR_BYTES = (64, 512, 4_096)
 _NAMES = (LOG_NAME, LOG_NAME, LOG_NAME, SNAPSHOT_NAME, SNAPSHOT_NAME, META_NAME, IDENTITY_NAME)
@@ -31,11 +31,11 @@ class BadSectors:
     def __init__(self, node: Any) -> None:
         self._node = node
         self._chosen = node.cluster.chosen
-        self._seen_log: LogFile | None = None       # at the last look,
-        self._seen_bytes = 0                        # with this size
+        self._seen_log: LogFile | None = None  # at the last look,
+        self._seen_bytes = 0  # with this size
         self._bad_file: LogFile | SnapshotFile | None = None
         self.bad_name = ""
-        self._entries: dict[int, Entry] = {}        # of the log before the damage, by index
+        self._entries: dict[int, Entry] = {}  # of the log before the damage, by index
 
     def look(self) -> None:
         """Do what DiskWorker does for a look, now and once a second."""
@@ -74,7 +74,7 @@ class BadSectors:
         node = self._node
         if node.old_copy or node.damaged or node.state.raft is None:
             return 0
-        if node.cluster.is_foreign(node) or not node.cluster.may_lose(node):    # it may crash
+        if node.cluster.is_foreign(node) or not node.cluster.may_lose(node):  # it may crash
             return 0
         if name != LOG_NAME:
             return len(node.disk.get(name))
@@ -120,5 +120,7 @@ class BadSectors:
         assert state.raft is not None
         needs_log = state.machine.applied_index + 1 < state.raft.log.memory_from
         if not (self.bad_name == LOG_NAME and needs_log):
-            raise InvariantError("a running node replaces a damaged file from memory: "
-                                 f"{self._node.address} stopped: {error}")
+            raise InvariantError(
+                "a running node replaces a damaged file from memory: "
+                f"{self._node.address} stopped: {error}"
+            )

@@ -9,16 +9,20 @@ from typing import Any
 
 ZONE = "Simulated/East"
 _HOUR_S, _DAY_S = 3_600, 86_400
-_START_S = 20_000 * _DAY_S - 10     # midnight in UTC comes ten seconds into a run
-_ZONE_OFFSETS_S = (_HOUR_S, _HOUR_S, _HOUR_S, 0, 2 * _HOUR_S, None)     # None: it is missing
+_START_S = 20_000 * _DAY_S - 10  # midnight in UTC comes ten seconds into a run
+_ZONE_OFFSETS_S = (_HOUR_S, _HOUR_S, _HOUR_S, 0, 2 * _HOUR_S, None)  # None: it is missing
 _JUMPS_S = (2, 5, 20, 70, _HOUR_S, _DAY_S)
-_STEADY_PERCENT = 30                # of the clocks never jump
+_STEADY_PERCENT = 30  # of the clocks never jump
 _JUMP_EVERY_MS = 12_000
 
 # The rules that workers use. For a cron rule, its minutes and hours, without the product's parser.
 INTERVALS = {b"every %ds" % seconds: seconds for seconds in (1, 2, 3, 7)}
-CRONS = {b"* * * * *": (range(60), range(24)), b"0 * * * *": (range(1), range(24)),
-         b"0 1 * * *": (range(1), range(1, 2)), b"0-2 0-2 * * *": (range(3), range(3))}
+CRONS = {
+    b"* * * * *": (range(60), range(24)),
+    b"0 * * * *": (range(1), range(24)),
+    b"0 1 * * *": (range(1), range(1, 2)),
+    b"0-2 0-2 * * *": (range(3), range(3)),
+}
 
 
 class SimulatedCalendar:
@@ -49,8 +53,11 @@ class SimulatedCalendar:
     def highest_s(self, since_ms: int) -> float:
         """Return the latest time that the clock has shown since that simulated time."""
         ends_ms = [from_ms for from_ms, _ in self._errors[1:]] + [self._scheduler.now_ms]
-        return max(_reading_s(end_ms, error_s) for (_, error_s), end_ms
-                   in zip(self._errors, ends_ms, strict=True) if end_ms >= since_ms)
+        return max(
+            _reading_s(end_ms, error_s)
+            for (_, error_s), end_ms in zip(self._errors, ends_ms, strict=True)
+            if end_ms >= since_ms
+        )
 
     def _jump_later(self) -> None:
         self._scheduler.after(self._chosen.randint(1, 2 * _JUMP_EVERY_MS), self._jump)
@@ -61,8 +68,11 @@ class SimulatedCalendar:
         if not faults.running:
             return
         before_s = self._errors[-1][1]
-        error_s = (0 if abs(before_s) > 60 and chosen.random() < 0.7
-                   else before_s + chosen.choice(_JUMPS_S) * chosen.choice((1, -1)))
+        error_s = (
+            0
+            if abs(before_s) > 60 and chosen.random() < 0.7
+            else before_s + chosen.choice(_JUMPS_S) * chosen.choice((1, -1))
+        )
         self._errors.append((self._scheduler.now_ms, error_s))
         faults.counts["wall clock"] = faults.counts.get("wall clock", 0) + 1
         self._cluster.note(self._address, f"fault: wall clock jumps by {error_s - before_s:+.0f} s")

@@ -17,15 +17,33 @@ _SUBSCRIBERS = (b"jobs", b"mail")
 # By seed, the start of situations that random commands seldom reach: a subscriber that is a topic
 # itself and must not forward its copies, and a busy queue with few leases.
 _OPENINGS: tuple[list[bytes], ...] = (
-    [topics.encode_subscribe(b"graves", TOPIC), topics.encode_subscribe(b"graves", b"graves"),
-     topics.encode_subscribe(b"mail", b"graves")], [],
-    [queuecommands.encode_configure(b"jobs", {Setting.LEASED_MAX: 3})], [])
+    [
+        topics.encode_subscribe(b"graves", TOPIC),
+        topics.encode_subscribe(b"graves", b"graves"),
+        topics.encode_subscribe(b"mail", b"graves"),
+    ],
+    [],
+    [queuecommands.encode_configure(b"jobs", {Setting.LEASED_MAX: 3})],
+    [],
+)
 _GROUPS = (b"", b"g", b"g", b"g", b"h", b"h", b"i")
 _PER_SECOND = 86_400
-_LIMITS = {Setting.GROUP_LIMIT: (1, 1, 1, 1, 2, 3, 0), Setting.LEASED_MAX: (0, 0, 0, 2, 5, 9),
-           Setting.RATE_PER_DAY: (0, 0, _PER_SECOND, 3 * _PER_SECOND, 20 * _PER_SECOND)}
-_WORK = (("enqueue_tagged", 36), ("ack_with", 24), ("lease", 10), ("dequeue", 4), ("limit", 5),
-         ("subscribe", 4), ("schedule", 4), ("job_key", 3), ("WAIT", 4))
+_LIMITS = {
+    Setting.GROUP_LIMIT: (1, 1, 1, 1, 2, 3, 0),
+    Setting.LEASED_MAX: (0, 0, 0, 2, 5, 9),
+    Setting.RATE_PER_DAY: (0, 0, _PER_SECOND, 3 * _PER_SECOND, 20 * _PER_SECOND),
+}
+_WORK = (
+    ("enqueue_tagged", 36),
+    ("ack_with", 24),
+    ("lease", 10),
+    ("dequeue", 4),
+    ("limit", 5),
+    ("subscribe", 4),
+    ("schedule", 4),
+    ("job_key", 3),
+    ("WAIT", 4),
+)
 # Only every seventh seed has this work, because a paused queue exercises little else.
 _RARE_EVERY, _RARE_WORDS = 7, ("pause",) * 12 + ("get_schedule",) * 6
 
@@ -49,14 +67,17 @@ class JobWorker(SimulatedWorker):
         if self._has_begun or self.stopping:
             super()._next()
             return
-        self._request([
-            *(topics.encode_subscribe(queue, TOPIC) for queue in _SUBSCRIBERS),
-            *_OPENINGS[self.cluster.seed % len(_OPENINGS)],
-            queuecommands.encode_configure(b"mail", {Setting.RATE_PER_DAY: 3 * _PER_SECOND}),
-            schedules.encode_schedule(self._definition(TOPIC, b"first", self._first_rule)),
-            jobs.encode_send(jobs.Send(b"mail", self._messages(), group=b"g", keep_ms=5_000)),
-            jobs.encode_send(jobs.Send(TOPIC, self._messages(), group=b"g")),
-            commands.encode_dequeue(b"mail", 1)])
+        self._request(
+            [
+                *(topics.encode_subscribe(queue, TOPIC) for queue in _SUBSCRIBERS),
+                *_OPENINGS[self.cluster.seed % len(_OPENINGS)],
+                queuecommands.encode_configure(b"mail", {Setting.RATE_PER_DAY: 3 * _PER_SECOND}),
+                schedules.encode_schedule(self._definition(TOPIC, b"first", self._first_rule)),
+                jobs.encode_send(jobs.Send(b"mail", self._messages(), group=b"g", keep_ms=5_000)),
+                jobs.encode_send(jobs.Send(TOPIC, self._messages(), group=b"g")),
+                commands.encode_dequeue(b"mail", 1),
+            ]
+        )
 
     def unschedule(self, keys: list[Cursor]) -> None:
         """Remove these schedules, so that the cluster can come to rest."""
@@ -69,12 +90,12 @@ class JobWorker(SimulatedWorker):
         self._send()
 
     def _session_ended(self, refusal: Refusal) -> None:
-        self._expect(ZONE in refusal.text, refusal)     # this leader lacks the zone
+        self._expect(ZONE in refusal.text, refusal)  # this leader lacks the zone
         self._unanswered.clear()
 
     def _learn_from(self, command: bytes, status: int, payload: bytes) -> None:
         if command[0] == Operation.SCHEDULE and status != Status.UNKNOWN:
-            self._has_begun = True      # the cluster has reached the state version for it
+            self._has_begun = True  # the cluster has reached the state version for it
         super()._learn_from(command, status, payload)
 
     # --- commands
@@ -89,34 +110,45 @@ class JobWorker(SimulatedWorker):
         chance, randint = self.scheduler.chance, self.scheduler.randint
         queue, messages = self._target(), self._messages()
         is_job = chance(3 if queue == TOPIC else 50)
-        return jobs.encode_send(jobs.Send(
-            queue, messages, self._pick((0, 0, 0, 1, 7)), randint(1, 1_500) if chance(15) else 0,
-            randint(50, 3_000) if chance(25) else 0,
-            [b"j%d" % randint(0, 30) for _ in messages] if chance(30) else None,
-            self._pick(_GROUPS), randint(50, 5_000) if is_job else 0))
+        return jobs.encode_send(
+            jobs.Send(
+                queue,
+                messages,
+                self._pick((0, 0, 0, 1, 7)),
+                randint(1, 1_500) if chance(15) else 0,
+                randint(50, 3_000) if chance(25) else 0,
+                [b"j%d" % randint(0, 30) for _ in messages] if chance(30) else None,
+                self._pick(_GROUPS),
+                randint(50, 5_000) if is_job else 0,
+            )
+        )
 
     def _ack_with(self) -> bytes:
-        return jobs.encode_ack_with(self._held()[0], self._pick((b"", self.name.encode())),
-                                    self.scheduler.chance(20))
+        return jobs.encode_ack_with(
+            self._held()[0], self._pick((b"", self.name.encode())), self.scheduler.chance(20)
+        )
 
     def _limit(self) -> bytes:
         setting = self._pick(list(_LIMITS))
-        return queuecommands.encode_configure(self._queue(),
-                                              {setting: self._pick(_LIMITS[setting])})
+        return queuecommands.encode_configure(
+            self._queue(), {setting: self._pick(_LIMITS[setting])}
+        )
 
     def _pause(self) -> bytes:
         if self.cluster.job_invariants.machine.state_version < SETTING_SINCE[Setting.PAUSED]:
             return self._limit()
-        return queuecommands.encode_configure(self._queue(),
-                                              {Setting.PAUSED: int(self.scheduler.chance(45))})
+        return queuecommands.encode_configure(
+            self._queue(), {Setting.PAUSED: int(self.scheduler.chance(45))}
+        )
 
     def _subscribe(self) -> bytes:
         chance = self.scheduler.chance
         if chance(75):
             queue = self._pick((*_SUBSCRIBERS, b"graves"))
             return topics.encode_subscribe(queue, TOPIC, chance(75))
-        return topics.encode_subscribe(self._pick((b"mail", b"mail", b"graves")), b"mail",
-                                       chance(60))
+        return topics.encode_subscribe(
+            self._pick((b"mail", b"mail", b"graves")), b"mail", chance(60)
+        )
 
     def _schedule(self) -> bytes:
         queue, name = self._pick((TOPIC, b"jobs")), self._pick((b"first", b"second"))
@@ -126,26 +158,42 @@ class JobWorker(SimulatedWorker):
         return schedules.encode_schedule(self._definition(queue, name, rule))
 
     def _get_schedule(self) -> bytes:
-        return schedules.encode_schedule_get(self._pick((TOPIC, b"jobs")),
-                                             self._pick((b"first", b"second")))
+        return schedules.encode_schedule_get(
+            self._pick((TOPIC, b"jobs")), self._pick((b"first", b"second"))
+        )
 
     def _definition(self, queue: bytes, name: bytes, rule: bytes) -> Schedule:
         zone = ZONE if rule in CRONS and self.scheduler.chance(70) else "UTC"
-        return Schedule(queue, name, rule, zone.encode(), self._pick((b"", b"g")),
-                        ttl_ms=self._pick((0, 1_000, 1_000)), message=name + b" {tick}")
+        return Schedule(
+            queue,
+            name,
+            rule,
+            zone.encode(),
+            self._pick((b"", b"g")),
+            ttl_ms=self._pick((0, 1_000, 1_000)),
+            message=name + b" {tick}",
+        )
 
     def _job_key(self) -> bytes:
         """Return a command that reads or changes the key of a job that it may hold."""
         key = jobs.job_key(self._queue(), self.receipts[-1][0] if self.receipts else 1)
-        return self._pick((kvcommands.encode_kv_get(key), kvcommands.encode_kv_delete(key),
-                           kvcommands.encode_kv_put(key, b"mine", self._ttl_ms())))
+        return self._pick(
+            (
+                kvcommands.encode_kv_get(key),
+                kvcommands.encode_kv_delete(key),
+                kvcommands.encode_kv_put(key, b"mine", self._ttl_ms()),
+            )
+        )
 
     def _look_command(self) -> bytes:
         if self.scheduler.chance(75):
             return super()._look_command()
         prefix, limit = self._pick((b"", b"", b"mail")), self.scheduler.randint(1, 4)
         after = self._pick((START, START, (b"jobs", b"first")))
-        return self._pick((
-            topics.encode_subscriptions(prefix, self.scheduler.chance(50), after, limit),
-            schedules.encode_schedules(prefix, after, limit),
-            kvcommands.encode_kv_list(self._queue() + b"/jobs/", b"", limit)))
+        return self._pick(
+            (
+                topics.encode_subscriptions(prefix, self.scheduler.chance(50), after, limit),
+                schedules.encode_schedules(prefix, after, limit),
+                kvcommands.encode_kv_list(self._queue() + b"/jobs/", b"", limit),
+            )
+        )

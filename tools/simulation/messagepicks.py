@@ -27,13 +27,14 @@ class Target(NamedTuple):
 class MessagePicks:
     """The commands of one client. `look` returns the messages that exist."""
 
-    def __init__(self, random: Random, queues: Sequence[bytes],
-                 look: Callable[[], list[Target]]) -> None:
+    def __init__(
+        self, random: Random, queues: Sequence[bytes], look: Callable[[], list[Target]]
+    ) -> None:
         self._random = random
         self._queues = queues
         self._look = look
-        self._named: deque[int] = deque([1], maxlen=8)      # many of these are gone by now
-        self._unfinished: deque[Query] = deque(maxlen=4)    # the next pages of earlier listings
+        self._named: deque[int] = deque([1], maxlen=8)  # many of these are gone by now
+        self._unfinished: deque[Query] = deque(maxlen=4)  # the next pages of earlier listings
 
     def cancel(self) -> bytes:
         """Return a CANCEL_MESSAGES."""
@@ -41,20 +42,23 @@ class MessagePicks:
 
     def promote(self) -> bytes:
         """Return a PROMOTE or a PROMOTE_WITH."""
-        delay = messagecommands.NewDelay(self._random.choice((0, 0, 0, 1, 60, 900)),
-                                         since_enqueue=self._random.random() < 0.5)
+        delay = messagecommands.NewDelay(
+            self._random.choice((0, 0, 0, 1, 60, 900)), since_enqueue=self._random.random() < 0.5
+        )
         return messagecommands.encode_promote(*self._ids(DELAYED), delay)
 
     def transaction(self, other: Callable[[], bytes]) -> bytes:
         """Return a transaction that cancels or promotes. Some abort at their last command."""
         choose = self._random.choice
         makers = [choose((self.cancel, self.cancel, self.promote))]
-        makers += [choose((self.cancel, self.promote, self.listing, other, other))
-                   for _ in range(choose((0, 1, 1, 2)))]
+        makers += [
+            choose((self.cancel, self.promote, self.listing, other, other))
+            for _ in range(choose((0, 1, 1, 2)))
+        ]
         self._random.shuffle(makers)
         pieces = [make() for make in makers]
         if self._random.random() < 0.35:
-            pieces.append(queuecommands.encode_ack([(0, 0)]))       # always stale
+            pieces.append(queuecommands.encode_ack([(0, 0)]))  # always stale
         return commands.encode_execute(pieces)
 
     def _ids(self, states: int) -> tuple[bytes, list[int]]:
@@ -91,17 +95,30 @@ class MessagePicks:
                 query = query._replace(states=randint(1, ALL_STATES))
             return listings.encode_list_messages(query)
         targets = self._look()
-        target = self._target(targets) if targets and chance() < 0.9 else Target(
-            choose(self._queues), State.READY, choose(self._named))
-        invented = Position(choose(list(State)[:-1]), choose((0, 1, 7, target.id)), target.id,
-                            choose((b"", b"g", b"h")))
-        return listings.encode_list_messages(Query(
-            target.queue, choose((ALL_STATES, ALL_STATES, target.state, randint(1, ALL_STATES)))
-            | (0, State.WAITING, listings.TELL_WAITING)[target.id % 3],
-            choose((target.id, choose(self._named))) if chance() < 0.2 else 0,
-            choose(_TEXTS) if chance() < 0.5 else b"", invented if chance() < 0.15 else START,
-            choose((listings.WHOLE_BODY, 0, 3)), choose((listings.ALL_EVENTS, 0, 1, 2)),
-            choose((1, 1, 2, 3, 20)) if chance() < 0.97 else choose((0, 1_001))))
+        target = (
+            self._target(targets)
+            if targets and chance() < 0.9
+            else Target(choose(self._queues), State.READY, choose(self._named))
+        )
+        invented = Position(
+            choose(list(State)[:-1]),
+            choose((0, 1, 7, target.id)),
+            target.id,
+            choose((b"", b"g", b"h")),
+        )
+        return listings.encode_list_messages(
+            Query(
+                target.queue,
+                choose((ALL_STATES, ALL_STATES, target.state, randint(1, ALL_STATES)))
+                | (0, State.WAITING, listings.TELL_WAITING)[target.id % 3],
+                choose((target.id, choose(self._named))) if chance() < 0.2 else 0,
+                choose(_TEXTS) if chance() < 0.5 else b"",
+                invented if chance() < 0.15 else START,
+                choose((listings.WHOLE_BODY, 0, 3)),
+                choose((listings.ALL_EVENTS, 0, 1, 2)),
+                choose((1, 1, 2, 3, 20)) if chance() < 0.97 else choose((0, 1_001)),
+            )
+        )
 
     def listed(self, command: bytes, payload: bytes) -> None:
         """Remember the cursor of a page. The command is given without its length."""

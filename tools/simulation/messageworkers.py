@@ -14,7 +14,7 @@ from tools.simulation.messagepicks import MessagePicks, Target
 from tools.simulation.observations import targets_in
 from tools.simulation.workers import QUEUES
 
-_QUEUES = (*QUEUES, b"mail.dead")       # the plain clients must not lose their messages
+_QUEUES = (*QUEUES, b"mail.dead")  # the plain clients must not lose their messages
 _WORK = (("cancel", 18), ("promote", 14), ("enqueue_delayed", 8), ("retry_later", 8), ("READ", 16))
 _TRANSACTION_PERCENT = 7
 _DELAY_MS_MAX = 10_000
@@ -32,13 +32,15 @@ class MessageWorker(JobWorker):
         super().__init__(cluster, number)
 
     def _targets(self) -> list[Target]:
-        return [one for one in targets_in(self.cluster.job_invariants.machine)
-                if one.queue in _QUEUES]
+        return [
+            one for one in targets_in(self.cluster.job_invariants.machine) if one.queue in _QUEUES
+        ]
 
     def _next(self) -> None:
         if self._has_begun and not self.stopping and self.scheduler.chance(_TRANSACTION_PERCENT):
-            self._request([self._picks.transaction(
-                lambda: self._command(self._pick(self.SINGLE_WORDS)))])
+            self._request(
+                [self._picks.transaction(lambda: self._command(self._pick(self.SINGLE_WORDS)))]
+            )
         else:
             super()._next()
 
@@ -52,15 +54,27 @@ class MessageWorker(JobWorker):
 
     def _enqueue_delayed(self) -> bytes:
         chance, randint = self.scheduler.chance, self.scheduler.randint
-        return jobs.encode_send(jobs.Send(
-            self._pick((b"jobs", b"mail")), self._messages(), self._pick((0, 0, 4)),
-            randint(1, _DELAY_MS_MAX), randint(50, 3_000) if chance(40) else 0, None,
-            self._pick((b"", b"g", b"h")), randint(50, 5_000) if chance(50) else 0))
+        return jobs.encode_send(
+            jobs.Send(
+                self._pick((b"jobs", b"mail")),
+                self._messages(),
+                self._pick((0, 0, 4)),
+                randint(1, _DELAY_MS_MAX),
+                randint(50, 3_000) if chance(40) else 0,
+                None,
+                self._pick((b"", b"g", b"h")),
+                randint(50, 5_000) if chance(50) else 0,
+            )
+        )
 
     def _retry_later(self) -> bytes:
         receipts, delay_ms = self._held(), self.scheduler.randint(1, _DELAY_MS_MAX)
-        return self._pick((queuecommands.encode_release(receipts, delay_ms),
-                           queuecommands.encode_nack(receipts, delay_ms, b"why")))
+        return self._pick(
+            (
+                queuecommands.encode_release(receipts, delay_ms),
+                queuecommands.encode_nack(receipts, delay_ms, b"why"),
+            )
+        )
 
     def _look_command(self) -> bytes:
         if self.scheduler.chance(45):

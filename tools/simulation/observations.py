@@ -16,7 +16,7 @@ from tools.simulation.messagepicks import Target
 
 READY, LEASED, DELAYED, BEHIND = "ready", "leased", "delayed", "behind"
 
-Receipts = list[tuple[bytes, int, int]]     # queue, id, delivery
+Receipts = list[tuple[bytes, int, int]]  # queue, id, delivery
 
 
 class Executed(NamedTuple):
@@ -24,12 +24,12 @@ class Executed(NamedTuple):
 
     command: bytes
     status: int
-    payload: bytes      # empty for an ENQUEUE whose reply has the short form
+    payload: bytes  # empty for an ENQUEUE whose reply has the short form
 
     @property
     def name(self) -> bytes:
         """The queue or key that the command starts with."""
-        return self.command[2:2 + self.command[1]]
+        return self.command[2 : 2 + self.command[1]]
 
     def did(self, *operations: Operation) -> bool:
         """Return whether it is one of these operations, and succeeded."""
@@ -49,8 +49,9 @@ class Executed(NamedTuple):
     def receipts(self) -> list[tuple[int, int]]:
         """Return the id and delivery of each message that it leased."""
         if self.did(Operation.LEASE):
-            return [(one.id, one.delivery)
-                    for one in queueresults.decode_lease_result(self.payload)]
+            return [
+                (one.id, one.delivery) for one in queueresults.decode_lease_result(self.payload)
+            ]
         if self.did(Operation.LEASE_WITH, Operation.RECEIVE):
             _, leased = queueresults.decode_lease_with_result(self.payload)
             return [(one.id, one.delivery) for one in leased]
@@ -63,7 +64,7 @@ class Held(NamedTuple):
     queue: bytes
     state: str
     message: Message
-    due_ms: int = 0     # the end of its delay or its lease
+    due_ms: int = 0  # the end of its delay or its lease
 
     @property
     def listed_state(self) -> State:
@@ -77,7 +78,7 @@ class Requests:
     """The requests of a log that were executed, without their retries."""
 
     def __init__(self) -> None:
-        self._first_commands: dict[tuple[bytes, int], bytes] = {}       # by session and sequence
+        self._first_commands: dict[tuple[bytes, int], bytes] = {}  # by session and sequence
 
     def executed(self, entry: Entry, applied: Applied) -> Iterator[Executed]:
         """Yield the commands of a batch in order, and then the waits that it ended."""
@@ -92,8 +93,9 @@ class Requests:
             if reply is not None:
                 yield from _flattened(pieces, reply.results or [(Status.OK, b"")] * len(pieces))
         for session, first, data in applied.completions:
-            yield from _flattened([self._first_commands[session, first]],
-                                  requests.decode_reply(data).results)
+            yield from _flattened(
+                [self._first_commands[session, first]], requests.decode_reply(data).results
+            )
 
 
 def _flattened(pieces: list[bytes], results: Any) -> Iterator[Executed]:
@@ -101,8 +103,9 @@ def _flattened(pieces: list[bytes], results: Any) -> Iterator[Executed]:
         if piece[0] not in LISTS:
             yield Executed(piece, status, payload)
         elif status == Status.OK:
-            yield from _flattened(transactions.decode_list(piece)[1],
-                                  commands.decode_execute_result(payload))
+            yield from _flattened(
+                transactions.decode_list(piece)[1], commands.decode_execute_result(payload)
+            )
 
 
 def held_by(machine: Machine, new_from: int) -> list[Held]:
@@ -110,24 +113,37 @@ def held_by(machine: Machine, new_from: int) -> list[Held]:
     plain ready messages with an id below `new_from` are left out."""
     held: list[Held] = []
     for name, queue in machine.executor.queues.by_name.items():
-        held += [Held(name, READY, queue.message_of(item)) for item in queue.items()
-                 if item[0] >= new_from or isinstance(item[1], Message)]
+        held += [
+            Held(name, READY, queue.message_of(item))
+            for item in queue.items()
+            if item[0] >= new_from or isinstance(item[1], Message)
+        ]
         held += [Held(name, DELAYED, message, due_ms) for due_ms, _, message in queue.delayed or ()]
         if queue.groups is not None:
             held += [Held(name, BEHIND, message) for _, _, message in queue.groups.behind]
-    return held + [Held(lease.queue, LEASED, lease.message, lease.deadline_ms)
-                   for lease in machine.executor.leases.by_delivery.values()]
+    return held + [
+        Held(lease.queue, LEASED, lease.message, lease.deadline_ms)
+        for lease in machine.executor.leases.by_delivery.values()
+    ]
 
 
 def receipts_in(machine: Machine) -> tuple[Receipts, Receipts]:
     """Return the receipts of a machine's leases, and its late receipts."""
-    return (sorted((lease.queue, lease.message.id, delivery)
-                   for delivery, lease in machine.executor.leases.by_delivery.items()),
-            sorted((one.queue, one.message.id, one.message.receipt) for one in held_by(machine, 0)
-                   if one.state == READY and one.message.receipt))
+    return (
+        sorted(
+            (lease.queue, lease.message.id, delivery)
+            for delivery, lease in machine.executor.leases.by_delivery.items()
+        ),
+        sorted(
+            (one.queue, one.message.id, one.message.receipt)
+            for one in held_by(machine, 0)
+            if one.state == READY and one.message.receipt
+        ),
+    )
 
 
 def targets_in(machine: Machine) -> list[Target]:
     """Return all messages of a machine, for commands that name them."""
-    return sorted(Target(one.queue, one.listed_state, one.message.id)
-                  for one in held_by(machine, 0))
+    return sorted(
+        Target(one.queue, one.listed_state, one.message.id) for one in held_by(machine, 0)
+    )

@@ -25,10 +25,10 @@ FOUND_DAMAGE, TAKEN_OVER = "reads of damaged pages", "received page files"
 REPAIRS, FETCHED = "repairs of damaged pages", "snapshots fetched for a repair"
 
 _FILE_BYTES = (1, 100, 1_000, 1 << 20)
-_WORK_CHANCES = (1.0, 0.5, 0.1)             # that waiting work is done at an opportunity
+_WORK_CHANCES = (1.0, 0.5, 0.1)  # that waiting work is done at an opportunity
 _WRITE_FAILURE_CHANCES = (0, 0, 0, 0, 0, 0.02, 0.1, 0.5)
-_BAD_READ_CHANCE = 0.2                      # that a process has one
-_GOOD_READS_MAX = 60                        # before it
+_BAD_READ_CHANCE = 0.2  # that a process has one
+_GOOD_READS_MAX = 60  # before it
 
 
 class SimulatedPageFiles(PageFiles):
@@ -38,16 +38,22 @@ class SimulatedPageFiles(PageFiles):
 
     BLOCK_BYTES = 8
 
-    def __init__(self, seed: str, disk: SimulatedDisk, counts: Counter[str],
-                 may_fail: Callable[[], bool], is_temporary: bool = False,
-                 is_damaged: Callable[[Place], bool] = lambda place: False) -> None:
+    def __init__(
+        self,
+        seed: str,
+        disk: SimulatedDisk,
+        counts: Counter[str],
+        may_fail: Callable[[], bool],
+        is_temporary: bool = False,
+        is_damaged: Callable[[Place], bool] = lambda place: False,
+    ) -> None:
         chosen = random.Random(f"page files {seed}")
         super().__init__(cast(Disk, _UnreliableDisk(chosen, disk, counts, may_fail)), is_temporary)
         self.FILE_BYTES = chosen.choice(_FILE_BYTES)
-        if self.FILE_BYTES > 1:     # else tiny pages would hardly ever be enough
+        if self.FILE_BYTES > 1:  # else tiny pages would hardly ever be enough
             self.RECEIVED_SHARE_MIN = 0
-        self.places: list[Place] = []       # of all pages that this process has had
-        self.received: set[Place] = set()   # of the pages in a received snapshot's file
+        self.places: list[Place] = []  # of all pages that this process has had
+        self.received: set[Place] = set()  # of the pages in a received snapshot's file
         self._counts = counts
         self._simulated_disk = disk
         self._is_damaged = is_damaged
@@ -119,8 +125,10 @@ class SimulatedPageFiles(PageFiles):
 
     def _check_written(self, extent: object) -> None:
         if not isinstance(extent, Extent):
-            raise InvariantError("a page stays in memory until it is written: "
-                                 f"{self._disk.directory} reads a page that is not in its files")
+            raise InvariantError(
+                "a page stays in memory until it is written: "
+                f"{self._disk.directory} reads a page that is not in its files"
+            )
 
 
 class _SimulatedThread(PageThread):
@@ -162,15 +170,23 @@ class _SimulatedThread(PageThread):
 class _UnreliableDisk:
     """A SimulatedDisk with additional faults, which only the page files meet."""
 
-    def __init__(self, chosen: random.Random, disk: SimulatedDisk, counts: Counter[str],
-                 may_fail: Callable[[], bool]) -> None:
+    def __init__(
+        self,
+        chosen: random.Random,
+        disk: SimulatedDisk,
+        counts: Counter[str],
+        may_fail: Callable[[], bool],
+    ) -> None:
         self._chosen = chosen
         self._disk = disk
         self._counts = counts
         self._may_fail = may_fail
         self._write_failure_chance = chosen.choice(_WRITE_FAILURE_CHANCES)
-        self._good_reads = (chosen.randint(0, _GOOD_READS_MAX)      # below 0: all the rest
-                            if chosen.random() < _BAD_READ_CHANCE else -1)
+        self._good_reads = (
+            chosen.randint(0, _GOOD_READS_MAX)  # below 0: all the rest
+            if chosen.random() < _BAD_READ_CHANCE
+            else -1
+        )
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._disk, name)
@@ -178,7 +194,7 @@ class _UnreliableDisk:
     def write_at(self, handle: int, offset: int, data: bytes) -> None:
         """As Disk.write_at. A write that fails may leave a part of its bytes."""
         if self._chosen.random() < self._write_failure_chance and self._may_fail():
-            self._disk.write_at(handle, offset, data[:self._chosen.randint(0, len(data))])
+            self._disk.write_at(handle, offset, data[: self._chosen.randint(0, len(data))])
             self._disk.failures += 1
             raise StorageError(f"{self._disk.directory}: cannot write a page file: I/O error")
         self._disk.write_at(handle, offset, data)

@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 
 SNAPSHOTS, STARTS, INSTALLS = "snapshots with pages", "starts with pages", "installs with pages"
 LOST = "runs that lost every copy of a message"
-_BLOCK_OVERHEAD = BLOCK_HEAD.size + 1       # between two pages of a received file
+_BLOCK_OVERHEAD = BLOCK_HEAD.size + 1  # between two pages of a received file
 
 
 class PageRules:
@@ -42,7 +42,7 @@ class PageRules:
     def __init__(self, counts: dict[str, int]) -> None:
         self._counts = counts
         self._with_pages: set[SnapshotId] = set()
-        self._checked: dict[SimulatedNode, object] = {}     # the state of the files at that time
+        self._checked: dict[SimulatedNode, object] = {}  # the state of the files at that time
 
     def check(self, node: "SimulatedNode") -> None:
         """Check a running node, if it has freed pages or has another snapshot."""
@@ -66,8 +66,9 @@ class PageRules:
     def switching(self, node: "SimulatedNode", name: str) -> None:
         """Check the snapshot that is about to be renamed against the worst power loss."""
         if (file := _copy_of(node.disk, name)) is not None and file.pages:
-            _check_readable(node, node.disk.crash(min), file,
-                            "pages are durable before their snapshot")
+            _check_readable(
+                node, node.disk.crash(min), file, "pages are durable before their snapshot"
+            )
 
     def opened(self, node: "SimulatedNode", store: Store) -> None:
         """Find out which damage remains after a start, which frees all pages but the snapshot's."""
@@ -85,15 +86,22 @@ class PageRules:
 def page_file_names(disk: SimulatedDisk) -> dict[int, str]:
     """Return the lasting or provisional name of each page file, by its number. The lasting name
     wins, because a failed creation can leave an empty provisional file until the next start."""
-    return {number: name for name in sorted(disk.list(), key=file_number)
-            if (number := file_number(name.removeprefix(MADE_PREFIX)))}
+    return {
+        number: name
+        for name in sorted(disk.list(), key=file_number)
+        if (number := file_number(name.removeprefix(MADE_PREFIX)))
+    }
 
 
 def unreadable(disk: SimulatedDisk, places: Iterable[Place]) -> set[Place]:
     """Return the places that do not hold their page."""
     files = {number: disk.get(name) for number, name in page_file_names(disk).items()}
-    return {place for place in places if place.checksum != crc32(
-        files.get(place.file, b"")[place.offset:place.offset + place.size])}
+    return {
+        place
+        for place in places
+        if place.checksum
+        != crc32(files.get(place.file, b"")[place.offset : place.offset + place.size])
+    }
 
 
 def what_is_lost(members: list["SimulatedNode"]) -> str:
@@ -112,25 +120,33 @@ def what_is_lost(members: list["SimulatedNode"]) -> str:
         if node.state.store.last_index >= first.state.machine.applied_index:
             # Its log has the newer messages, and shows where the older ones have moved.
             ids = {message_id for (_, message_id), is_intact in copies.items() if is_intact}
-            needed = {key for key in needed
-                      if key[1] < machine.executor.next_message_id and key[1] not in ids}
+            needed = {
+                key
+                for key in needed
+                if key[1] < machine.executor.next_message_id and key[1] not in ids
+            }
     return f"message {min(needed)}" if needed else ""
 
 
 def _copies(node: "SimulatedNode") -> dict[tuple[bytes, int], bool]:
     """Return whether each message of the node is intact, by its queue and id."""
     damaged = unreadable(node.disk, node.damaged_pages)
-    return {(name, message_id): not (isinstance(body, PagedBody) and body.page.extent is not None
-                                     and body.page.extent.place in damaged)
-            for name, ids, bodies in walk(node.state.machine.executor.queues.by_name)
-            for message_id, body in zip(ids, bodies, strict=True)}
+    return {
+        (name, message_id): not (
+            isinstance(body, PagedBody)
+            and body.page.extent is not None
+            and body.page.extent.place in damaged
+        )
+        for name, ids, bodies in walk(node.state.machine.executor.queues.by_name)
+        for message_id, body in zip(ids, bodies, strict=True)
+    }
 
 
 def what_leaks(node: "SimulatedNode") -> str:
     """Return "" if the files hold only the pages of the machine and of the open snapshots."""
     machine, pages, names = node.state.machine, node.pages, page_file_names(node.disk)
     if pages is None or machine.state_version < PAGES_SINCE:
-        return ""       # `encode_state` would not list the pages
+        return ""  # `encode_state` would not list the pages
     if machine.is_lent:
         return f"{node.address} is still applying an entry"
     extents: list[Any] = []
@@ -140,13 +156,16 @@ def what_leaks(node: "SimulatedNode") -> str:
         return f"{node.address} counts {pages.live_bytes} bytes of live pages, but has {live}"
     places.update(*(file.pages for file in _open_snapshots(node)))
     for number, name in names.items():
-        needed = sum(place.size + -place.size % pages.BLOCK_BYTES
-                     for place in places if place.file == number)
+        needed = sum(
+            place.size + -place.size % pages.BLOCK_BYTES for place in places if place.file == number
+        )
         if received := [place for place in places & pages.received if place.file == number]:
             needed += len(received) * _BLOCK_OVERHEAD + END_BYTES + 1
         if not needed or node.disk.used_bytes(name) > needed:
-            return (f"{node.address} leaks pages: {name} takes {node.disk.used_bytes(name)} bytes, "
-                    f"but needs {needed}")
+            return (
+                f"{node.address} leaks pages: {name} takes {node.disk.used_bytes(name)} bytes, "
+                f"but needs {needed}"
+            )
     return ""
 
 
@@ -168,13 +187,16 @@ def _copy_of(disk: SimulatedDisk, name: str) -> SnapshotFile | None:
         return None
 
 
-def _check_readable(node: "SimulatedNode", disk: SimulatedDisk, file: SnapshotFile,
-                    invariant: str) -> None:
+def _check_readable(
+    node: "SimulatedNode", disk: SimulatedDisk, file: SnapshotFile, invariant: str
+) -> None:
     if not file.pages or node.old_copy:
         return
     unnamed = {place for place in file.pages if not disk.exists(file_name(place.file))}
     if lost := (unreadable(disk, file.pages) | unnamed) - node.damaged_pages:
         place = min(lost)
-        raise InvariantError(f"{invariant}: {node.address} has lost the page at byte "
-                             f"{place.offset} of {file_name(place.file)}, which its snapshot up to "
-                             f"entry {file.meta.index} needs")
+        raise InvariantError(
+            f"{invariant}: {node.address} has lost the page at byte "
+            f"{place.offset} of {file_name(place.file)}, which its snapshot up to "
+            f"entry {file.meta.index} needs"
+        )

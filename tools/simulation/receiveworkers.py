@@ -11,7 +11,7 @@ from tools.simulation.messageworkers import MessageWorker
 from tools.simulation.observations import receipts_in
 
 _WORK = (("receive", 50), ("settle", 50), ("enqueue_group", 14))
-_LEASES_MS = ((1, 50), (50, 400), (300, 2_000))     # many expire before the next request
+_LEASES_MS = ((1, 50), (50, 400), (300, 2_000))  # many expire before the next request
 _OPTIONS = (LATE, LATE, BATCH, LATE | BATCH, LATE | BATCH)
 
 
@@ -32,8 +32,13 @@ class ReceiveWorker(MessageWorker):
     def _receive(self, wait_ms: int = 0) -> bytes:
         randint = self.scheduler.randint
         return receives.encode_receive(
-            self._queue(), randint(1, 5), wait_ms, randint(*self._pick(_LEASES_MS)),
-            self.name.encode(), self._pick(_OPTIONS))
+            self._queue(),
+            randint(1, 5),
+            wait_ms,
+            randint(*self._pick(_LEASES_MS)),
+            self.name.encode(),
+            self._pick(_OPTIONS),
+        )
 
     def _settle(self) -> bytes:
         """Return a SETTLE of its own receipts, or of late ones that another worker handed over."""
@@ -42,13 +47,21 @@ class ReceiveWorker(MessageWorker):
         known = late or self._received
         queue = self._pick(known)[0]
         receipts = [(number, delivery) for name, number, delivery in known if name == queue]
-        return receives.encode_settle(Settle(
-            queue, [self._pick(receipts) for _ in range(self._pick((1, 1, 2, 3)))],
-            self._pick((None, None, 0, randint(1, 2_000))), self._pick((b"", b"why"))))
+        return receives.encode_settle(
+            Settle(
+                queue,
+                [self._pick(receipts) for _ in range(self._pick((1, 1, 2, 3)))],
+                self._pick((None, None, 0, randint(1, 2_000))),
+                self._pick((b"", b"why")),
+            )
+        )
 
     def _enqueue_group(self) -> bytes:
-        return jobs.encode_send(jobs.Send(self._queue(), self._messages() + self._messages(),
-                                          group=self._pick((b"g", b"h"))))
+        return jobs.encode_send(
+            jobs.Send(
+                self._queue(), self._messages() + self._messages(), group=self._pick((b"g", b"h"))
+            )
+        )
 
     def _learn_from(self, command: bytes, status: int, payload: bytes) -> None:
         if command[0] == Operation.RECEIVE and status == Status.OK:

@@ -19,9 +19,11 @@ from tools.simulation.referencerequest import (
     over_limit,
 )
 
-_RESULT_BYTES, _RESULT_EACH_BYTES = 4, 9        # of an ENQUEUE_WITH, and for each of its messages
-_IN_USE_TEXT = (b"the topic's name is a queue with messages or waiting consumers, which would get "
-                b"no more messages")
+_RESULT_BYTES, _RESULT_EACH_BYTES = 4, 9  # of an ENQUEUE_WITH, and for each of its messages
+_IN_USE_TEXT = (
+    b"the topic's name is a queue with messages or waiting consumers, which would get "
+    b"no more messages"
+)
 
 
 class ReferenceEnqueues(ReferenceQueues):
@@ -36,6 +38,7 @@ class ReferenceEnqueues(ReferenceQueues):
         def perform() -> Result:
             ids = self._store(send)
             return (OK, commands.encode_enqueue_result(ids[0])) if isinstance(ids, list) else ids
+
         return OK, perform
 
     def prepare_send(self, command: bytes) -> Prepared:
@@ -67,10 +70,15 @@ class ReferenceEnqueues(ReferenceQueues):
             return REPLY_FULL
         window_ms = self.setting(name, Setting.DEDUP_WINDOW_MS)
         dedup_ids = window_ms and send.dedup_ids or [b""] * len(send.messages)
-        known = {dedup_id: one.message_id for dedup_id, one in self.make(name).dedup.items()
-                 if one.expires_ms > self.now_ms}
-        duplicates = [bool(dedup_id) and (dedup_id in known or dedup_id in dedup_ids[:at])
-                      for at, dedup_id in enumerate(dedup_ids)]
+        known = {
+            dedup_id: one.message_id
+            for dedup_id, one in self.make(name).dedup.items()
+            if one.expires_ms > self.now_ms
+        }
+        duplicates = [
+            bool(dedup_id) and (dedup_id in known or dedup_id in dedup_ids[:at])
+            for at, dedup_id in enumerate(dedup_ids)
+        ]
         remembered = sum(len(other.dedup) for other in self.queues.values())
         if remembered + len(set(dedup_ids) - {b"", *known}) > self.config.dedup_ids_max:
             return over_limit(b"dedup_ids_max")
@@ -110,7 +118,8 @@ class ReferenceEnqueues(ReferenceQueues):
 
     def _store_in(self, name: bytes, send: Send) -> list[int] | Result:
         return self._make_room(name, send.messages, send.group) or [
-            self.add(name, body, send) for body in send.messages]
+            self.add(name, body, send) for body in send.messages
+        ]
 
     # --- maxima
 
@@ -126,6 +135,7 @@ class ReferenceEnqueues(ReferenceQueues):
         """Move the oldest ready messages, and then those behind, to the dead letters until the
         bodies fit, if the queue is configured so. Returns a refusal or None. The work of one
         enqueue is bounded, and in a transaction it also counts against what a request may move."""
+
         def full() -> bytes:
             return self._exceeded(name, [message.body for message in self.held(name)] + bodies)
 
@@ -134,8 +144,11 @@ class ReferenceEnqueues(ReferenceQueues):
         dead, ready = self.dead_letters_of(name), self.queue(name).ready
         behind = self.queue(name).behind if self.state_version >= 5 else []
         staying = [message.body for message in self.held(name) if message not in ready + behind]
-        if (self.setting(name, Setting.OVERFLOW) == Overflow.REFUSE or not dead
-                or self._exceeded(name, staying + bodies)):
+        if (
+            self.setting(name, Setting.OVERFLOW) == Overflow.REFUSE
+            or not dead
+            or self._exceeded(name, staying + bodies)
+        ):
             return int(Status.FULL), full()
         own = len(bodies) + sum(map(len, bodies)) // self.config.overflow_extra_bytes
         allowed = min(own + self.config.overflow_extra_max, self.moves)
@@ -143,8 +156,11 @@ class ReferenceEnqueues(ReferenceQueues):
             allowed = max(allowed, own)
         for _ in range(allowed):
             self.make(name)
-            oldest = (min(ready, key=lambda message: message.place) if ready else
-                      min(behind, key=lambda one: (one.group != group, one.group, one.rank)))
+            oldest = (
+                min(ready, key=lambda message: message.place)
+                if ready
+                else min(behind, key=lambda one: (one.group != group, one.group, one.rank))
+            )
             (ready or behind).remove(oldest)
             self.fail(name, oldest, b"dead")
             self.bury(name, dead, oldest, self.event(oldest, Reason.OVERFLOW))
@@ -175,6 +191,7 @@ class ReferenceEnqueues(ReferenceQueues):
                 return self.text(*over_limit(b"subscriptions_max"))
             self.subscriptions.append((topic, name))
             return OK, b""
+
         return OK, perform
 
     def prepare_subscriptions(self, command: bytes) -> Prepared:
@@ -182,10 +199,13 @@ class ReferenceEnqueues(ReferenceQueues):
         prefix, by_queue, after, limit = topics.decode_subscriptions(command)
 
         def rows() -> dict[Cursor, bytes]:
-            pairs = [(name, topic) if by_queue else (topic, name)
-                     for topic, name in self.subscriptions
-                     if topic.startswith(prefix) and name.startswith(prefix)]
+            pairs = [
+                (name, topic) if by_queue else (topic, name)
+                for topic, name in self.subscriptions
+                if topic.startswith(prefix) and name.startswith(prefix)
+            ]
             return {pair: encode_pair(pair) for pair in pairs}
+
         return self.page(rows, after, limit)
 
     def page(self, rows: Callable[[], dict[Cursor, bytes]], after: Cursor, limit: int) -> Prepared:
@@ -202,4 +222,5 @@ class ReferenceEnqueues(ReferenceQueues):
                 if self.spend(len(payload)):
                     return OK, payload
             return self.no_room()
+
         return OK, perform

@@ -19,13 +19,18 @@ from tools.simulation.referencerequest import (
     over_limit,
 )
 
-_READY_PER_MOVE = 10_000    # so many ready messages cost a command as much as one more id
+_READY_PER_MOVE = 10_000  # so many ready messages cost a command as much as one more id
 _LIMIT_TEXT = b"limit: 1 to shown_count_max"
 _REASON_WORDS: dict[int, bytes] = {
-    Reason.LEASE_EXPIRED: b"lease expired", Reason.TTL_EXPIRED: b"ttl expired",
-    Reason.OVERFLOW: b"overflow"}
-_NOT_DELAYED = {State.READY: IdOutcome.READY, State.LEASED: IdOutcome.LEASED,
-                State.BEHIND: IdOutcome.BEHIND}
+    Reason.LEASE_EXPIRED: b"lease expired",
+    Reason.TTL_EXPIRED: b"ttl expired",
+    Reason.OVERFLOW: b"overflow",
+}
+_NOT_DELAYED = {
+    State.READY: IdOutcome.READY,
+    State.LEASED: IdOutcome.LEASED,
+    State.BEHIND: IdOutcome.BEHIND,
+}
 
 
 class Located(NamedTuple):
@@ -33,7 +38,7 @@ class Located(NamedTuple):
 
     state: State
     message: Message
-    due_ms: int = 0             # the end of its delay or its lease
+    due_ms: int = 0  # the end of its delay or its lease
     lease: Lease | None = None
 
     @property
@@ -44,8 +49,9 @@ class Located(NamedTuple):
             return Position(self.state, 0, message.rank, message.group)
         if self.state == State.READY:
             return Position(self.state, message.priority, message.place)
-        return Position(self.state, self.lease.delivery if self.lease else self.due_ms,
-                        message.place)
+        return Position(
+            self.state, self.lease.delivery if self.lease else self.due_ms, message.place
+        )
 
 
 class ReferenceMessages(ReferenceQueues):
@@ -55,10 +61,14 @@ class ReferenceMessages(ReferenceQueues):
         """Return all messages of a queue, in the order of a listing."""
         queue = self.queue(name)
         found = [Located(State.READY, message) for message in queue.ready]
-        found += [Located(State.RETRYING if message.retrying else State.SCHEDULED, message, due_ms)
-                  for due_ms, message in queue.delayed]
-        found += [Located(State.LEASED, lease.message, lease.deadline_ms, lease)
-                  for lease in self.leased(name)]
+        found += [
+            Located(State.RETRYING if message.retrying else State.SCHEDULED, message, due_ms)
+            for due_ms, message in queue.delayed
+        ]
+        found += [
+            Located(State.LEASED, lease.message, lease.deadline_ms, lease)
+            for lease in self.leased(name)
+        ]
         found += [Located(State.BEHIND, message) for message in queue.behind]
         return sorted(found, key=lambda one: _order(one.position))
 
@@ -83,16 +93,20 @@ class ReferenceMessages(ReferenceQueues):
         def perform() -> Result:
             if len(ids) > self.moves:
                 return REPLY_FULL
-            self.moves = max(0, self.moves - len(ids)
-                             - len(self.queue(name).ready) // _READY_PER_MOVE)
+            self.moves = max(
+                0, self.moves - len(ids) - len(self.queue(name).ready) // _READY_PER_MOVE
+            )
             outcomes: dict[int, IdOutcome] = {}
             for number in ids:
                 if number not in outcomes:
                     found = [one for one in self.located(name) if one.message.id == number]
                     outcomes[number] = change(found[0]) if found else IdOutcome.UNKNOWN
             aborts = self.in_list and set(outcomes.values()) != {IdOutcome.DONE}
-            return (int(Status.WRONG_STATE) if aborts else OK,
-                    queueresults.encode_outcomes_result([outcomes[number] for number in ids]))
+            return (
+                int(Status.WRONG_STATE) if aborts else OK,
+                queueresults.encode_outcomes_result([outcomes[number] for number in ids]),
+            )
+
         return OK, perform
 
     def _cancel(self, name: bytes, found: Located) -> IdOutcome:
@@ -103,7 +117,7 @@ class ReferenceMessages(ReferenceQueues):
         queue.behind = [other for other in queue.behind if other is not message]
         queue.delayed = [other for other in queue.delayed if other[1] is not message]
         self.gone[message.id] = "cancelled"
-        self.fail(name, message, b"", reason=b"cancelled")      # whatever its history says
+        self.fail(name, message, b"", reason=b"cancelled")  # whatever its history says
         return IdOutcome.DONE
 
     def _promote(self, name: bytes, found: Located, delay: messagecommands.NewDelay) -> IdOutcome:
@@ -117,7 +131,7 @@ class ReferenceMessages(ReferenceQueues):
             self._postpone(name, found, self.now_ms + left_ms)
             return IdOutcome.DONE
         if found.state == State.SCHEDULED and message.expires_ms and found.due_ms > self.now_ms:
-            ttl_ms = message.expires_ms - found.due_ms      # it begins when the delay ends
+            ttl_ms = message.expires_ms - found.due_ms  # it begins when the delay ends
             message = replace(message, expires_ms=self.now_ms + ttl_ms)
         self.end_delay(name, message)
         return IdOutcome.DONE
@@ -142,6 +156,7 @@ class ReferenceMessages(ReferenceQueues):
                 return REPLY_FULL
             waiters = [Waiter(one.consumer, one.count, one.lease_ms) for one in self.waiting(name)]
             return self._listing(listings.encode_waiters_result(len(waiters), waiters[:limit]))
+
         return OK, perform
 
     def prepare_list_messages(self, command: bytes) -> Prepared:
@@ -175,8 +190,13 @@ class ReferenceMessages(ReferenceQueues):
         if candidates and not examined:
             return self.no_room()
         following = START if len(examined) == len(candidates) else examined[-1].position
-        counts = Counts(*(sum(one.state == state for one in everything)
-                          for state in State if state != State.WAITING))
+        counts = Counts(
+            *(
+                sum(one.state == state for one in everything)
+                for state in State
+                if state != State.WAITING
+            )
+        )
         return self._listing(listings.encode_page(self.now_ms, counts, following, rows, count))
 
     def _listing(self, payload: bytes) -> Result:
@@ -200,8 +220,11 @@ def _candidates(everything: list[Located], query: Query) -> list[Located]:
     if query.id:
         return [one for one in everything if one.message.id == query.id]
     states = query.states | DELAYED if query.states & (DELAYED | State.WAITING) else query.states
-    return [one for one in everything
-            if one.state & states and _order(one.position) > _order(query.after)]
+    return [
+        one
+        for one in everything
+        if one.state & states and _order(one.position) > _order(query.after)
+    ]
 
 
 def _work(one: Located) -> int:
@@ -215,10 +238,25 @@ def _matches(message: Message, text: bytes) -> bool:
 
 def _encode_row(one: Located, query: Query) -> bytes:
     m, lease = one.message, one.lease
-    history = m.history[max(0, len(m.history) - query.events_max):]
+    history = m.history[max(0, len(m.history) - query.events_max) :]
     return listings.encode_row(
-        (m.id, m.priority, m.deliveries, m.expires_ms, m.origin, history,
-         m.body[:query.body_bytes_max]),
-        (m.sent_ms, one.state, one.position.place, len(m.body), one.due_ms,
-         *((lease.delivery, lease.taken_ms) if lease else (0, 0))),
-        lease.consumer if lease else b"", m.tags)
+        (
+            m.id,
+            m.priority,
+            m.deliveries,
+            m.expires_ms,
+            m.origin,
+            history,
+            m.body[: query.body_bytes_max],
+        ),
+        (
+            m.sent_ms,
+            one.state,
+            one.position.place,
+            len(m.body),
+            one.due_ms,
+            *((lease.delivery, lease.taken_ms) if lease else (0, 0)),
+        ),
+        lease.consumer if lease else b"",
+        m.tags,
+    )

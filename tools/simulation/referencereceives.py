@@ -18,7 +18,7 @@ from tools.simulation.referencerequest import (
 )
 from tools.simulation.referencetakes import TOLD_BYTES, ReferenceTakes
 
-_SKIP_WORK, _DEAD_LETTER_WORK = 1, 25       # in the units of page_work_max
+_SKIP_WORK, _DEAD_LETTER_WORK = 1, 25  # in the units of page_work_max
 
 
 class ReferenceReceives(ReferenceTakes):
@@ -47,8 +47,9 @@ class ReferenceReceives(ReferenceTakes):
             if is_full or not spent or work >= self.config.page_work_max:
                 return REPLY_FULL if is_full else EMPTY, work
 
-    def _examine(self, wait: Wait, count: int,
-                 work: int) -> tuple[list[tuple[Message, int]], list[Message], int, bool]:
+    def _examine(
+        self, wait: Wait, count: int, work: int
+    ) -> tuple[list[tuple[Message, int]], list[Message], int, bool]:
         """Go through the ready messages once, and use up room in the reply. Returns the messages
         to deliver with their turns, the new dead letters, the work, and whether room ran out."""
         chosen: list[tuple[Message, int]] = []
@@ -59,8 +60,9 @@ class ReferenceReceives(ReferenceTakes):
             elif self._is_spent(wait, message):
                 spent.append(message)
                 work += _DEAD_LETTER_WORK
-            elif self.spend(TOLD_BYTES + len(message.body)
-                            + len(_row_end(message, bool(wait.options & LATE)))):
+            elif self.spend(
+                TOLD_BYTES + len(message.body) + len(_row_end(message, bool(wait.options & LATE)))
+            ):
                 chosen.append((message, turn))
             else:
                 return chosen, spent, work, True
@@ -79,8 +81,10 @@ class ReferenceReceives(ReferenceTakes):
                 yield message, None
             elif message.origin:
                 yield message, message.place
-            elif (self.setting(name, Setting.GROUP_LIMIT) == 1
-                  and self.groups(name).count(message.group) == 1):
+            elif (
+                self.setting(name, Setting.GROUP_LIMIT) == 1
+                and self.groups(name).count(message.group) == 1
+            ):
                 yield from self._batch(wait, message)
             else:
                 yield message, 0
@@ -98,8 +102,11 @@ class ReferenceReceives(ReferenceTakes):
 
     def _is_spent(self, wait: Wait, message: Message) -> bool:
         """Return whether this RECEIVE would make the message a dead letter."""
-        return bool(wait.options & LATE and self.dead_letters_of(wait.queue)
-                    and 0 < self.setting(wait.queue, Setting.DELIVERY_LIMIT) <= message.deliveries)
+        return bool(
+            wait.options & LATE
+            and self.dead_letters_of(wait.queue)
+            and 0 < self.setting(wait.queue, Setting.DELIVERY_LIMIT) <= message.deliveries
+        )
 
     def _deliver(self, wait: Wait, message: Message, turn: int) -> Lease:
         queue = self.make(wait.queue)
@@ -109,8 +116,14 @@ class ReferenceReceives(ReferenceTakes):
         else:
             queue.ready.remove(message)
         self.count_in_rate(wait.queue)
-        return self.lease(wait.queue, message, wait.lease_ms, wait.consumer,
-                          self.next_delivery if wait.options & LATE else 0, turn)
+        return self.lease(
+            wait.queue,
+            message,
+            wait.lease_ms,
+            wait.consumer,
+            self.next_delivery if wait.options & LATE else 0,
+            turn,
+        )
 
     # --- SETTLE
 
@@ -121,19 +134,27 @@ class ReferenceReceives(ReferenceTakes):
             return over_limit(b"lease_ms: 0 to lease_ms_max")
         if len(settle.receipts) > self.config.receipts_per_command_max:
             return over_limit(b"receipts_per_command_max")
-        return OK, lambda: (OK, queueresults.encode_outcomes_result(
-            [self._settle_one(settle, *receipt) for receipt in settle.receipts]))
+        return OK, lambda: (
+            OK,
+            queueresults.encode_outcomes_result(
+                [self._settle_one(settle, *receipt) for receipt in settle.receipts]
+            ),
+        )
 
     def _settle_one(self, settle: Settle, message_id: int, delivery: int) -> Outcome:
         name = settle.queue
-        late = [message for message in self.queue(name).ready
-                if delivery and (message.id, message.receipt) == (message_id, delivery)]
+        late = [
+            message
+            for message in self.queue(name).ready
+            if delivery and (message.id, message.receipt) == (message_id, delivery)
+        ]
         if late:
             if settle.lease_ms == 0:
                 return Outcome.DONE
             if settle.lease_ms and (
-                    len(self.leases) >= self.config.leases_max
-                    or 0 < self.setting(name, Setting.LEASED_MAX) <= len(self.leased(name))):
+                len(self.leases) >= self.config.leases_max
+                or 0 < self.setting(name, Setting.LEASED_MAX) <= len(self.leased(name))
+            ):
                 return Outcome.STALE
             lease = self._resume(name, late[0])
         elif (found := self._settled_lease(name, message_id, delivery)) is not None:
@@ -152,7 +173,8 @@ class ReferenceReceives(ReferenceTakes):
         for lease in self.leased(name):
             message = lease.message
             if (message.id, lease.delivery) == (message_id, delivery) and (
-                    lease.deadline_ms > self.now_ms or message.receipt and not message.turn):
+                lease.deadline_ms > self.now_ms or message.receipt and not message.turn
+            ):
                 return lease
         return None
 
@@ -160,8 +182,14 @@ class ReferenceReceives(ReferenceTakes):
         """Restore the last lease of a ready message, and forget the event that ended it."""
         self.queues[name].ready.remove(message)
         ended = message.history[-1]
-        lease = Lease(replace(message, history=message.history[:-1]), name, message.receipt,
-                      self.now_ms, ended.taken_ms, ended.consumer)
+        lease = Lease(
+            replace(message, history=message.history[:-1]),
+            name,
+            message.receipt,
+            self.now_ms,
+            ended.taken_ms,
+            ended.consumer,
+        )
         self.leases[lease.delivery] = lease
         return lease
 
@@ -174,6 +202,10 @@ def _row_end(message: Message, is_late: bool) -> bytes:
 
 def encode_received(now_ms: int, leases: list[Lease]) -> bytes:
     """Return the result of a RECEIVE."""
-    return queueresults.encode_lease_with_result(now_ms, [
-        (m.id, delivery, m.deliveries, m.sent_ms, m.body, _row_end(m, bool(m.receipt)))
-        for m, delivery in ((lease.message, lease.delivery) for lease in leases)])
+    return queueresults.encode_lease_with_result(
+        now_ms,
+        [
+            (m.id, delivery, m.deliveries, m.sent_ms, m.body, _row_end(m, bool(m.receipt)))
+            for m, delivery in ((lease.message, lease.delivery) for lease in leases)
+        ],
+    )

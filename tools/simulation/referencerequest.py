@@ -7,7 +7,7 @@ from raftnet.config import MachineConfig, WireConfig
 from raftnet.wire.commands import Status
 
 Result = tuple[int, bytes]
-Prepared = tuple[int, Callable[[], Result] | bytes]     # (OK, the action) or (status, text)
+Prepared = tuple[int, Callable[[], Result] | bytes]  # (OK, the action) or (status, text)
 OK, EMPTY, REPLY_FULL = int(Status.OK), (int(Status.EMPTY), b""), (int(Status.REPLY_FULL), b"")
 _Due = TypeVar("_Due")
 
@@ -26,11 +26,11 @@ class ReferenceRequest:
         self.result_bytes_max = wire.result_bytes_max
         self.state_version = 1
         self.now_ms = 0
-        self.index = 0                  # of the entry that is being applied
-        self.in_list = False            # True while changes may still be undone
-        self.is_alone = True            # the request has only one command
-        self.stored_room = self.result_bytes_max    # of a request in the entry that is applied
-        self.withheld = 0               # more room, for leases and enqueues
+        self.index = 0  # of the entry that is being applied
+        self.in_list = False  # True while changes may still be undone
+        self.is_alone = True  # the request has only one command
+        self.stored_room = self.result_bytes_max  # of a request in the entry that is applied
+        self.withheld = 0  # more room, for leases and enqueues
         self.room = self.moves = self.copies = self.listings = 0
 
     def begin_request(self) -> None:
@@ -89,4 +89,4 @@ class ReferenceRequest:
     def first_due(self, deadlines: Iterable[tuple[int, int, _Due]]) -> list[_Due]:
         """Return the items of (time, number, item) that are due, as many as one entry handles."""
         due = sorted((one for one in deadlines if one[0] <= self.now_ms), key=lambda one: one[:2])
-        return [item for _, _, item in due[:self.config.expiries_per_entry_max]]
+        return [item for _, _, item in due[: self.config.expiries_per_entry_max]]

@@ -13,11 +13,17 @@ from raftnet.wire.commands import Status
 from raftnet.wire.operations import Operation
 from raftnet.wire.transactions import decode_transact
 
-REPLY_BYTES = 100           # what a kept reply counts beside its bytes
-REFERENCE = bytes(12)       # and what stands in it for the messages of a LEASE
+REPLY_BYTES = 100  # what a kept reply counts beside its bytes
+REFERENCE = bytes(12)  # and what stands in it for the messages of a LEASE
 _REVOKING = (Operation.TOKEN_DELETE, Operation.TOKEN_COPY)
-_REMOVING = (Operation.PURGE, Operation.PURGE_WITH, Operation.DELETE_QUEUE,
-             Operation.CANCEL_MESSAGES, Operation.SUBSCRIBE, Operation.SCHEDULE)
+_REMOVING = (
+    Operation.PURGE,
+    Operation.PURGE_WITH,
+    Operation.DELETE_QUEUE,
+    Operation.CANCEL_MESSAGES,
+    Operation.SUBSCRIBE,
+    Operation.SCHEDULE,
+)
 
 Result = tuple[int, bytes]
 
@@ -27,9 +33,9 @@ class Kept:
     """What is kept of a request."""
 
     pieces: list[bytes]
-    version: int                        # of the replicated state when it was executed
-    told: list[Result] | None = None    # None: it waits
-    is_brief: bool = False              # the reply has no more than the first id
+    version: int  # of the replicated state when it was executed
+    told: list[Result] | None = None  # None: it waits
+    is_brief: bool = False  # the reply has no more than the first id
 
     def size(self) -> int:
         """What it counts."""
@@ -40,7 +46,7 @@ class Kept:
         return REPLY_BYTES + _reply_length(tuple(self.pieces), tuple(self.told), self.version)
 
 
-@functools.lru_cache(maxsize=4096)      # each request adds up all kept replies again
+@functools.lru_cache(maxsize=4096)  # each request adds up all kept replies again
 def _reply_length(pieces: tuple[bytes, ...], told: tuple[Result, ...], version: int) -> int:
     results = list(told)
     if version >= 3:
@@ -55,8 +61,11 @@ def _without_messages(piece: bytes, result: Result) -> Result:
     if operation in (Operation.LEASE, Operation.LEASE_WITH, Operation.RECEIVE):
         return status, REFERENCE
     if operation in (Operation.EXECUTE, Operation.TRANSACT):
-        inner = (commands.decode_execute(piece) if operation == Operation.EXECUTE
-                 else decode_transact(piece)[1])
+        inner = (
+            commands.decode_execute(piece)
+            if operation == Operation.EXECUTE
+            else decode_transact(piece)[1]
+        )
         results = zip(inner, commands.decode_execute_result(payload))
         return status, commands.encode_execute_result([_without_messages(*one) for one in results])
     return result
@@ -68,7 +77,7 @@ class Session:
 
     last: int = 0
     used_ms: int = 0
-    kept: dict[int, Kept] = field(default_factory=dict)     # by first sequence
+    kept: dict[int, Kept] = field(default_factory=dict)  # by first sequence
 
     @property
     def waits(self) -> bool:
@@ -89,7 +98,7 @@ class Closed:
     """What is known of a closed one."""
 
     name: bytes
-    last: int               # 0: it has gone on since
+    last: int  # 0: it has gone on since
     closed_ms: int
 
 
@@ -97,8 +106,8 @@ class ReferenceSessions:
     """All of them."""
 
     def __init__(self, config: MachineConfig) -> None:
-        self.open: dict[bytes, Session] = {}        # the longest unused first
-        self.closed: list[Closed] = []              # in the order in which they were closed
+        self.open: dict[bytes, Session] = {}  # the longest unused first
+        self.closed: list[Closed] = []  # in the order in which they were closed
         self._config = config
 
     def last(self, name: bytes) -> int | None:
@@ -116,8 +125,11 @@ class ReferenceSessions:
         config = self._config
         most = config.sessions_max + (config.waiters_max if version >= 3 else 0)
         if version >= 5:
-            if operation in _REVOKING or operation in _REMOVING and (
-                    len(self.open) < most + config.sessions_max):
+            if (
+                operation in _REVOKING
+                or operation in _REMOVING
+                and (len(self.open) < most + config.sessions_max)
+            ):
                 return False
             return len(self.open) >= most or self.kept_bytes() >= 2 * config.kept_reply_bytes_max
         return len(self.open) >= most or self.kept_bytes() >= config.kept_reply_bytes_max
@@ -147,9 +159,13 @@ class ReferenceSessions:
         """Forget those that were unused for too long, as many of each kind as an entry may."""
         until_ms = now_ms - self._config.session_expiry_ms
         most = self._config.expiries_per_entry_max
-        expired = [name for name, session in self.open.items()
-                   if session.used_ms <= until_ms and not session.waits]
+        expired = [
+            name
+            for name, session in self.open.items()
+            if session.used_ms <= until_ms and not session.waits
+        ]
         for name in expired[:most]:
             del self.open[name]
-        self.closed = ([one for one in self.closed[:most] if one.closed_ms > until_ms]
-                       + self.closed[most:])
+        self.closed = [one for one in self.closed[:most] if one.closed_ms > until_ms] + self.closed[
+            most:
+        ]

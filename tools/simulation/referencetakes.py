@@ -26,11 +26,11 @@ from tools.simulation.referencerequest import (
 
 COUNT_TEXT = b"count: 1 to dequeue_count_max"
 _WAIT_TEXT = b"a wait is alone in its request and has a session"
-_LEASED_BYTES = 24          # the room that a leased message takes beside its bytes
-TOLD_BYTES = 36             # the same in the result of a LEASE_WITH
+_LEASED_BYTES = 24  # the room that a leased message takes beside its bytes
+TOLD_BYTES = 36  # the same in the result of a LEASE_WITH
 _MS_NS = 10**6
 _DAY_NS = 24 * 3600 * 10**9
-_EARLY_MS = 100             # a delivery may be so much ahead of the rate
+_EARLY_MS = 100  # a delivery may be so much ahead of the rate
 
 
 class ReferenceTakes(ReferenceQueues):
@@ -38,7 +38,7 @@ class ReferenceTakes(ReferenceQueues):
 
     def __init__(self, config: MachineConfig, wire: WireConfig) -> None:
         super().__init__(config, wire)
-        self._served = Counter[int]()       # by entry: the messages that count against its bound
+        self._served = Counter[int]()  # by entry: the messages that count against its bound
 
     def prepare_take(self, command: bytes) -> Prepared:
         """Prepare a DEQUEUE or a lease of any form that may not wait."""
@@ -52,8 +52,12 @@ class ReferenceTakes(ReferenceQueues):
             result, work = self.fetch(wait, min(wait.count, self.moves))
             self.moves = max(0, self.moves - work)
             return result
-        return OK, ((lambda: self.with_all_room(lease)) if wait.lease_ms
-                    else lambda: self.fetch(wait, wait.count)[0])
+
+        return OK, (
+            (lambda: self.with_all_room(lease))
+            if wait.lease_ms
+            else lambda: self.fetch(wait, wait.count)[0]
+        )
 
     def take_or_wait(self, command: bytes, session: bytes, first: int) -> Result | None:
         """Execute such a command that is alone in its request. Returns None if it now waits."""
@@ -83,8 +87,17 @@ class ReferenceTakes(ReferenceQueues):
             name, count, wait_ms, lease_ms, consumer, options = receives.decode_receive(command)
         else:
             name, count, wait_ms, lease_ms, consumer = queuecommands.decode_lease(command)
-        return Wait(b"", 0, self.now_ms + wait_ms, name, count, lease_ms, consumer,
-                    command[0] == Operation.LEASE_WITH, options), wait_ms
+        return Wait(
+            b"",
+            0,
+            self.now_ms + wait_ms,
+            name,
+            count,
+            lease_ms,
+            consumer,
+            command[0] == Operation.LEASE_WITH,
+            options,
+        ), wait_ms
 
     def _why_invalid(self, command: bytes, wait: Wait, wait_ms: int) -> bytes:
         if not 1 <= wait.count <= self.config.dequeue_count_max:
@@ -111,8 +124,10 @@ class ReferenceTakes(ReferenceQueues):
 
     def may_give(self, wait: Wait) -> bool:
         """Return whether a dequeue or lease may get a message now."""
-        return (bool(self.queue(wait.queue).ready)
-                and self.bound(wait.queue, wait.lease_ms > 0) == Bound.NONE)
+        return (
+            bool(self.queue(wait.queue).ready)
+            and self.bound(wait.queue, wait.lease_ms > 0) == Bound.NONE
+        )
 
     def leasable(self, name: bytes, count: int) -> int:
         """Return how many of `count` messages all limits allow the queue to lease now."""
@@ -123,8 +138,10 @@ class ReferenceTakes(ReferenceQueues):
             count = min(count, most - len(self.leased(name)))
         if rate := self.setting(name, Setting.RATE_PER_DAY):
             first_ns = max(self.queue(name).free_ns, self.now_ms * _MS_NS)
-            count = sum(first_ns + earlier * -(-_DAY_NS // rate)
-                        <= (self.now_ms + _EARLY_MS) * _MS_NS for earlier in range(count))
+            count = sum(
+                first_ns + earlier * -(-_DAY_NS // rate) <= (self.now_ms + _EARLY_MS) * _MS_NS
+                for earlier in range(count)
+            )
         return count
 
     def count_in_rate(self, name: bytes) -> None:
@@ -156,11 +173,13 @@ class ReferenceTakes(ReferenceQueues):
 
     def wake_times(self) -> list[tuple[int, bytes]]:
         """Return (time, name) of the queues whose waiters need nothing but time, in order."""
-        return sorted((self._allowed_from_ms(name), name)
-                      for name in {wait.queue for wait in self.waits}
-                      if self.queue(name).ready
-                      and self.bound(name) not in (Bound.LEASED_MAX, Bound.PAUSED)
-                      and not self.is_throttled(name, self.waiting(name)[0].lease_ms > 0))
+        return sorted(
+            (self._allowed_from_ms(name), name)
+            for name in {wait.queue for wait in self.waits}
+            if self.queue(name).ready
+            and self.bound(name) not in (Bound.LEASED_MAX, Bound.PAUSED)
+            and not self.is_throttled(name, self.waiting(name)[0].lease_ms > 0)
+        )
 
     # --- deliveries
 
@@ -175,8 +194,9 @@ class ReferenceTakes(ReferenceQueues):
                 return over_limit(b"leases_max"), 0
         elif self.setting(name, Setting.LEASED_MAX):
             count = min(count, self.setting(name, Setting.LEASED_MAX) - len(self.leased(name)))
-        overhead = (TOLD_BYTES if wait.tells_sent else _LEASED_BYTES if wait.lease_ms
-                    else RETURNED_BYTES)
+        overhead = (
+            TOLD_BYTES if wait.tells_sent else _LEASED_BYTES if wait.lease_ms else RETURNED_BYTES
+        )
         taken: list[Message] = []
         leases: list[Lease] = []
         while len(taken) < count and self.may_give(wait):
@@ -198,10 +218,13 @@ class ReferenceTakes(ReferenceQueues):
     def _encode(self, leases: list[Lease], tells_sent: bool) -> bytes:
         rows = [(lease.message, lease.delivery) for lease in leases]
         if tells_sent:
-            return queueresults.encode_lease_with_result(self.now_ms, [
-                (m.id, delivery, m.deliveries, m.sent_ms, m.body, m.tags) for m, delivery in rows])
-        return queueresults.encode_lease_result([
-            (m.id, delivery, m.deliveries, m.body) for m, delivery in rows])
+            return queueresults.encode_lease_with_result(
+                self.now_ms,
+                [(m.id, delivery, m.deliveries, m.sent_ms, m.body, m.tags) for m, delivery in rows],
+            )
+        return queueresults.encode_lease_result(
+            [(m.id, delivery, m.deliveries, m.body) for m, delivery in rows]
+        )
 
     # --- waiters
 
@@ -212,8 +235,9 @@ class ReferenceTakes(ReferenceQueues):
 
     def end_waits(self) -> None:
         """Answer the waiters whose time is up."""
-        for wait in self.first_due((wait.deadline_ms, number, wait)
-                                   for number, wait in enumerate(self.waits)):
+        for wait in self.first_due(
+            (wait.deadline_ms, number, wait) for number, wait in enumerate(self.waits)
+        ):
             self.end_wait(wait, EMPTY)
 
     def serve(self) -> None:
@@ -229,10 +253,15 @@ class ReferenceTakes(ReferenceQueues):
 
     def _serve_queue(self, name: bytes) -> None:
         """Serve all waiters that can be served, or only some if the work may be large."""
-        if not (self.groups(name) or self.setting(name, Setting.LEASED_MAX)
-                or self.setting(name, Setting.RATE_PER_DAY) or self.allowance.few):
-            while (waits := self.waiting(name)) and self.may_give(waits[0]) and (
-                    not waits[0].options):
+        if not (
+            self.groups(name)
+            or self.setting(name, Setting.LEASED_MAX)
+            or self.setting(name, Setting.RATE_PER_DAY)
+            or self.allowance.few
+        ):
+            while (
+                (waits := self.waiting(name)) and self.may_give(waits[0]) and (not waits[0].options)
+            ):
                 self._serve_first(name)
         self._serve_some(name)
 
@@ -245,13 +274,16 @@ class ReferenceTakes(ReferenceQueues):
 
     def _serve_some(self, name: bytes) -> None:
         """Serve waiters until all queues together have given enough in this entry."""
-        while (self.waiting(name) and self.may_give(self.waiting(name)[0])
-               and self._served[self.index] < self.config.served_per_entry_max):
-            self._served[self.index] += self._serve_first(name) or 1    # a refusal is work too
+        while (
+            self.waiting(name)
+            and self.may_give(self.waiting(name)[0])
+            and self._served[self.index] < self.config.served_per_entry_max
+        ):
+            self._served[self.index] += self._serve_first(name) or 1  # a refusal is work too
 
     def _serve_first(self, name: bytes) -> int:
         wait = self.waiting(name)[0]
-        room = self.room                # it has a reply of its own
+        room = self.room  # it has a reply of its own
         self.room = self.result_bytes_max if wait.lease_ms else self.stored_room
         result, work = self.fetch(wait, wait.count)
         self.end_wait(wait, self.explained(result))

@@ -25,6 +25,7 @@ class ReferenceTokens(ReferenceRequest):
             if not self.is_alone:
                 return self.text(int(Status.LIMIT), b"a change of tokens is alone in its request")
             return change()
+
         return OK, perform
 
     def prepare_token_put(self, command: bytes) -> Prepared:
@@ -35,19 +36,22 @@ class ReferenceTokens(ReferenceRequest):
 
         def put() -> Result:
             if name in self.tokens:
-                return self.text(int(Status.IN_USE),
-                                 b"a token has this name: revoke it, or choose another")
+                return self.text(
+                    int(Status.IN_USE), b"a token has this name: revoke it, or choose another"
+                )
             self.token_serial += 1
-            token_id = self.token_serial * 2 ** 32 + random
+            token_id = self.token_serial * 2**32 + random
             self.tokens[name] = TokenRow(name, token_id, Role(role), prefix, expires_ms)
             return OK, tokens.encode_token_put_result(token_id)
+
         return self._change_tokens(put)
 
     def prepare_token_delete(self, command: bytes) -> Prepared:
         """Prepare a TOKEN_DELETE."""
         name = tokens.decode_token_delete(command)
         return self._change_tokens(
-            lambda: (OK if self.tokens.pop(name, None) else int(Status.EMPTY), b""))
+            lambda: (OK if self.tokens.pop(name, None) else int(Status.EMPTY), b"")
+        )
 
     def prepare_tokens(self, command: bytes) -> Prepared:
         """Prepare a TOKENS."""
@@ -56,11 +60,13 @@ class ReferenceTokens(ReferenceRequest):
             return int(Status.LIMIT), b"limit: at least 1"
 
         def perform() -> Result:
-            rows = [tokens.encode_row(row) for name, row in sorted(self.tokens.items())
-                    if name > after]
+            rows = [
+                tokens.encode_row(row) for name, row in sorted(self.tokens.items()) if name > after
+            ]
             for count in range(min(limit, len(rows)), 0, -1) if rows else (0,):
                 payload = pages.encode_page(count < len(rows), rows[:count])
                 if self.spend(len(payload)):
                     return OK, payload
             return self.no_room()
+
         return OK, perform

@@ -17,12 +17,14 @@ from raftnet.cli.output import Output
 from raftnet.client.client import Client
 
 Action = Callable[[Client, argparse.Namespace, Output], int]
-Argument = Callable[[Any], object]      # adds itself to a parser, or to a group of options
+Argument = Callable[[Any], object]  # adds itself to a parser, or to a group of options
 
 # raftnet/__main__.py and mqclient.py start these before any parser is built.
-PROGRAMS = {"cluster": "run a cluster on this machine, with the dashboard",
-            "node": "run one node of a cluster",
-            "web": "serve the HTTP API and the dashboard"}
+PROGRAMS = {
+    "cluster": "run a cluster on this machine, with the dashboard",
+    "node": "run one node of a cluster",
+    "web": "serve the HTTP API and the dashboard",
+}
 
 
 class Section(enum.Enum):
@@ -37,7 +39,7 @@ class Section(enum.Enum):
     SHELL = "other"
 
 
-Summary = tuple[Section, int, str]      # section, position in it, help line
+Summary = tuple[Section, int, str]  # section, position in it, help line
 
 
 @dataclass(eq=False, repr=False)
@@ -45,22 +47,22 @@ class Command:
     """A command, or a subcommand such as "kv get". As a decorator, it takes its action."""
 
     name: str
-    summary: Summary | None             # None: not in the overview
-    description: str                    # its first sentence is the summary in lists of subcommands
+    summary: Summary | None  # None: not in the overview
+    description: str  # its first sentence is the summary in lists of subcommands
     arguments: tuple[Argument, ...]
     action: Action | None = None
     epilog: str | None = None
-    examples: tuple[str, ...] = ()      # command lines, without the program's name
-    at_prompt: bool = True              # also available at the prompt and in tools/encode.py
-    takes_text: bool = False            # an argument may be any text, even one like an option
-    takes_command: bool = False         # the words after -- are not parsed, but become `words`
-    creates_names: bool = False         # may create a queue or key, so odd names are refused
-    stray_word: Literal["", "message", "port", "queue", "count"] = ""   # its likely meaning
-    dead_letter_hint: tuple[int, ...] = ()      # the exit statuses that the hint follows
-    is_polled: bool = False             # scripts call it in a loop
-    needs_cluster: bool = True          # if not, its client has the defaults and no credential
+    examples: tuple[str, ...] = ()  # command lines, without the program's name
+    at_prompt: bool = True  # also available at the prompt and in tools/encode.py
+    takes_text: bool = False  # an argument may be any text, even one like an option
+    takes_command: bool = False  # the words after -- are not parsed, but become `words`
+    creates_names: bool = False  # may create a queue or key, so odd names are refused
+    stray_word: Literal["", "message", "port", "queue", "count"] = ""  # its likely meaning
+    dead_letter_hint: tuple[int, ...] = ()  # the exit statuses that the hint follows
+    is_polled: bool = False  # scripts call it in a loop
+    needs_cluster: bool = True  # if not, its client has the defaults and no credential
     shows_progress: bool = True
-    asks_all_nodes: bool = False        # itself, so the client cannot tell what is awaited
+    asks_all_nodes: bool = False  # itself, so the client cannot tell what is awaited
 
     def __call__(self, action: Action) -> Action:
         self.action = action
@@ -70,8 +72,14 @@ class Command:
 class Commands(list[Command]):
     """The commands of one file, in the order of their declaration."""
 
-    def add(self, name: str, summary: Summary | None, description: str, *arguments: Argument,
-            **traits: Any) -> Command:
+    def add(
+        self,
+        name: str,
+        summary: Summary | None,
+        description: str,
+        *arguments: Argument,
+        **traits: Any,
+    ) -> Command:
         """Declare a command. `traits` are the optional fields of Command."""
         self.append(Command(name, summary, description, arguments, **traits))
         return self[-1]
@@ -84,25 +92,40 @@ def argument(*names: str, **options: Any) -> Argument:
 
 def one_of(*options: Argument) -> Argument:
     """Declare options that exclude each other."""
+
     def add(parser: argparse.ArgumentParser) -> None:
         group = parser.add_mutually_exclusive_group()
         for option in options:
             option(group)
+
     return add
 
 
-def local_option(text: str = "read from this node instead of the leader; the result may be stale, "
-                 "and stderr shows the log index that it reflects", more: str = "") -> Argument:
+def local_option(
+    text: str = "read from this node instead of the leader; the result may be stale, "
+    "and stderr shows the log index that it reflects",
+    more: str = "",
+) -> Argument:
     """Declare --local, which asks one node instead of the leader."""
     return argument("--local", metavar="ADDRESS", type=kinds.node_address, help=text + more)
 
 
 def resume_option(kind: Callable[[str], object] = kinds.resumed, more: str = "") -> Argument:
     """Declare --resume, for a command that changes something in one request."""
-    return argument("--resume", metavar="TOKEN", type=kind,
-                    help="resume an interrupted request and print its outcome; pass the token "
-                    f"that the earlier command printed, and the same arguments{more}")
+    return argument(
+        "--resume",
+        metavar="TOKEN",
+        type=kind,
+        help="resume an interrupted request and print its outcome; pass the token "
+        f"that the earlier command printed, and the same arguments{more}",
+    )
 
 
-QUEUE = argument("-q", "--queue", metavar="QUEUE", type=kinds.queue, default="default",
-                 help='queue name (default: "default")')
+QUEUE = argument(
+    "-q",
+    "--queue",
+    metavar="QUEUE",
+    type=kinds.queue,
+    default="default",
+    help='queue name (default: "default")',
+)

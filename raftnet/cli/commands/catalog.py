@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from raftnet.cli.commands import PROGRAMS, Command, Section
 
-if TYPE_CHECKING:       # for the check of import cycles, and for tools like PyInstaller
+if TYPE_CHECKING:  # for the check of import cycles, and for tools like PyInstaller
     from raftnet.cli.commands import (  # noqa: F401
         cluster,
         completion,
@@ -71,16 +71,35 @@ FILES = {
 # fmt: on
 NAMES = tuple(name for names in FILES.values() for name in names)
 PARENTS = {name.split()[0] for name in NAMES if " " in name}
-EVERYDAY = (*PROGRAMS, "work", "enqueue", "dequeue", "queues", "inspect", "redrive", "schedule",
-            "kv", "why", "status", "backup", "help")
+EVERYDAY = (
+    *PROGRAMS,
+    "work",
+    "enqueue",
+    "dequeue",
+    "queues",
+    "inspect",
+    "redrive",
+    "schedule",
+    "kv",
+    "why",
+    "status",
+    "backup",
+    "help",
+)
 
 
 def load(words: Container[str] | None = None) -> dict[str, Command]:
     """Return the commands by name: all of them, or those of the files that these words need."""
-    files = (file for file, names in FILES.items()
-             if words is None or any(name.split()[-1] in words for name in names))
-    return {command.name: command for file in files
-            for command in importlib.import_module(f"{__package__}.{file}").COMMANDS}
+    files = (
+        file
+        for file, names in FILES.items()
+        if words is None or any(name.split()[-1] in words for name in names)
+    )
+    return {
+        command.name: command
+        for file in files
+        for command in importlib.import_module(f"{__package__}.{file}").COMMANDS
+    }
 
 
 def _summaries(names: Container[str]) -> list[tuple[str, str, str]]:
@@ -96,7 +115,8 @@ def _table(rows: list[tuple[str, str, str]]) -> str:
     width = max(len(name) for _, name, _ in rows)
     return "\n\n".join(
         "\n".join([f"{heading}:", *(f"  {name:{width}}  {text}" for _, name, text in group)])
-        for heading, group in itertools.groupby(rows, lambda row: row[0]))
+        for heading, group in itertools.groupby(rows, lambda row: row[0])
+    )
 
 
 def overview(names: Container[str]) -> str:

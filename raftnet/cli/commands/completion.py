@@ -90,14 +90,18 @@ _SCRIPTS = {"bash": (_BASH, _BASH_PYTHON, ""), "zsh": (_ZSH, _ZSH_PYTHON, _ZSH_E
 
 
 @COMMANDS.add(
-    "completion", (Section.SHELL, 1, "print a tab completion script for bash or zsh"),
+    "completion",
+    (Section.SHELL, 1, "print a tab completion script for bash or zsh"),
     "Print a tab completion script for bash or zsh. The script completes commands, options, "
     "time zones, and the names of the cluster's queues, topics, schedules, keys and nodes.\n\nTo "
     f"enable it, add this line to ~/.bashrc:\n  source <({PROGRAM} completion bash)",
     argument("shell", metavar="SHELL", choices=tuple(_SCRIPTS), help="bash or zsh"),
     # The scripts pass the number of words that start the program, the shell's word-break
     # characters other than spaces, and the line up to the cursor.
-    argument("--complete", nargs=3, help=argparse.SUPPRESS), at_prompt=False, needs_cluster=False)
+    argument("--complete", nargs=3, help=argparse.SUPPRESS),
+    at_prompt=False,
+    needs_cluster=False,
+)
 def tell(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Print the script, or answer its --complete request."""
     if arguments.complete is not None:
@@ -114,8 +118,9 @@ def tell(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     return DONE
 
 
-def answer(count: int, breaks: str, line: str,
-           build_parser: Callable[..., argparse.ArgumentParser]) -> list[str]:
+def answer(
+    count: int, breaks: str, line: str, build_parser: Callable[..., argparse.ArgumentParser]
+) -> list[str]:
     """Return the completions, without the part that the shell keeps before one of `breaks`."""
     typed = typedline.read(line)
     typed = typed._replace(words=typed.words[count:])
@@ -131,10 +136,11 @@ def answer(count: int, breaks: str, line: str,
         found += [f"{name} " for name in topics if name.startswith(typed.written)]
     if not breaks:
         return found
-    if typed.quote:         # bash adds a closing quote unless the text ends with one
-        found = [text.removesuffix(" ") if text.endswith(f"{typed.quote} ") else text
-                 for text in found]
-    return [text[typed.kept_by_bash(breaks):] for text in found]
+    if typed.quote:  # bash adds a closing quote unless the text ends with one
+        found = [
+            text.removesuffix(" ") if text.endswith(f"{typed.quote} ") else text for text in found
+        ]
+    return [text[typed.kept_by_bash(breaks) :] for text in found]
 
 
 def _names(place: completion.Place | None) -> completion.Names | None:
@@ -142,7 +148,11 @@ def _names(place: completion.Place | None) -> completion.Names | None:
     if place is None:
         return None
     try:
-        return completion.Names(endpoint_of(os.path.expandvars(place.servers) or None, secret=[
-            os.path.expanduser(os.path.expandvars(path)) for path in place.secrets]))
+        return completion.Names(
+            endpoint_of(
+                os.path.expandvars(place.servers) or None,
+                secret=[os.path.expanduser(os.path.expandvars(path)) for path in place.secrets],
+            )
+        )
     except MalformedError:
         return None

@@ -24,27 +24,38 @@ COMMANDS = Commands()
 
 
 @COMMANDS.add(
-    "send", (Section.JOBS, 8, "send an event to a waiting workflow"),
+    "send",
+    (Section.JOBS, 8, "send an event to a waiting workflow"),
     "Send an event to a workflow, whose `receive` returns the event's value. The event is stored, "
     "so you can send it before the job waits for it. Exits with status 1 if the job is not in the "
     "queue, already has an event with this name, or has stopped waiting for it. To add a message "
-    "to a queue, use enqueue.", QUEUE,
+    "to a queue, use enqueue.",
+    QUEUE,
     argument("id", metavar="ID", type=kinds.message_id, help="the job's id"),
     argument("event", metavar="EVENT", help="the name that the workflow passes to `receive`"),
-    argument("value", metavar="VALUE", nargs="?", default="null",
-             help="the event's value as JSON (default: null); - reads it from stdin"),
+    argument(
+        "value",
+        metavar="VALUE",
+        nargs="?",
+        default="null",
+        help="the event's value as JSON (default: null); - reads it from stdin",
+    ),
     takes_text=True,
-    examples=("send -q shop 17 approved", "send -q shop 17 payment '{\"amount\": 20}'",
-              "send -q shop 17 payment - < payment.json"))
+    examples=(
+        "send -q shop 17 approved",
+        "send -q shop 17 payment '{\"amount\": 20}'",
+        "send -q shop 17 payment - < payment.json",
+    ),
+)
 def send(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Store an event for a job, or say on stderr why the job does not accept it."""
     job = JobKeys(arguments.queue, arguments.id)
     value = _json_given(arguments.value, output)
-    note = _note_if_not_awaited(client, job, arguments.event)       # first: the event ends the wait
+    note = _note_if_not_awaited(client, job, arguments.event)  # first: the event ends the wait
     try:
         is_stored = client.queue(job.queue).job(job.id).send(arguments.event, value)
     except NoAnswerError as error:
-        error.resume = None     # it would resume only one of several requests
+        error.resume = None  # it would resume only one of several requests
         output.last = "send is safe to repeat: a job accepts only the first event of each name"
         raise
     output.changed(is_stored)
@@ -62,8 +73,10 @@ def _json_given(text: str, output: Output) -> bytes:
     try:
         read_json(data, output.say)
     except MalformedError as error:
-        raise MalformedError(f"the event's value is {error} (write it as in '\"yes\"' or "
-                             "'{\"amount\": 20}', or omit it to send null)") from error
+        raise MalformedError(
+            f"the event's value is {error} (write it as in '\"yes\"' or "
+            "'{\"amount\": 20}', or omit it to send null)"
+        ) from error
     return data
 
 
@@ -73,7 +86,7 @@ def _note_if_not_awaited(client: Client, job: JobKeys, event: str) -> str:
     waits = perform(client, lambda _: waits_of(job, now))
     if waits is None:
         return f"the event {event!r} is stored, but job {job.id} does not wait for an event now"
-    if not waits:       # the job is running, or its steps are too large to read
+    if not waits:  # the job is running, or its steps are too large to read
         return ""
     awaited = [wait["name"] for wait in waits if wait["kind"] == "receive"]
     if excerpt(event) in awaited:
@@ -85,12 +98,16 @@ def _refusal(client: Client, job: JobKeys, event: str) -> str:
     """Return the reason why the job has not accepted the event, and the command that shows more."""
     option = queue_option(to_bytes(job.queue)) or "-q QUEUE"
     inspect = f"`inspect {option} --id {job.id}`"
-    with contextlib.suppress(RaftnetError):     # a hint must not change the exit status
+    with contextlib.suppress(RaftnetError):  # a hint must not change the exit status
         _, messages = client.queue(job.queue).inspect(1, id=job.id, preview=1)
         if not messages:
-            return (f"job {job.id} is not in queue {job.queue!r}: it has ended, is a dead letter, "
-                    f"or is in another queue (select one with -q); check with {inspect}")
+            return (
+                f"job {job.id} is not in queue {job.queue!r}: it has ended, is a dead letter, "
+                f"or is in another queue (select one with -q); check with {inspect}"
+            )
         if messages[0].origin:
             return f"job {job.id} is a dead letter: redrive it, and send the event to its own queue"
-    return (f"job {job.id} already has the event {event!r}, or has stopped waiting for it; show "
-            f"its steps with {inspect}")
+    return (
+        f"job {job.id} already has the event {event!r}, or has stopped waiting for it; show "
+        f"its steps with {inspect}"
+    )

@@ -20,9 +20,9 @@ from raftnet.report.finishedjobs import (
 )
 from raftnet.report.jsonforms import Object
 
-FINISHED = "finished"       # the value of --state
-_PAGE_COUNT = 10_000        # a long listing is printed in parts of this size
-_EXTRA_COUNT = 10           # matches after the messages of a search
+FINISHED = "finished"  # the value of --state
+_PAGE_COUNT = 10_000  # a long listing is printed in parts of this size
+_EXTRA_COUNT = 10  # matches after the messages of a search
 
 
 class FinishedJobs:
@@ -32,8 +32,9 @@ class FinishedJobs:
         self._client = client
         self._arguments = arguments
         self._output = output
-        self._query = Query(id=arguments.id or 0, find=arguments.find or "",
-                            group=arguments.group or "")
+        self._query = Query(
+            id=arguments.id or 0, find=arguments.find or "", group=arguments.group or ""
+        )
 
     def print_listing(self) -> int:
         """Print the jobs as the result of `--state finished`, and return the exit status."""
@@ -64,8 +65,9 @@ class FinishedJobs:
         self._advise(after)
         return DONE if count else NOTHING_THERE
 
-    def print_after_messages(self, print_lines: Callable[[list[str]], None],
-                             explains_absence: bool) -> None:
+    def print_after_messages(
+        self, print_lines: Callable[[list[str]], None], explains_absence: bool
+    ) -> None:
         """Print the first jobs, after a search among the messages. An error only causes a warning.
         With `explains_absence`, say how far back the history goes if nothing matches."""
         try:
@@ -81,8 +83,10 @@ class FinishedJobs:
 
     def _search(self, limit: int, after: Cursor | None) -> Found:
         arguments = self._arguments
-        found: Found = perform(self._client, lambda _: search(
-            arguments.queue, self._query, limit, after, arguments.local))
+        found: Found = perform(
+            self._client,
+            lambda _: search(arguments.queue, self._query, limit, after, arguments.local),
+        )
         return found
 
     def _lines(self, found: Found) -> list[str]:
@@ -95,8 +99,9 @@ class FinishedJobs:
 
     def _say_period(self, found: Found) -> None:
         period = period_text(found.period, time.time())
-        self._output.say(f"no finished job found; the history of queue {self._arguments.queue!r} "
-                         f"{period}")
+        self._output.say(
+            f"no finished job found; the history of queue {self._arguments.queue!r} {period}"
+        )
 
     def _say_what_was_searched(self, found: Found) -> None:
         """Say that a text may have been missed, because a record has only a part of its job."""

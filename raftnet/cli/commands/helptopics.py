@@ -11,8 +11,8 @@ from raftnet.cli.editing import completion, unknownwords
 from raftnet.cli.nextcommand import PROGRAM
 
 COMMANDS = Commands()
-COMPAT, ALL = "compat", "all"       # topics that are not commands
-TOPICS = (ALL, COMPAT, *PROGRAMS)       # all that no parser knows
+COMPAT, ALL = "compat", "all"  # topics that are not commands
+TOPICS = (ALL, COMPAT, *PROGRAMS)  # all that no parser knows
 _COMPAT_ALIAS = "words"
 _COMPAT_TEXT = """\
 These spellings are accepted for compatibility:
@@ -29,20 +29,29 @@ To migrate from zatt, a replicated dictionary for Python:
 
   zatt import DIRECTORY            copy a zatt node's data into the cluster
 """
-_RUN_PROGRAM = ("import sys; sys.path.append(sys.argv.pop(1)); "
-                "from raftnet.__main__ import main; main()")
+_RUN_PROGRAM = (
+    "import sys; sys.path.append(sys.argv.pop(1)); from raftnet.__main__ import main; main()"
+)
 
 COMMANDS.add(
-    "help", (Section.SHELL, 2, "show the help for a command"),
+    "help",
+    (Section.SHELL, 2, "show the help for a command"),
     "Show the help for a command, or list the commands.",
-    argument("topic", metavar="COMMAND", nargs="*", help="a command such as enqueue, kv put or "
-             "node; all for every command, the common options and the exit statuses; or compat "
-             "for alternative spellings (default: list the everyday commands)"),
-    at_prompt=False)
+    argument(
+        "topic",
+        metavar="COMMAND",
+        nargs="*",
+        help="a command such as enqueue, kv put or "
+        "node; all for every command, the common options and the exit statuses; or compat "
+        "for alternative spellings (default: list the everyday commands)",
+    ),
+    at_prompt=False,
+)
 
 
-def explain(parser: argparse.ArgumentParser, topic: list[str],
-            in_shell_only: Collection[str] = ()) -> str:
+def explain(
+    parser: argparse.ArgumentParser, topic: list[str], in_shell_only: Collection[str] = ()
+) -> str:
     """Return the help of the command that `topic` names; raise ValueError if there is none. The
     caller answers `help all`. The prompt passes the commands that it lacks as `in_shell_only`."""
     if topic[:1] in ([COMPAT], [_COMPAT_ALIAS]):
@@ -51,17 +60,20 @@ def explain(parser: argparse.ArgumentParser, topic: list[str],
         return _program_help(topic[0])
     for place, word in enumerate(topic):
         commands = completion.subcommands(parser)
-        if commands is None:        # the remaining words are arguments
+        if commands is None:  # the remaining words are arguments
             break
         if word not in commands and place:
             raise ValueError(unknownwords.not_a_subcommand(topic[place - 1], word, commands))
         if word in in_shell_only and not place:
             raise ValueError(shell_only(word))
         if word not in commands:
-            raise ValueError(unknownwords.not_a_command(
-                word, [*commands, *in_shell_only, *TOPICS], at_prompt=bool(in_shell_only)))
+            raise ValueError(
+                unknownwords.not_a_command(
+                    word, [*commands, *in_shell_only, *TOPICS], at_prompt=bool(in_shell_only)
+                )
+            )
         parser = commands[word]
-    return parser.format_help().replace("usage:  ", "usage: ", 1)       # the prompt has no name
+    return parser.format_help().replace("usage:  ", "usage: ", 1)  # the prompt has no name
 
 
 def shell_only(name: str) -> str:
@@ -72,9 +84,15 @@ def shell_only(name: str) -> str:
 def _program_help(name: str) -> str:
     """Ask the program itself, because the client does not import the server's code."""
     import subprocess  # slow to load, seldom needed
+
     root = os.path.dirname(os.path.dirname(os.path.abspath(raftnet.__file__)))
-    done = subprocess.run([sys.executable, "-P", "-c", _RUN_PROGRAM, root, name, "--help"],
-                          stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False)
-    if done.returncode:             # for example a node on Windows
+    done = subprocess.run(
+        [sys.executable, "-P", "-c", _RUN_PROGRAM, root, name, "--help"],
+        stdin=subprocess.DEVNULL,
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    if done.returncode:  # for example a node on Windows
         raise ValueError(done.stderr.strip())
     return done.stdout

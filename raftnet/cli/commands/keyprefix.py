@@ -27,8 +27,8 @@ from raftnet.wire.commands import Status
 from raftnet.wire.jobs import JOB_QUEUE_BYTES_MAX, PENDING
 from raftnet.wire.reservedkeys import JobKeys, KeyFamily, Protection
 
-SLICE = 500     # keys in one transaction
-_Listed = tuple[bytes, int, bytes]      # key, version and value
+SLICE = 500  # keys in one transaction
+_Listed = tuple[bytes, int, bytes]  # key, version and value
 
 
 class _Reserved(NamedTuple):
@@ -41,8 +41,11 @@ class _Reserved(NamedTuple):
 
 @functools.cache
 def _patterns(protection: Protection) -> list[tuple[KeyFamily, re.Pattern[bytes]]]:
-    return [(family, re.compile(family.pattern.encode()))
-            for family in reservedkeys.FAMILIES if family.protection is protection]
+    return [
+        (family, re.compile(family.pattern.encode()))
+        for family in reservedkeys.FAMILIES
+        if family.protection is protection
+    ]
 
 
 def _parse(key: bytes, protection: Protection) -> _Reserved | None:
@@ -60,7 +63,7 @@ class Deletion:
         self.found = self.deleted = self.kept = 0
         self._client, self._prefix, self._force = client, prefix, force
         self._last = b""
-        self._newest: dict[bytes, int] = {}     # by queue
+        self._newest: dict[bytes, int] = {}  # by queue
         self._unread: set[bytes] = set()
         self._pending_of = functools.lru_cache(8)(self._read_pending)
 
@@ -74,8 +77,11 @@ class Deletion:
         try:
             self._unread = set(_unread_results(self._client) if self._newest else ())
         except NoAnswerError as error:
-            raise NoAnswerError("nothing was deleted, because the waiting workflows cannot be "
-                                f"read: {error.problem or error}", True) from None
+            raise NoAnswerError(
+                "nothing was deleted, because the waiting workflows cannot be "
+                f"read: {error.problem or error}",
+                True,
+            ) from None
         listed = takewhile(lambda item: item[0] <= self._last, self._client.kv_list(self._prefix))
         while some := list(islice(self._unprotected(listed), SLICE)):
             by_shard: dict[int, list[tuple[bytes, int]]] = {}
@@ -106,20 +112,25 @@ class Deletion:
     def _read_pending(self, queue: bytes) -> set[bytes]:
         """Return the ids of a queue's pending jobs."""
         prefix = queue + reservedkeys.RESULT.folder_bytes
-        return {key.rpartition(b"/")[2] for key, _, value in self._client.kv_list(prefix)
-                if value == PENDING}
+        return {
+            key.rpartition(b"/")[2]
+            for key, _, value in self._client.kv_list(prefix)
+            if value == PENDING
+        }
 
     def _delete(self, keys: list[tuple[bytes, int]]) -> None:
         """Delete the keys that have not changed. A redrive can make a result pending again."""
         try:
-            self._client.execute([{"delete": key} for key, _ in keys],
-                                 [{"kv": key, "version": version} for key, version in keys])
+            self._client.execute(
+                [{"delete": key} for key, _ in keys],
+                [{"kv": key, "version": version} for key, version in keys],
+            )
             self.deleted += len(keys)
         except StateRefusedError as error:
             if error.status != Status.CONFLICT:
                 raise
             if half := len(keys) // 2:
-                self._delete(keys[half:])       # first, because the others may be expiring
+                self._delete(keys[half:])  # first, because the others may be expiring
                 self._delete(keys[:half])
             else:
                 self.kept += self._client.kv_get(keys[0][0]) is not None
@@ -137,36 +148,45 @@ def _unread_results_of(client: Client, queue: str) -> Iterator[bytes]:
     prefix = to_bytes(reservedkeys.STEPS.key(queue))
     for key, version, value in client.kv_list(prefix):
         id = key.removeprefix(prefix)
-        if not id.isdigit():        # a part or a marker
+        if not id.isdigit():  # a part or a marker
             continue
         read = stepreader.read_unread_children(JobKeys(queue, int(id)), KeyItem(version, 0, value))
         for child in perform(client, lambda _: read):  # noqa: B023  # called at once
             yield to_bytes(child.result)
 
 
-def delete_prefix(client: Client, prefix: bytes, is_confirmed: bool, force: bool,
-                  output: Output) -> int:
+def delete_prefix(
+    client: Client, prefix: bytes, is_confirmed: bool, force: bool, output: Output
+) -> int:
     """Ask, delete, and print the number of deleted keys."""
     if not (is_confirmed or sys.stdin and sys.stdin.isatty() and output.stderr.isatty()):
         raise MalformedError("--prefix needs a confirmation: run it in a terminal, or add --yes")
     deletion = Deletion(client, prefix, force)
     output.count("keys found", lambda: deletion.found)
     deletion.count()
-    if deletion.found and not is_confirmed and not _confirms(
+    if (
+        deletion.found
+        and not is_confirmed
+        and not _confirms(
             f"Delete {counted(deletion.found, 'key')} with the prefix {shown_name(prefix, 1024)}, "
-            f"{'including' if force else 'except'} any that unfinished jobs need?", output):
+            f"{'including' if force else 'except'} any that unfinished jobs need?",
+            output,
+        )
+    ):
         output.say("nothing was deleted")
         return REFUSED
     output.count(f"of {deletion.found:,} keys deleted", lambda: deletion.deleted)
     try:
         deletion.run()
     except BaseException as error:
-        client.forget_token()       # the command cannot be resumed, but it can be repeated
+        client.forget_token()  # the command cannot be resumed, but it can be repeated
         if isinstance(error, NoAnswerError):
             error.resume = None
         if deletion.deleted:
-            output.say(f"stopped after {counted(deletion.deleted, 'key')}: run the command again "
-                       "to delete the rest")
+            output.say(
+                f"stopped after {counted(deletion.deleted, 'key')}: run the command again "
+                "to delete the rest"
+            )
         raise
     client.forget_token()
     if output.as_json:
@@ -174,8 +194,10 @@ def delete_prefix(client: Client, prefix: bytes, is_confirmed: bool, force: bool
     else:
         output.line(str(deletion.deleted))
     if deletion.kept:
-        output.say(f"kept {counted(deletion.kept, 'key')} that changed meanwhile"
-                   + ("" if force else ", or that unfinished jobs may need"))
+        output.say(
+            f"kept {counted(deletion.kept, 'key')} that changed meanwhile"
+            + ("" if force else ", or that unfinished jobs may need")
+        )
     return DONE if deletion.deleted else NOTHING_THERE
 
 

@@ -54,23 +54,43 @@ _DEAD, _ALL = "dead", "all"
 _DEAD_SHOWN = 10
 _ENDED = {"done": "is done", "failed": "has failed"}
 _OPTIONS = (
-    argument("--state", metavar="STATE", type=str.lower, choices=(*STATES, _DEAD, FINISHED),
-             help="list the messages in this state (default: ready; with --id, --find or --group, "
-             "all)"),
-    argument("--group", metavar="GROUP", type=kinds.group,
-             help="list only the messages of this group"),
-    argument("--find", metavar="TEXT", type=kinds.search_text,
-             help="list only messages with this text in their body or in a failure reason; the "
-             "case of ASCII letters is ignored; for finished jobs, only the first "
-             f"{MESSAGE_BYTES} bytes of the body are searched"),
-    one_of(argument("--id", metavar="ID", type=kinds.message_id,
-                    help="show only this message, even if it has become a dead letter; also show "
-                    "a workflow's steps, an example traceback, or the result and record of a "
-                    "finished job (on stderr, if stdout is piped)"),
-           argument("--after", metavar="CURSOR", type=str.strip,
-                    help="continue after this cursor or message id; if more messages follow, "
-                    "stderr shows the command for the next page, and with --json each message "
-                    'has a "cursor"')))
+    argument(
+        "--state",
+        metavar="STATE",
+        type=str.lower,
+        choices=(*STATES, _DEAD, FINISHED),
+        help="list the messages in this state (default: ready; with --id, --find or --group, all)",
+    ),
+    argument(
+        "--group", metavar="GROUP", type=kinds.group, help="list only the messages of this group"
+    ),
+    argument(
+        "--find",
+        metavar="TEXT",
+        type=kinds.search_text,
+        help="list only messages with this text in their body or in a failure reason; the "
+        "case of ASCII letters is ignored; for finished jobs, only the first "
+        f"{MESSAGE_BYTES} bytes of the body are searched",
+    ),
+    one_of(
+        argument(
+            "--id",
+            metavar="ID",
+            type=kinds.message_id,
+            help="show only this message, even if it has become a dead letter; also show "
+            "a workflow's steps, an example traceback, or the result and record of a "
+            "finished job (on stderr, if stdout is piped)",
+        ),
+        argument(
+            "--after",
+            metavar="CURSOR",
+            type=str.strip,
+            help="continue after this cursor or message id; if more messages follow, "
+            "stderr shows the command for the next page, and with --json each message "
+            'has a "cursor"',
+        ),
+    ),
+)
 _EPILOG = """\
 states:
   ready      can be delivered now
@@ -86,21 +106,35 @@ states:
 
 
 @COMMANDS.add(
-    "inspect", (Section.QUEUES, 6, "list or search messages, with their delivery history"),
+    "inspect",
+    (Section.QUEUES, 6, "list or search messages, with their delivery history"),
     "Show the first ready messages of a queue in detail, or the messages selected with --state, "
     "--id, --find or --group. Each message is printed with its id, priority, delivery count, group "
     "and original queue, followed by its delivery history. Selected messages also show their "
-    "state, and their due time or lease. Exits with status 3 if no message is found.", QUEUE,
-    argument("-n", dest="count", metavar="COUNT", type=kinds.listed_count, default=10,
-             help=f'maximum number of messages (default: 10); more than {_SHOWN_MAX}, or "all", '
-             "needs --state, --find or --group"),
+    "state, and their due time or lease. Exits with status 3 if no message is found.",
+    QUEUE,
+    argument(
+        "-n",
+        dest="count",
+        metavar="COUNT",
+        type=kinds.listed_count,
+        default=10,
+        help=f'maximum number of messages (default: 10); more than {_SHOWN_MAX}, or "all", '
+        "needs --state, --find or --group",
+    ),
     *_OPTIONS,
     argument("--sent", action="store_true", help="also show when each message was enqueued"),
-    local_option(more="; times may be relative to that log entry"), stray_word="queue",
+    local_option(more="; times may be relative to that log entry"),
+    stray_word="queue",
     epilog=_EPILOG,
-    examples=("inspect -q jobs.dead", "inspect -q jobs --state delayed -n 100",
-              "inspect -q jobs --state dead --find KeyError", "inspect -q jobs --id 17",
-              "inspect -q jobs --state finished --find 4711"))
+    examples=(
+        "inspect -q jobs.dead",
+        "inspect -q jobs --state delayed -n 100",
+        "inspect -q jobs --state dead --find KeyError",
+        "inspect -q jobs --id 17",
+        "inspect -q jobs --state finished --find 4711",
+    ),
+)
 def inspect(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Print messages, each followed by its history."""
     if arguments.state == FINISHED:
@@ -108,8 +142,9 @@ def inspect(client: Client, arguments: argparse.Namespace, output: Output) -> in
     if is_wanted(arguments):
         return Listing(client, arguments, output).run()
     if arguments.count > _SHOWN_MAX:
-        raise MalformedError(f"-n must be from 1 to {_SHOWN_MAX}; to list more messages, add "
-                             "--state ready")
+        raise MalformedError(
+            f"-n must be from 1 to {_SHOWN_MAX}; to list more messages, add --state ready"
+        )
     now_ms, found = client.queue(arguments.queue).inspect(arguments.count, arguments.local)
     output.read_at(arguments.local, client.read_index)
     if output.as_json:
@@ -123,8 +158,16 @@ def inspect(client: Client, arguments: argparse.Namespace, output: Output) -> in
 
 def is_wanted(arguments: argparse.Namespace) -> bool:
     """Return whether any of _OPTIONS was given."""
-    return any(value is not None for value in (arguments.state, arguments.find, arguments.id,
-                                               arguments.after, arguments.group))
+    return any(
+        value is not None
+        for value in (
+            arguments.state,
+            arguments.find,
+            arguments.id,
+            arguments.after,
+            arguments.group,
+        )
+    )
 
 
 class Listing:
@@ -136,10 +179,10 @@ class Listing:
         self._output = output
         self._json = output.json_list()
         self._shown = 0
-        self._has_shown_ended_job = False           # as a dead letter, or by its result
-        self._after: str | None = arguments.after   # where to continue; None at the end
+        self._has_shown_ended_job = False  # as a dead letter, or by its result
+        self._after: str | None = arguments.after  # where to continue; None at the end
         self._counts: dict[str, int] = {}
-        self._searched: list[str] = []              # the names of the queues
+        self._searched: list[str] = []  # the names of the queues
 
     def run(self) -> int:
         """Print the messages and any advice, and return the exit status."""
@@ -161,8 +204,9 @@ class Listing:
         if arguments.find and arguments.state in (None, _ALL) and arguments.id is None:
             again = command_again(arguments, {"--state": _DEAD, "--after": None})
             self._show_dead_matches()
-            deadletterhint.say_dead_letters(self._client, arguments, output,
-                                            f"search it with `{again}`")
+            deadletterhint.say_dead_letters(
+                self._client, arguments, output, f"search it with `{again}`"
+            )
         self._show_finished_jobs()
         self._advise("more messages follow; for the next page, run")
         return DONE if self._shown else NOTHING_THERE
@@ -176,7 +220,7 @@ class Listing:
         if arguments.id is not None and not self._shown and arguments.state in (None, _ALL):
             try:
                 self._list_dead()
-            except RefusedError as error:       # the token's prefix may exclude that queue
+            except RefusedError as error:  # the token's prefix may exclude that queue
                 if error.code != ErrorCode.FORBIDDEN:
                     raise
 
@@ -193,8 +237,15 @@ class Listing:
             left = arguments.count - self._shown
             # Ask for one more message, so that the advised next page is not empty.
             now_ms, page = queue.inspect(
-                min(left + 1, COUNT_MAX), arguments.local, state=state, id=arguments.id,
-                find=arguments.find, group=arguments.group, after=self._after, requests_max=1)
+                min(left + 1, COUNT_MAX),
+                arguments.local,
+                state=state,
+                id=arguments.id,
+                find=arguments.find,
+                group=arguments.group,
+                after=self._after,
+                requests_max=1,
+            )
             for message in page[:left]:
                 self._print(message, _DEAD if is_dead else message.state, name, now_ms)
             if len(page) > left:
@@ -209,13 +260,18 @@ class Listing:
         details = self._details(message, queue)
         if output.as_json:
             example = self._traceback(message, queue)
-            self._json.add([inspected_object(message, now_ms) | {
-                "state": state, "queue": printable(to_bytes(queue)), "cursor": cursor}
-                | ({"traceback": example} if example else {})
-                | (job_fields(details) if details else {})])
+            self._json.add(
+                [
+                    inspected_object(message, now_ms)
+                    | {"state": state, "queue": printable(to_bytes(queue)), "cursor": cursor}
+                    | ({"traceback": example} if example else {})
+                    | (job_fields(details) if details else {})
+                ]
+            )
         else:
-            output.lines(listed_lines(message, state, now_ms, self._arguments.sent,
-                                      output.readable))
+            output.lines(
+                listed_lines(message, state, now_ms, self._arguments.sent, output.readable)
+            )
             if output.readable and self._arguments.id is not None:
                 self._add(celery_lines(message))
             self._add(job_lines(message, now_ms, details) if details else [])
@@ -234,8 +290,12 @@ class Listing:
         if arguments.id is None:
             return None
         try:
-            found: Details = perform(client, lambda _: details(
-                JobKeys(queue, arguments.id), message, time.time(), arguments.local))
+            found: Details = perform(
+                client,
+                lambda _: details(
+                    JobKeys(queue, arguments.id), message, time.time(), arguments.local
+                ),
+            )
         except RaftnetError as error:
             if getattr(error, "code", None) != ErrorCode.FORBIDDEN:
                 self._output.say(f"the job's steps and result cannot be read: {error}")
@@ -265,11 +325,19 @@ class Listing:
         with contextlib.suppress(RaftnetError):
             if name := deadletterhint.dead_letter_queue(client, arguments.queue, arguments.local):
                 now_ms, page = client.queue(name).inspect(
-                    min(arguments.count, _DEAD_SHOWN), arguments.local, find=arguments.find,
-                    group=arguments.group)
+                    min(arguments.count, _DEAD_SHOWN),
+                    arguments.local,
+                    find=arguments.find,
+                    group=arguments.group,
+                )
                 self._has_shown_ended_job |= bool(page)
-                self._add([str(line).expandtabs() for each in page for line in listed_lines(
-                    each, _DEAD, now_ms, arguments.sent, True)])
+                self._add(
+                    [
+                        str(line).expandtabs()
+                        for each in page
+                        for line in listed_lines(each, _DEAD, now_ms, arguments.sent, True)
+                    ]
+                )
 
     def _traceback(self, message: Listed, queue: str) -> dict[str, str] | None:
         """Return the example traceback for the message of --id, if it can be read."""
@@ -281,7 +349,7 @@ class Listing:
                 if item := client.kv_get(stored.key, self._arguments.local):
                     example = stored.document(item.value)
                     break
-        client.read_index = index       # --local reports the index of the listing
+        client.read_index = index  # --local reports the index of the listing
         return example
 
     def _stop(self, text: str) -> None:
@@ -301,23 +369,34 @@ class Listing:
         where = " or ".join(map(repr, self._searched))
         state = "" if arguments.state in (None, _ALL, _DEAD) else f"{arguments.state} "
         if not where:
-            output.say(f"queue {arguments.queue!r} has no dead-letter queue; use --state all to "
-                       "list its own messages")
-        elif arguments.id is not None and (arguments.find or arguments.group
-                                           or arguments.state not in (None, _ALL)):
-            output.say(f"no {state}message {arguments.id} in queue {where} matches; use --id alone "
-                       "to find it in any state")
+            output.say(
+                f"queue {arguments.queue!r} has no dead-letter queue; use --state all to "
+                "list its own messages"
+            )
+        elif arguments.id is not None and (
+            arguments.find or arguments.group or arguments.state not in (None, _ALL)
+        ):
+            output.say(
+                f"no {state}message {arguments.id} in queue {where} matches; use --id alone "
+                "to find it in any state"
+            )
         elif (job := self._details(None, arguments.queue)) and job.outcome.state in _ENDED:
             self._has_shown_ended_job = True
             text = excerpt(printable(job.outcome.data), 1000)
-            output.say(f"job {arguments.id} of queue {arguments.queue!r} "
-                       f"{_ENDED[job.outcome.state]}{text and ': '}{text}")
+            output.say(
+                f"job {arguments.id} of queue {arguments.queue!r} "
+                f"{_ENDED[job.outcome.state]}{text and ': '}{text}"
+            )
         elif arguments.id is not None:
-            output.say(f"no message {arguments.id} in queue {where}: it has been completed or "
-                       "removed, or is in another queue (select one with -q)")
+            output.say(
+                f"no message {arguments.id} in queue {where}: it has been completed or "
+                "removed, or is in another queue (select one with -q)"
+            )
         elif output.for_people:
             held = ", ".join(f"{count} {name}" for name, count in self._counts.items() if count)
             which = "further " * (arguments.after is not None) + "matching " * bool(
-                arguments.find or arguments.group)
-            output.say(f"no {which}{state}messages in queue {where}"
-                       + (f"; it has {held}" if held else ""))
+                arguments.find or arguments.group
+            )
+            output.say(
+                f"no {which}{state}messages in queue {where}" + (f"; it has {held}" if held else "")
+            )

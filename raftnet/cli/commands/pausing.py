@@ -9,35 +9,47 @@ from raftnet.cli.output import Output
 from raftnet.client.client import Client
 
 COMMANDS = Commands()
-_QUEUE = argument("-q", "--queue", metavar="QUEUE", type=kinds.queue, required=True,
-                  help="queue name")
+_QUEUE = argument(
+    "-q", "--queue", metavar="QUEUE", type=kinds.queue, required=True, help="queue name"
+)
 
 
 @COMMANDS.add(
-    "pause", (Section.QUEUES, 10, "stop all deliveries from a queue"),
+    "pause",
+    (Section.QUEUES, 10, "stop all deliveries from a queue"),
     "Stop all deliveries from a queue until `unpause`. Enqueues, running jobs and times to live "
-    "continue. Waiting consumers keep waiting, and `work --burst` ends.", _QUEUE,
-    creates_names=True, examples=("pause -q mail",))
+    "continue. Waiting consumers keep waiting, and `work --burst` ends.",
+    _QUEUE,
+    creates_names=True,
+    examples=("pause -q mail",),
+)
 def pause(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Pause a queue, and say what the pause does not stop."""
     queue = client.queue(arguments.queue)
     before = queue.describe()
     queue.pause()
     if before.subscribers:
-        output.say(f"{queue.name!r} is a topic, and its subscribers still get its messages; "
-                   "pause the queues that `subscriptions` lists")
+        output.say(
+            f"{queue.name!r} is a topic, and its subscribers still get its messages; "
+            "pause the queues that `subscriptions` lists"
+        )
     elif before.leased:
         output.say(f"messages in flight are not stopped: {before.leased}")
     elif not any((before.configured, before.ready, before.delayed, before.waiting)):
-        output.say(f"queue {queue.name!r} had no messages, settings or consumers; if the name is "
-                   "wrong, `delete` removes the pause")
+        output.say(
+            f"queue {queue.name!r} had no messages, settings or consumers; if the name is "
+            "wrong, `delete` removes the pause"
+        )
     return _report(True, bool(before.settings.get("paused")), output)
 
 
 @COMMANDS.add(
-    "unpause", (Section.QUEUES, 11, "continue the deliveries of a paused queue"),
+    "unpause",
+    (Section.QUEUES, 11, "continue the deliveries of a paused queue"),
     "Continue the deliveries of a paused queue. A queue that is not paused stays unchanged.",
-    _QUEUE, examples=("unpause -q mail",))
+    _QUEUE,
+    examples=("unpause -q mail",),
+)
 def unpause(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Unpause a queue. A wrong name creates no queue."""
     queue = client.queue(arguments.queue)

@@ -29,19 +29,26 @@ _FIRST_PAUSE_S = 0.02
 
 
 @COMMANDS.add(
-    "ready", (Section.CLUSTER, 11, "check that a node has a leader and has caught up"),
+    "ready",
+    (Section.CLUSTER, 11, "check that a node has a leader and has caught up"),
     "Check that a node is a member, has a leader and has caught up. Use it as a readiness probe, "
     "and between the steps of a rolling restart. If the node is not ready or does not respond, the "
     "command prints the reason and exits with status 1. It also contacts the node's leader, and "
     f"its --timeout is {TIMEOUT_S:g}s by default.",
-    argument("address", metavar="ADDRESS", type=kinds.node_address,
-             help="the node's address, as host:port"),
-    stray_word="port", shows_progress=False,
-    examples=("ready 127.0.0.1:5001", "ready 127.0.0.1:5001 --secret cluster.secret"))
+    argument(
+        "address",
+        metavar="ADDRESS",
+        type=kinds.node_address,
+        help="the node's address, as host:port",
+    ),
+    stray_word="port",
+    shows_progress=False,
+    examples=("ready 127.0.0.1:5001", "ready 127.0.0.1:5001 --secret cluster.secret"),
+)
 def ready(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Print whether the node is ready, and if not, why."""
     address = arguments.address
-    has_default = client.longest_s > client.timeout_s      # only the default can grow
+    has_default = client.longest_s > client.timeout_s  # only the default can grow
     limit_s = TIMEOUT_S if has_default else client.timeout_s
     try:
         reason = why_not_ready(client.endpoint.only(address), clock() + limit_s)
@@ -72,8 +79,10 @@ def why_not_ready(node: Endpoint, deadline: float) -> str:
     pause_s = _FIRST_PAUSE_S
     while own.applied_index < leader.last_index:
         if clock() + 2 * pause_s > deadline:
-            return (f"it is catching up, and has applied {own.applied_index:,} of "
-                    f"{leader.last_index:,} entries")
+            return (
+                f"it is catching up, and has applied {own.applied_index:,} of "
+                f"{leader.last_index:,} entries"
+            )
         time.sleep(pause_s)
         pause_s *= 2
         own = _status(node, deadline)
@@ -94,8 +103,10 @@ def _own_reason(own: NodeStatus) -> str:
     if own.role == "removed":
         return "it was removed from the cluster"
     if own.snapshot_size:
-        return (f"it is installing a snapshot, and has received {own.snapshot_bytes:,} of "
-                f"{own.snapshot_size:,} bytes")
+        return (
+            f"it is installing a snapshot, and has received {own.snapshot_bytes:,} of "
+            f"{own.snapshot_size:,} bytes"
+        )
     if own.disk_full:
         return "its disk is full"
     if not own.leader:
@@ -126,9 +137,10 @@ def _unconnected(node: Endpoint, leader: NodeStatus, deadline: float) -> str:
     """Return a reason if a running member has not connected to the node. Without that connection,
     the two could not replace the leader."""
     try:
-        reply = ask_node(node, Kind.STATISTICS, encode_statistics(), Kind.STATISTICS_REPLY,
-                         deadline)
-    except RefusedError:        # a token with a prefix, a busy node, or the first release
+        reply = ask_node(
+            node, Kind.STATISTICS, encode_statistics(), Kind.STATISTICS_REPLY, deadline
+        )
+    except RefusedError:  # a token with a prefix, a busy node, or the first release
         return ""
     others = sum(member.reachable for member in leader.members) - 1
     connected = decode_statistics_reply(reply).numbers.get("peer_connections")

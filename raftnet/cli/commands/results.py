@@ -14,26 +14,36 @@ COMMANDS = Commands()
 
 
 @COMMANDS.add(
-    "result", (Section.JOBS, 1, "print the stored result of a job"),
+    "result",
+    (Section.JOBS, 1, "print the stored result of a job"),
     "Print the stored result of a job. A result is stored only if the message was enqueued with "
     "--keep. It is the text of ack --result, or the value that a worker's function returned, as "
     "JSON. Exits with status 1 if the job has failed, and with status 3 if it is pending or "
-    "unknown.", QUEUE,
+    "unknown.",
+    QUEUE,
     argument("id", metavar="ID", type=kinds.positive, help="the id that enqueue printed"),
-    argument("--wait", metavar="TIME", type=kinds.wait, default=0.0,
-             help="if the job is pending, wait up to this long for it (default: do not wait)"),
-    examples=("result -q jobs 3", "result -q jobs 3 --wait 1m"))
+    argument(
+        "--wait",
+        metavar="TIME",
+        type=kinds.wait,
+        default=0.0,
+        help="if the job is pending, wait up to this long for it (default: do not wait)",
+    ),
+    examples=("result -q jobs 3", "result -q jobs 3 --wait 1m"),
+)
 def result(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Print a job's result, or say on stderr why there is none."""
     found = client.queue(arguments.queue).job(arguments.id)
     state, data = found.outcome(arguments.wait)
-    has_progress = state == "pending" and hasattr(found, "progress")    # not at an older prompt
+    has_progress = state == "pending" and hasattr(found, "progress")  # not at an older prompt
     attempt, reason, progress = found.progress() if has_progress else (0, "", "")
     if output.as_json:
         field = {"done": "result", "failed": "reason"}.get(state)
-        output.document({"id": arguments.id, "state": state}
-                        | (text_object(field, data) if field else {})
-                        | ({"attempt": attempt, "reason": reason} if attempt or reason else {}))
+        output.document(
+            {"id": arguments.id, "state": state}
+            | (text_object(field, data) if field else {})
+            | ({"attempt": attempt, "reason": reason} if attempt or reason else {})
+        )
     elif state == "done" and data:
         output.line(harmless_lines(printable(data)) if output.readable else data)
     if state == "done":
@@ -43,9 +53,13 @@ def result(client: Client, arguments: argparse.Namespace, output: Output) -> int
         output.say(f"{job} has failed: {printable(data)}")
         return REFUSED
     if state == "pending":
-        output.say(f"{job} is still pending{progress and ': '}{progress}; use "
-                   f"{'a longer ' if arguments.wait else ''}--wait TIME to wait for it")
+        output.say(
+            f"{job} is still pending{progress and ': '}{progress}; use "
+            f"{'a longer ' if arguments.wait else ''}--wait TIME to wait for it"
+        )
     else:
-        output.say(f"{job} is unknown: it was not enqueued to this queue with --keep, or its "
-                   "result has expired")
+        output.say(
+            f"{job} is unknown: it was not enqueued to this queue with --keep, or its "
+            "result has expired"
+        )
     return NOTHING_THERE

@@ -19,79 +19,144 @@ from raftnet.wire.text.describevalues import describe_name
 COMMANDS = Commands()
 _NAME = argument("name", metavar="TOKEN_NAME", help="the token's name, as shown by `token list`")
 # No quotes work with both a shell and an env file, so only characters that need none are allowed.
-_ENDPOINT = re.compile(r"https?://(?:[\w.-]+|\[[0-9a-f:.]+\])(?::(?P<port>\d{1,5}))?(?:/[\w./-]*)?",
-                       re.ASCII | re.IGNORECASE)
+_ENDPOINT = re.compile(
+    r"https?://(?:[\w.-]+|\[[0-9a-f:.]+\])(?::(?P<port>\d{1,5}))?(?:/[\w./-]*)?",
+    re.ASCII | re.IGNORECASE,
+)
 
-COMMANDS.add("secret", (Section.CLUSTER, 8, "create the secret file that secures a cluster"),
-             "Create the secret file that secures a cluster.", at_prompt=False,
-             examples=("secret new cluster.secret",))
+COMMANDS.add(
+    "secret",
+    (Section.CLUSTER, 8, "create the secret file that secures a cluster"),
+    "Create the secret file that secures a cluster.",
+    at_prompt=False,
+    examples=("secret new cluster.secret",),
+)
 
 
 @COMMANDS.add(
-    "secret new", None, "Create a new secret file. This command needs the openssl program, and "
+    "secret new",
+    None,
+    "Create a new secret file. This command needs the openssl program, and "
     "does not contact any node. Copy the file to each node's machine, and start the nodes with "
     "--secret FILE. Anyone who can read the file has full access to the cluster.",
-    argument("file", metavar="FILE", type=kinds.secret_file,
-             help="the file to create; it must not exist yet"),
-    at_prompt=False, needs_cluster=False, shows_progress=False,
-    examples=("secret new cluster.secret",))
+    argument(
+        "file",
+        metavar="FILE",
+        type=kinds.secret_file,
+        help="the file to create; it must not exist yet",
+    ),
+    at_prompt=False,
+    needs_cluster=False,
+    shows_progress=False,
+    examples=("secret new cluster.secret",),
+)
 def new_secret(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Write a new secret file."""
     from raftnet.security.generating import create_secret  # slow to load, seldom needed
+
     with cleanup_before_termination():
         create_secret(arguments.file)
     if output.as_json:
         output.document({"file": arguments.file})
     elif output.for_people:
-        output.say(f"created {arguments.file}: copy it to each node's machine, and start the nodes "
-                   "with --secret FILE")
+        output.say(
+            f"created {arguments.file}: copy it to each node's machine, and start the nodes "
+            "with --secret FILE"
+        )
     return DONE
 
 
-COMMANDS.add("token", (Section.CLUSTER, 9, "manage access tokens (create, list, url, revoke)"),
-             "Manage the access tokens that programs use to connect to a secured cluster.",
-             examples=("token create shop --secret cluster.secret",
-                       "token list --secret cluster.secret"))
+COMMANDS.add(
+    "token",
+    (Section.CLUSTER, 9, "manage access tokens (create, list, url, revoke)"),
+    "Manage the access tokens that programs use to connect to a secured cluster.",
+    examples=("token create shop --secret cluster.secret", "token list --secret cluster.secret"),
+)
 
 
 @COMMANDS.add(
-    "token create", None, "Create a token and print its URL. Clients use the URL in RAFTNET_URL or "
+    "token create",
+    None,
+    "Create a token and print its URL. Clients use the URL in RAFTNET_URL or "
     "with -s. This command needs --secret.",
-    argument("name", metavar="NEW_NAME",
-             help="a name for the token: up to 63 characters from a-z, 0-9, _ and -"),
-    argument("--role", metavar="ROLE", choices=("read", "write", "admin"), default="write",
-             help="read, write or admin; write can also change queues and keys; admin can also "
-             "change the membership, take backups, and list and revoke tokens (default: write)"),
-    argument("--prefix", metavar="TEXT", default="", help="allow only the queues, keys and locks "
-             "whose names start with this text; not available for the admin role (default: all "
-             "names)"),
-    argument("--expires", metavar="TIME", type=kinds.duration,
-             help="the token's lifetime, such as 12h or 90d (default: never expires)"),
+    argument(
+        "name",
+        metavar="NEW_NAME",
+        help="a name for the token: up to 63 characters from a-z, 0-9, _ and -",
+    ),
+    argument(
+        "--role",
+        metavar="ROLE",
+        choices=("read", "write", "admin"),
+        default="write",
+        help="read, write or admin; write can also change queues and keys; admin can also "
+        "change the membership, take backups, and list and revoke tokens (default: write)",
+    ),
+    argument(
+        "--prefix",
+        metavar="TEXT",
+        default="",
+        help="allow only the queues, keys and locks "
+        "whose names start with this text; not available for the admin role (default: all "
+        "names)",
+    ),
+    argument(
+        "--expires",
+        metavar="TIME",
+        type=kinds.duration,
+        help="the token's lifetime, such as 12h or 90d (default: never expires)",
+    ),
     resume_option(),
-    examples=("token create shop --prefix shop. --secret cluster.secret",
-              "token create audit --role read --secret cluster.secret"))
+    examples=(
+        "token create shop --prefix shop. --secret cluster.secret",
+        "token create audit --role read --secret cluster.secret",
+    ),
+)
 def create_token(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Create a token and print its URL."""
     _check_secret(client)
-    return _print_url(client.create_token(arguments.name, arguments.role, arguments.prefix,
-                                          arguments.expires), arguments, output)
+    return _print_url(
+        client.create_token(arguments.name, arguments.role, arguments.prefix, arguments.expires),
+        arguments,
+        output,
+    )
 
 
-@COMMANDS.add("token list", None,
-              "List each token's name, role, prefix and expiry time (UTC). This command needs the "
-              "admin role.",
-              examples=("token list --secret cluster.secret",))
+@COMMANDS.add(
+    "token list",
+    None,
+    "List each token's name, role, prefix and expiry time (UTC). This command needs the "
+    "admin role.",
+    examples=("token list --secret cluster.secret",),
+)
 def list_tokens(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Print the tokens, including expired ones."""
     tokens = client.tokens()
     if output.as_json:
-        output.document([{"name": token.name, "role": token.role.name.lower()}
-                         | text_object("prefix", token.prefix)
-                         | {"expires_ms": token.expires_ms or None} for token in tokens])
+        output.document(
+            [
+                {"name": token.name, "role": token.role.name.lower()}
+                | text_object("prefix", token.prefix)
+                | {"expires_ms": token.expires_ms or None}
+                for token in tokens
+            ]
+        )
         return DONE
     header = [("NAME", "ROLE", "PREFIX", "EXPIRES")] if output.readable else []
-    output.rows([*header, *((token.name, token.role.name.lower(), describe_name(token.prefix),
-                             _expiry(token.expires_ms)) for token in tokens)])
+    output.rows(
+        [
+            *header,
+            *(
+                (
+                    token.name,
+                    token.role.name.lower(),
+                    describe_name(token.prefix),
+                    _expiry(token.expires_ms),
+                )
+                for token in tokens
+            ),
+        ]
+    )
     return DONE
 
 
@@ -103,14 +168,23 @@ def _expiry(expires_ms: int) -> str:
 
 
 @COMMANDS.add(
-    "token url", None, "Print the URL of an existing token. The URL is built from the first "
-    "--secret file and the addresses of the current members.", _NAME,
-    argument("--aws", metavar="ENDPOINT",
-             help="instead of the URL, print the four environment variables with which an AWS SDK "
-             "uses SQS with this token; ENDPOINT is the http:// or https:// URL of a web process "
-             "that was started with --secret"),
-    examples=("token url shop --secret cluster.secret",
-              "token url shop --aws http://localhost:8080"))
+    "token url",
+    None,
+    "Print the URL of an existing token. The URL is built from the first "
+    "--secret file and the addresses of the current members.",
+    _NAME,
+    argument(
+        "--aws",
+        metavar="ENDPOINT",
+        help="instead of the URL, print the four environment variables with which an AWS SDK "
+        "uses SQS with this token; ENDPOINT is the http:// or https:// URL of a web process "
+        "that was started with --secret",
+    ),
+    examples=(
+        "token url shop --secret cluster.secret",
+        "token url shop --aws http://localhost:8080",
+    ),
+)
 def token_url(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Print an existing token as a URL, or as the environment of an AWS SDK."""
     if arguments.aws is not None:
@@ -120,9 +194,13 @@ def token_url(client: Client, arguments: argparse.Namespace, output: Output) -> 
     if arguments.aws is None:
         return _print_url(url, arguments, output)
     key_id, secret_key = split_token(read_url(url)[1].token)
-    variables = {"AWS_ENDPOINT_URL": arguments.aws, "AWS_ACCESS_KEY_ID": key_id,
-                 "AWS_SECRET_ACCESS_KEY": secret_key, "AWS_DEFAULT_REGION": AWS_REGION,
-                 "AWS_REGION": AWS_REGION}
+    variables = {
+        "AWS_ENDPOINT_URL": arguments.aws,
+        "AWS_ACCESS_KEY_ID": key_id,
+        "AWS_SECRET_ACCESS_KEY": secret_key,
+        "AWS_DEFAULT_REGION": AWS_REGION,
+        "AWS_REGION": AWS_REGION,
+    }
     if output.as_json:
         output.document(variables)
     else:
@@ -134,14 +212,18 @@ def _check_endpoint(text: str) -> None:
     """Raise MalformedError without showing the text, which may contain a secret key."""
     match = _ENDPOINT.fullmatch(text)
     if match is None or not 1 <= int(match["port"] or 80) <= 65535:
-        raise MalformedError("--aws needs the web process's URL, such as http://localhost:8080 or "
-                             "https://HOST:PORT, without a login, a query or special characters")
+        raise MalformedError(
+            "--aws needs the web process's URL, such as http://localhost:8080 or "
+            "https://HOST:PORT, without a login, a query or special characters"
+        )
 
 
 def _check_secret(client: Client) -> None:
     if not client.endpoint.secret_key:
-        raise RaftnetError("this command needs the cluster's secret file, because tokens are "
-                           "derived from it: add --secret FILE")
+        raise RaftnetError(
+            "this command needs the cluster's secret file, because tokens are "
+            "derived from it: add --secret FILE"
+        )
 
 
 def _print_url(url: str, arguments: argparse.Namespace, output: Output) -> int:
@@ -152,10 +234,15 @@ def _print_url(url: str, arguments: argparse.Namespace, output: Output) -> int:
     return DONE
 
 
-@COMMANDS.add("token revoke", None, "Delete a token and close its connections. This command needs "
-              "the admin role. Exits with status 3 if the token does not exist.", _NAME,
-              resume_option(),
-              examples=("token revoke shop --secret cluster.secret",))
+@COMMANDS.add(
+    "token revoke",
+    None,
+    "Delete a token and close its connections. This command needs "
+    "the admin role. Exits with status 3 if the token does not exist.",
+    _NAME,
+    resume_option(),
+    examples=("token revoke shop --secret cluster.secret",),
+)
 def revoke_token(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Revoke a token."""
     existed = client.revoke_token(arguments.name)
@@ -169,16 +256,25 @@ def revoke_token(client: Client, arguments: argparse.Namespace, output: Output) 
 
 
 @COMMANDS.add(
-    "pipe", (Section.SHELL, 3, "open a raw connection to a node (like netcat, with TLS)"),
+    "pipe",
+    (Section.SHELL, 3, "open a raw connection to a node (like netcat, with TLS)"),
     "Send stdin to a node and copy its replies to stdout, like nc -N. With a URL or --secret, the "
     "command first sets up TLS and authenticates; the authentication reply is not printed. The "
     "command exits when the node closes the connection. The --timeout applies only to connecting.",
-    argument("address", metavar="ADDRESS", type=kinds.node_address,
-             help="the node's address, as host:port"),
-    at_prompt=False, shows_progress=False, stray_word="port",
-    examples=("pipe 127.0.0.1:5001 < request.bin",))
+    argument(
+        "address",
+        metavar="ADDRESS",
+        type=kinds.node_address,
+        help="the node's address, as host:port",
+    ),
+    at_prompt=False,
+    shows_progress=False,
+    stray_word="port",
+    examples=("pipe 127.0.0.1:5001 < request.bin",),
+)
 def pipe(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Copy bytes between the standard streams and a node."""
     from raftnet.cli.lines.piping import Pipe  # seldom needed
+
     Pipe(client.endpoint.only(arguments.address), clock() + client.timeout_s).run(output)
     return DONE

@@ -16,11 +16,17 @@ from raftnet.wire.slots import slot_of
 from raftnet.wire.text.describevalues import describe_name, readable_size
 
 COMMANDS = Commands()
-_NAMES = argument("names", metavar="QUEUE", nargs="+", type=kinds.key,
-                  help="the name of a queue or a key")
+_NAMES = argument(
+    "names", metavar="QUEUE", nargs="+", type=kinds.key, help="the name of a queue or a key"
+)
 _MAX_SIZE = argument(
-    "--max-size", metavar="SIZE", type=kinds.size, default=MAX_SIZE, help="the most data to move "
-    f"at once; more data means a longer pause (default: {readable_size(MAX_SIZE)})")
+    "--max-size",
+    metavar="SIZE",
+    type=kinds.size,
+    default=MAX_SIZE,
+    help="the most data to move "
+    f"at once; more data means a longer pause (default: {readable_size(MAX_SIZE)})",
+)
 _RUN_AGAIN = " If it is interrupted, run it again."
 
 
@@ -29,10 +35,12 @@ def _numbers(text: str) -> list[int]:
 
 
 @COMMANDS.add(
-    "shards", (Section.CLUSTER, 10, "list, add and rebalance shards, and move names"),
+    "shards",
+    (Section.CLUSTER, 10, "list, add and rebalance shards, and move names"),
     "List the shards of the store. A shard is a cluster that owns some of the 1,024 slots, and "
     "each queue or key belongs to one slot. -s may name any shard.",
-    examples=("shards", "shards add 10.0.0.4:5001", "shards rebalance"))
+    examples=("shards", "shards add 10.0.0.4:5001", "shards rebalance"),
+)
 def list_shards(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Print a row for each shard."""
     rows = shards.table(client)
@@ -44,12 +52,19 @@ def list_shards(client: Client, arguments: argparse.Namespace, output: Output) -
 
 
 @COMMANDS.add(
-    "shards add", None, "Add a cluster as a new shard, and print its number. The cluster must hold "
+    "shards add",
+    None,
+    "Add a cluster as a new shard, and print its number. The cluster must hold "
     "no queues or keys, and must use the same secret file. It owns nothing until you run `shards "
     "rebalance` or `shards move`. The original cluster becomes shard 1." + _RUN_AGAIN,
-    argument("addresses", metavar="ADDRESS,...", type=kinds.server_list,
-             help="one or more nodes of the new cluster, as host:port"),
-    examples=("shards add 10.0.0.4:5001",))
+    argument(
+        "addresses",
+        metavar="ADDRESS,...",
+        type=kinds.server_list,
+        help="one or more nodes of the new cluster, as host:port",
+    ),
+    examples=("shards add 10.0.0.4:5001",),
+)
 def add(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Add a shard and print its number."""
     number, unsynced = shards.add(client, arguments.addresses)
@@ -62,8 +77,12 @@ def add(client: Client, arguments: argparse.Namespace, output: Output) -> int:
 
 
 @COMMANDS.add(
-    "shards where", None, "Print the number of the shard that owns each name.", _NAMES,
-    examples=("shards where orders mail",))
+    "shards where",
+    None,
+    "Print the number of the shard that owns each name.",
+    _NAMES,
+    examples=("shards where orders mail",),
+)
 def where(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Print one number for each name."""
     numbers = shards.where(client, list(map(key_name, arguments.names)))
@@ -75,69 +94,118 @@ def where(client: Client, arguments: argparse.Namespace, output: Output) -> int:
 
 
 @COMMANDS.add(
-    "shards move", None, "Move queues and keys to another shard, with everything else in their "
+    "shards move",
+    None,
+    "Move queues and keys to another shard, with everything else in their "
     "slots. Calls for these names wait during the move. Once it has started, the move completes "
-    "even if this command is interrupted.", _NAMES,
-    argument("--to", metavar="N", type=kinds.shard, required=True,
-             help="the number of the target shard"), _MAX_SIZE,
-    examples=("shards move orders mail --to 2",))
+    "even if this command is interrupted.",
+    _NAMES,
+    argument(
+        "--to", metavar="N", type=kinds.shard, required=True, help="the number of the target shard"
+    ),
+    _MAX_SIZE,
+    examples=("shards move orders mail --to 2",),
+)
 def move(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Move names, and print each move."""
     names = list(map(key_name, arguments.names))
     return _run_moves(
-        lambda tell: shards.move(client, names, arguments.to, arguments.max_size, tell), output,
-        f"nothing to move: shard {arguments.to} already has {'them' if names[1:] else 'it'}", names)
+        lambda tell: shards.move(client, names, arguments.to, arguments.max_size, tell),
+        output,
+        f"nothing to move: shard {arguments.to} already has {'them' if names[1:] else 'it'}",
+        names,
+    )
 
 
 @COMMANDS.add(
-    "shards rebalance", None, "Give all shards the same number of slots, and about the same "
-    "amount of data. This ignores their load." + _RUN_AGAIN, _MAX_SIZE,
-    examples=("shards rebalance",))
+    "shards rebalance",
+    None,
+    "Give all shards the same number of slots, and about the same "
+    "amount of data. This ignores their load." + _RUN_AGAIN,
+    _MAX_SIZE,
+    examples=("shards rebalance",),
+)
 def rebalance(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Even out the slots, and print each move."""
-    return _run_moves(lambda tell: shards.rebalance(client, arguments.max_size, tell), output,
-                      "nothing to move: each shard has its share of the slots")
+    return _run_moves(
+        lambda tell: shards.rebalance(client, arguments.max_size, tell),
+        output,
+        "nothing to move: each shard has its share of the slots",
+    )
 
 
 @COMMANDS.add(
-    "shards remove", None, "Move all slots of a shard to the others, and remove it from the store. "
+    "shards remove",
+    None,
+    "Move all slots of a shard to the others, and remove it from the store. "
     "Keep its nodes running for 10 more minutes, so that it can answer retries. The lowest shard "
     "holds the master copy of the tokens, and can be removed only if it is lost." + _RUN_AGAIN,
-    argument("shard", metavar="N", type=_numbers, help="the shard's number; with --accept-loss, "
-             "several may be separated by commas"),
-    argument("addresses", metavar="ADDRESS", nargs="*", type=kinds.node_address,
-             help="with --accept-loss: a node of another shard that was restored, or whose "
-             "addresses have all changed"), _MAX_SIZE,
-    argument("--accept-loss", action="store_true", help="give up a shard that is lost for good, "
-             "with all of its data; its slots start empty on the other shards. First make sure "
-             "that none of its nodes is running, or can ever start again"),
-    examples=("shards remove 2", "shards remove 3 --accept-loss"))
+    argument(
+        "shard",
+        metavar="N",
+        type=_numbers,
+        help="the shard's number; with --accept-loss, several may be separated by commas",
+    ),
+    argument(
+        "addresses",
+        metavar="ADDRESS",
+        nargs="*",
+        type=kinds.node_address,
+        help="with --accept-loss: a node of another shard that was restored, or whose "
+        "addresses have all changed",
+    ),
+    _MAX_SIZE,
+    argument(
+        "--accept-loss",
+        action="store_true",
+        help="give up a shard that is lost for good, "
+        "with all of its data; its slots start empty on the other shards. First make sure "
+        "that none of its nodes is running, or can ever start again",
+    ),
+    examples=("shards remove 2", "shards remove 3 --accept-loss"),
+)
 def remove(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Empty a shard and print each move, or give up lost shards and print the losses."""
     number, *others = arguments.shard
     if arguments.accept_loss:
         losses, unsynced = shards.give_up(client, arguments.shard, arguments.addresses)
         for each in arguments.shard:
-            output.say(f"shard {each} is given up: make sure that none of its nodes is running or "
-                       "ever starts again, because clients that still reach one would lose writes")
+            output.say(
+                f"shard {each} is given up: make sure that none of its nodes is running or "
+                "ever starts again, because clients that still reach one would lose writes"
+            )
         return _report(losses, unsynced, output)
     if others or arguments.addresses:
-        raise MalformedError("only --accept-loss takes several shards, or addresses: remove "
-                             "working shards one at a time, and give addresses to `shards sync`")
+        raise MalformedError(
+            "only --accept-loss takes several shards, or addresses: remove "
+            "working shards one at a time, and give addresses to `shards sync`"
+        )
     _run_moves(lambda tell: shards.remove(client, number, arguments.max_size, tell), output, "")
     output.say(f"shard {number} is removed: you can stop its nodes in 10 minutes")
     return DONE
 
 
 @COMMANDS.add(
-    "shards sync", None, "Give every shard the newest map, member addresses and tokens. Run this "
+    "shards sync",
+    None,
+    "Give every shard the newest map, member addresses and tokens. Run this "
     "after a shard's members have changed, after it has missed a change while it was down, and "
     "after it was restored from a backup.",
-    argument("addresses", metavar="ADDRESS", nargs="*", type=kinds.node_address,
-             help="a node of a shard whose addresses have all changed, or that was restored"),
-    argument("--accept-loss", action="store_true", help="let a restored shard serve although slots "
-             "have moved since its backup; the slots that it had received start empty"),
-    examples=("shards sync", "shards sync 10.0.0.7:5001 --accept-loss"))
+    argument(
+        "addresses",
+        metavar="ADDRESS",
+        nargs="*",
+        type=kinds.node_address,
+        help="a node of a shard whose addresses have all changed, or that was restored",
+    ),
+    argument(
+        "--accept-loss",
+        action="store_true",
+        help="let a restored shard serve although slots "
+        "have moved since its backup; the slots that it had received start empty",
+    ),
+    examples=("shards sync", "shards sync 10.0.0.7:5001 --accept-loss"),
+)
 def sync(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Update all shards, and name those that could not be updated."""
     return _report(*shards.sync(client, arguments.addresses, arguments.accept_loss), output)
@@ -152,20 +220,34 @@ def _report(losses: list[str], unsynced: list[str], output: Output) -> int:
     return REFUSED if unsynced else DONE
 
 
-def _run_moves(run: Callable[[shards.OnMove], list[str]], output: Output, nothing: str,
-               names: list[bytes] | None = None) -> int:
+def _run_moves(
+    run: Callable[[shards.OnMove], list[str]],
+    output: Output,
+    nothing: str,
+    names: list[bytes] | None = None,
+) -> int:
     moves: list[dict[str, object]] = []
 
     def tell(move: Move) -> None:
         count = move.slots.bit_count()
-        moves.append({"from": move.source, "to": move.target, "slots": count, "bytes": move.size,
-                      "seconds": round(move.seconds, 3)})
-        shown = " ".join(describe_name(name) for name in names or ()
-                         if move.slots >> slot_of(name) & 1)
+        moves.append(
+            {
+                "from": move.source,
+                "to": move.target,
+                "slots": count,
+                "bytes": move.size,
+                "seconds": round(move.seconds, 3),
+            }
+        )
+        shown = " ".join(
+            describe_name(name) for name in names or () if move.slots >> slot_of(name) & 1
+        )
         if not output.as_json:
-            output.line(f"moved {shown + ' in ' if shown else ''}{count} slot{'s' * (count > 1)} "
-                        f"({move.size:,} bytes) from shard {move.source} to shard {move.target} "
-                        f"in {move.seconds:.1f} s")
+            output.line(
+                f"moved {shown + ' in ' if shown else ''}{count} slot{'s' * (count > 1)} "
+                f"({move.size:,} bytes) from shard {move.source} to shard {move.target} "
+                f"in {move.seconds:.1f} s"
+            )
 
     unsynced = run(tell)
     if output.as_json:

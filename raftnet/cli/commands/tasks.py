@@ -17,8 +17,13 @@ from raftnet.report.statusview import duration
 from raftnet.wire.surveys import GROUPS_MAX
 
 COMMANDS = Commands()
-_ORDERS = {"rate": "per_minute", "done": "done", "failed": "failed", "median": "median_s",
-           "p95": "p95_s"}
+_ORDERS = {
+    "rate": "per_minute",
+    "done": "done",
+    "failed": "failed",
+    "median": "median_s",
+    "p95": "p95_s",
+}
 _TASKS = ("queue", "task", "per_minute", "running", "done", "failed", "median_s", "p95_s", "reason")
 _RUNNING = ("queue", "id", "task", "attempt", "pool", "seconds", "state", "progress")
 _POOLS = ("name", "state", "processes", "concurrency", "busy", "queues")
@@ -27,22 +32,41 @@ _TITLES = _TIMES | {"per_minute": "PER MIN", "task_id": "CELERY ID"}
 
 
 @COMMANDS.add(
-    "tasks", (Section.JOBS, 0, "show slow and failing tasks, or the running jobs"),
+    "tasks",
+    (Section.JOBS, 0, "show slow and failing tasks, or the running jobs"),
     "Show the figures of each task, summed over the worker pools of the last hour: the attempts of "
     "the last minute, the running, done and failed attempts, the median and 95th percentile of "
     "their durations, and the commonest recent reason for a failure. Pools that run an app, and "
     "Celery workers, publish these figures every few seconds. Anything that is missing is reported "
     "on stderr. Exits with status 3 if there is nothing to show.",
-    argument("-q", "--queue", metavar="QUEUE", type=kinds.queue,
-             help="show only this queue (default: all queues)"),
-    one_of(argument("--sort", metavar="COLUMN", type=str.lower, choices=tuple(_ORDERS),
-                    help=f"sort by one of {', '.join(_ORDERS)}, the largest first (default: by "
-                    "queue and name)"),
-           argument("--running", action="store_true", help="list the running jobs, each with its "
-                    "pool, time, reported progress and, unless piped, arguments; "
-                    "`cancel --running` stops one, unless it is Celery's"),
-           argument("--pools", action="store_true", help="list the worker pools")),
-    stray_word="queue", examples=("tasks", "tasks --sort p95", "tasks -q jobs --running"))
+    argument(
+        "-q",
+        "--queue",
+        metavar="QUEUE",
+        type=kinds.queue,
+        help="show only this queue (default: all queues)",
+    ),
+    one_of(
+        argument(
+            "--sort",
+            metavar="COLUMN",
+            type=str.lower,
+            choices=tuple(_ORDERS),
+            help=f"sort by one of {', '.join(_ORDERS)}, the largest first (default: by "
+            "queue and name)",
+        ),
+        argument(
+            "--running",
+            action="store_true",
+            help="list the running jobs, each with its "
+            "pool, time, reported progress and, unless piped, arguments; "
+            "`cancel --running` stops one, unless it is Celery's",
+        ),
+        argument("--pools", action="store_true", help="list the worker pools"),
+    ),
+    stray_word="queue",
+    examples=("tasks", "tasks --sort p95", "tasks -q jobs --running"),
+)
 def tasks(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Print the tasks, the running jobs or the pools."""
     names = [queue_name(arguments.queue)] if arguments.queue else []
@@ -52,42 +76,57 @@ def tasks(client: Client, arguments: argparse.Namespace, output: Output) -> int:
         columns = _RUNNING
         rows = taskviews.running_rows(figures)
         perform(client, lambda _: taskviews.add_progress(rows))
-        if output.readable or output.as_json:       # scripts rely on the columns of piped output
+        if output.readable or output.as_json:  # scripts rely on the columns of piped output
             columns += ("arguments",)
             perform(client, lambda _: taskviews.add_arguments(rows))
             if any(row["celery"] for row in rows):
                 columns += ("task_id",)
     elif arguments.pools:
         columns = _POOLS
-        rows = [vars(pool) | {"queues": list(map(_name, pool.queues)),
-                              "running": [job.id for job in pool.running]}
-                for pool in figures.pools()]
+        rows = [
+            vars(pool)
+            | {"queues": list(map(_name, pool.queues)), "running": [job.id for job in pool.running]}
+            for pool in figures.pools()
+        ]
     else:
         rows = taskviews.task_rows(figures)
         if arguments.sort:
             rows.sort(key=lambda row: -(row[_ORDERS[arguments.sort]] or 0))
     rows = [row | ({"queue": _name(row["queue"])} if "queue" in row else {}) for row in rows]
-    status = _print(rows, columns, output, "no pool has reported a job" if figures.records else
-                    "no pool has run an app in the last hour: start one with `work MODULE:APP`")
+    status = _print(
+        rows,
+        columns,
+        output,
+        "no pool has reported a job"
+        if figures.records
+        else "no pool has run an app in the last hour: start one with `work MODULE:APP`",
+    )
     for text in taskviews.missing(figures):
         output.say(text)
     return status
 
 
 @COMMANDS.add(
-    "groups", (Section.QUEUES, 12, "list a queue's largest groups"),
+    "groups",
+    (Section.QUEUES, 12, "list a queue's largest groups"),
     f"List the {GROUPS_MAX} largest groups of a queue, each with its number of messages in all "
     "states. `inspect --group` lists the messages of a group, and `cancel --group` removes them. "
-    "Exits with status 3 if no message has a group.", QUEUE, stray_word="queue",
-    examples=("groups -q jobs",))
+    "Exits with status 3 if no message has a group.",
+    QUEUE,
+    stray_word="queue",
+    examples=("groups -q jobs",),
+)
 def groups(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Print the largest groups."""
     name = queue_name(arguments.queue)
     leader = perform(client, lambda caller: surveys.leader_of(caller, name))
-    rows = [text_object("group", group) | {"messages": count}
-            for group, count in perform(client, lambda _: surveys.largest_groups(leader, name))]
-    return _print(rows, ("group", "messages"), output,
-                  f"no message in queue {arguments.queue!r} has a group")
+    rows = [
+        text_object("group", group) | {"messages": count}
+        for group, count in perform(client, lambda _: surveys.largest_groups(leader, name))
+    ]
+    return _print(
+        rows, ("group", "messages"), output, f"no message in queue {arguments.queue!r} has a group"
+    )
 
 
 def _name(queue: str) -> str:
@@ -97,16 +136,23 @@ def _name(queue: str) -> str:
 def _print(rows: list[Object], columns: tuple[str, ...], output: Output, otherwise: str) -> int:
     def cell(column: str, value: object) -> str:
         if output.readable and column in _TIMES and isinstance(value, float):
-            return (f"{1000 * value:.3g} ms" if value < 1 else f"{value:.3g} s" if value < 60
-                    else duration(round(1000 * value)))
+            return (
+                f"{1000 * value:.3g} ms"
+                if value < 1
+                else f"{value:.3g} s"
+                if value < 60
+                else duration(round(1000 * value))
+            )
         text = ",".join(value) if isinstance(value, list) else "" if value is None else str(value)
         return one_line(text) or "-"
 
     if output.as_json:
         output.document(rows)
     else:
-        output.table(tuple(_TITLES.get(column, column.upper()) for column in columns),
-                     [tuple(cell(column, row[column]) for column in columns) for row in rows])
+        output.table(
+            tuple(_TITLES.get(column, column.upper()) for column in columns),
+            [tuple(cell(column, row[column]) for column in columns) for row in rows],
+        )
     if not rows and output.for_people:
         output.say(otherwise)
     return DONE if rows else NOTHING_THERE

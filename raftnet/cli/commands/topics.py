@@ -16,20 +16,36 @@ from raftnet.client.client import Client
 from raftnet.report.jsonforms import subscription_object
 
 COMMANDS = Commands()
-_SUBSCRIBER = argument("-q", "--queue", metavar="QUEUE", type=kinds.queue, required=True,
-                       help="name of the queue that receives the copies")
+_SUBSCRIBER = argument(
+    "-q",
+    "--queue",
+    metavar="QUEUE",
+    type=kinds.queue,
+    required=True,
+    help="name of the queue that receives the copies",
+)
 # The attribute `topic` belongs to the command `help`.
-_TOPIC = argument("topic_name", metavar="TOPIC", type=kinds.queue,
-                  help="the queue name to which publishers enqueue")
+_TOPIC = argument(
+    "topic_name",
+    metavar="TOPIC",
+    type=kinds.queue,
+    help="the queue name to which publishers enqueue",
+)
 
 
 @COMMANDS.add(
-    "subscribe", (Section.JOBS, 2, "send a copy of a topic's messages to a queue"),
+    "subscribe",
+    (Section.JOBS, 2, "send a copy of a topic's messages to a queue"),
     "Subscribe a queue to a topic. A topic is a queue name that has subscribers. From now on, each "
     "message that is enqueued to TOPIC goes to all its subscribers, or to none if one of them is "
     "full. TOPIC itself keeps no copy unless it subscribes to itself. Subscribing again changes "
-    "nothing.", _SUBSCRIBER, _TOPIC, resume_option(), creates_names=True,
-    examples=("subscribe -q orders/bills orders",))
+    "nothing.",
+    _SUBSCRIBER,
+    _TOPIC,
+    resume_option(),
+    creates_names=True,
+    examples=("subscribe -q orders/bills orders",),
+)
 def subscribe(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Add a subscription."""
     output.changed(client.queue(arguments.queue).subscribe(arguments.topic_name))
@@ -37,27 +53,48 @@ def subscribe(client: Client, arguments: argparse.Namespace, output: Output) -> 
 
 
 @COMMANDS.add(
-    "unsubscribe", (Section.JOBS, 3, "remove a subscription"),
+    "unsubscribe",
+    (Section.JOBS, 3, "remove a subscription"),
     "Remove a queue's subscription to a topic. The queue keeps the messages that it has received. "
-    "Exits with status 3 if there is no such subscription.", _SUBSCRIBER, _TOPIC, resume_option(),
-    examples=("unsubscribe -q orders/bills orders",))
+    "Exits with status 3 if there is no such subscription.",
+    _SUBSCRIBER,
+    _TOPIC,
+    resume_option(),
+    examples=("unsubscribe -q orders/bills orders",),
+)
 def unsubscribe(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Remove a subscription."""
     changed = client.queue(arguments.queue).unsubscribe(arguments.topic_name)
-    output.changed(changed, f"queue {arguments.queue!r} does not subscribe to "
-                   f"{arguments.topic_name!r}; run `subscriptions` to list the subscriptions")
+    output.changed(
+        changed,
+        f"queue {arguments.queue!r} does not subscribe to "
+        f"{arguments.topic_name!r}; run `subscriptions` to list the subscriptions",
+    )
     return DONE if changed else NOTHING_THERE
 
 
 @COMMANDS.add(
-    "subscriptions", (Section.JOBS, 4, "list the topics and their subscribers"),
+    "subscriptions",
+    (Section.JOBS, 4, "list the topics and their subscribers"),
     "List the subscriptions, sorted by topic. Each line has a topic, a tab and a queue.",
-    argument("-q", "--queue", metavar="QUEUE", type=kinds.queue,
-             help="list only the subscriptions of this queue (default: all queues)"),
-    argument("--topic", dest="topic_name", metavar="TOPIC", type=kinds.queue,
-             help="list only the subscribers of this topic (default: all topics)"),
-    local_option(), stray_word="queue",
-    examples=("subscriptions", "subscriptions --topic orders"))
+    argument(
+        "-q",
+        "--queue",
+        metavar="QUEUE",
+        type=kinds.queue,
+        help="list only the subscriptions of this queue (default: all queues)",
+    ),
+    argument(
+        "--topic",
+        dest="topic_name",
+        metavar="TOPIC",
+        type=kinds.queue,
+        help="list only the subscribers of this topic (default: all topics)",
+    ),
+    local_option(),
+    stray_word="queue",
+    examples=("subscriptions", "subscriptions --topic orders"),
+)
 def subscriptions(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Print the pairs of topic and queue."""
     found = client.subscriptions(arguments.topic_name, arguments.queue, arguments.local)

@@ -22,8 +22,9 @@ def say_hint(client: Client, arguments: argparse.Namespace, output: Output, stat
         say_dead_letters(client, arguments, output)
 
 
-def say_dead_letters(client: Client, arguments: argparse.Namespace, output: Output,
-                     advice: str = "") -> None:
+def say_dead_letters(
+    client: Client, arguments: argparse.Namespace, output: Output, advice: str = ""
+) -> None:
     """Name the dead-letter queue if it holds messages. `advice` replaces the usual commands."""
     if (output.as_json or arguments.command.is_polled) and not output.stderr.isatty():
         return
@@ -36,8 +37,10 @@ def say_dead_letters(client: Client, arguments: argparse.Namespace, output: Outp
     if count:
         option = queue_option(to_bytes(name)) or "-q QUEUE"
         advice = advice or f"show with `inspect {option}`, retry with `redrive {option}`"
-        output.say_command(f"the dead-letter queue of {shlex.quote(arguments.queue)} holds {count} "
-                           f"message{'s' * (count != 1)}: {advice}")
+        output.say_command(
+            f"the dead-letter queue of {shlex.quote(arguments.queue)} holds {count} "
+            f"message{'s' * (count != 1)}: {advice}"
+        )
 
 
 def dead_letter_queue(client: Client, queue: str, local: str | None) -> str:

@@ -20,14 +20,20 @@ def say_why_empty(client: Client, arguments: argparse.Namespace, output: Output)
     with contextlib.suppress(RaftnetError):
         found = client.queue(arguments.queue).describe(getattr(arguments, "local", None))
         if bound_option(found.bound) == "memory":
-            text = (f"memory is full, so queue {name} holds back its ready messages "
-                    f"({found.ready}) until its jobs succeed; use --wait to wait for one")
+            text = (
+                f"memory is full, so queue {name} holds back its ready messages "
+                f"({found.ready}) until its jobs succeed; use --wait to wait for one"
+            )
         elif found.settings.get("paused"):
-            text = (f"queue {name} is paused, and holds back its ready messages ({found.ready}); "
-                    "use `unpause` to continue its deliveries")
+            text = (
+                f"queue {name} is paused, and holds back its ready messages ({found.ready}); "
+                "use `unpause` to continue its deliveries"
+            )
         elif found.bound:
-            text = (f"the {bound_option(found.bound)} setting of queue {name} holds back its ready "
-                    f"messages ({found.ready}); use --wait to wait for one")
+            text = (
+                f"the {bound_option(found.bound)} setting of queue {name} holds back its ready "
+                f"messages ({found.ready}); use --wait to wait for one"
+            )
         elif found.behind:
             text += f"; waiting behind an unfinished message of their group: {found.behind}"
         elif found.subscribers:

@@ -16,8 +16,13 @@ from raftnet.wire.listings import Listed
 
 def job_fields(details: Details) -> Object:
     """Return the fields that apply to this job."""
-    fields = {"steps": details.steps, "steps_omitted": details.omitted, "held": details.is_held,
-              "parent": details.parent and details.parent._asdict(), "progress": details.progress}
+    fields = {
+        "steps": details.steps,
+        "steps_omitted": details.omitted,
+        "held": details.is_held,
+        "parent": details.parent and details.parent._asdict(),
+        "progress": details.progress,
+    }
     return {name: value for name, value in fields.items() if value}
 
 
@@ -67,8 +72,9 @@ def step_lines(steps: list[Step], omitted: int) -> list[str]:
         lines.append(f"    {line}".rstrip())
         for child in step.get("children", ()):
             which = f"{child['task']}, {_job(child['queue'], child['id'])}" if "id" in child else ""
-            lines.append(8 * " " + ": ".join(filter(None, (which, child["state"],
-                                                           child["reason"]))))
+            lines.append(
+                8 * " " + ": ".join(filter(None, (which, child["state"], child["reason"])))
+            )
     return list(map(one_line, lines))
 
 
@@ -82,6 +88,11 @@ def _local_time(unix_time: float) -> str:
 
 def _cells(step: Step, now: float) -> tuple[str, ...]:
     started, seconds = step["started"], step["seconds"]
-    return (_local_time(started) if started else "-",
-            step["kind"], step["name"], step["state"],
-            "-" if seconds is None else duration(round(1000 * seconds)), step_text(step, now))
+    return (
+        _local_time(started) if started else "-",
+        step["kind"],
+        step["name"],
+        step["state"],
+        "-" if seconds is None else duration(round(1000 * seconds)),
+        step_text(step, now),
+    )

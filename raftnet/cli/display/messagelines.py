@@ -12,19 +12,21 @@ from raftnet.wire.listings import Listed
 from raftnet.wire.queueresults import Event, Inspected
 from raftnet.wire.text.describevalues import describe_name, readable_duration
 
-Duration = Callable[[int], str]     # formats milliseconds
+Duration = Callable[[int], str]  # formats milliseconds
 
 
-def inspected_lines(message: Inspected, now_ms: int, with_sent: bool,
-                    readable: bool) -> list[str | bytes]:
+def inspected_lines(
+    message: Inspected, now_ms: int, with_sent: bool, readable: bool
+) -> list[str | bytes]:
     """Return the lines of a plain `inspect`, which a pipe gets byte for byte."""
     cells = [str(message.id), *_details(message, now_ms, with_sent, _seconds, readable)]
     first = b"\t".join([*(cell.encode() for cell in cells), *_origin_and_body(message, readable)])
     return [first, *(_event_line(event, now_ms, _seconds) for event in message.history)]
 
 
-def listed_lines(message: Listed, state: str, now_ms: int, with_sent: bool,
-                 readable: bool) -> list[str | bytes]:
+def listed_lines(
+    message: Listed, state: str, now_ms: int, with_sent: bool, readable: bool
+) -> list[str | bytes]:
     """Return the lines of a listing by state, id or text. Control characters are escaped in a pipe
     too, because a script that cancels the listed ids must not mistake a line of a body for one."""
     duration = _with_units if readable else _seconds
@@ -36,12 +38,17 @@ def listed_lines(message: Listed, state: str, now_ms: int, with_sent: bool,
         is_workflow = state == "waiting" and task_object(message.message)
         cells.append(f"{'next check' if is_workflow else 'due'} in {left}")
     elif message.state == "leased":
-        cells += [f"receipt {format_receipt(message.id, message.delivery)}",
-                  f"held {duration(now_ms - message.taken_ms)}", f"lease ends in {left}"]
+        cells += [
+            f"receipt {format_receipt(message.id, message.delivery)}",
+            f"held {duration(now_ms - message.taken_ms)}",
+            f"lease ends in {left}",
+        ]
         if message.consumer:
             cells.append(f"by {_escaped(message.consumer)}")
-    return ["\t".join([*cells, *map(_escaped, _origin_and_body(message, readable))]),
-            *(_escaped(_event_line(event, now_ms, duration)) for event in message.history)]
+    return [
+        "\t".join([*cells, *map(_escaped, _origin_and_body(message, readable))]),
+        *(_escaped(_event_line(event, now_ms, duration)) for event in message.history),
+    ]
 
 
 def celery_lines(message: Listed) -> list[str]:
@@ -59,12 +66,15 @@ def celery_lines(message: Listed) -> list[str]:
 def traceback_lines(example: dict[str, str]) -> list[str]:
     """Return a stored traceback, indented below its label."""
     lines = example["text"].rstrip().expandtabs().split("\n")
-    return [one_line(f"example traceback for {example['failure']}, possibly of another message:"),
-            *(f"    {one_line(line)}".rstrip() for line in lines)]
+    return [
+        one_line(f"example traceback for {example['failure']}, possibly of another message:"),
+        *(f"    {one_line(line)}".rstrip() for line in lines),
+    ]
 
 
-def _details(message: Inspected, now_ms: int, with_sent: bool, duration: Duration,
-             readable: bool) -> list[str]:
+def _details(
+    message: Inspected, now_ms: int, with_sent: bool, duration: Duration, readable: bool
+) -> list[str]:
     cells = []
     if readable:
         task = _task_name(message)
@@ -105,8 +115,11 @@ def _event_line(event: Event, now_ms: int, duration: Duration) -> bytes:
         line += f", delivery {event.deliveries}"
     if event.taken_ms:
         line += f", held {duration(event.ended_ms - event.taken_ms)}"
-    return (line.encode() + (b", by " + event.consumer if event.consumer else b"")
-            + (b": " + event.text if event.text else b""))
+    return (
+        line.encode()
+        + (b", by " + event.consumer if event.consumer else b"")
+        + (b": " + event.text if event.text else b"")
+    )
 
 
 def _escaped(data: bytes) -> str:

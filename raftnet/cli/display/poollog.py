@@ -43,7 +43,7 @@ class _Lines(logging.Handler):
 
     def handle(self, record: logging.LogRecord) -> bool:
         text = hide_tokens(self.format(record)) + "\n"
-        with contextlib.suppress(OSError):      # a full or closed log must not stop the jobs
+        with contextlib.suppress(OSError):  # a full or closed log must not stop the jobs
             try:
                 descriptor = self._stream.fileno()
             except io.UnsupportedOperation:
@@ -51,7 +51,7 @@ class _Lines(logging.Handler):
                 return True
             data = text.encode(self._stream.encoding, "backslashreplace")
             while data:
-                data = data[os.write(descriptor, data):]
+                data = data[os.write(descriptor, data) :]
         return True
 
     def format(self, record: logging.LogRecord) -> str:
@@ -59,15 +59,21 @@ class _Lines(logging.Handler):
         when = datetime.fromtimestamp(record.created)  # local; a zone is slow
         if self._form == "json":
             trace = getattr(record, "traceback", "")
-            return json.dumps({
-                "time": when.astimezone().isoformat(timespec="milliseconds"),
-                "level": record.levelname.lower(),
-                "text": getattr(record, "plain_text", record.getMessage())}
+            return json.dumps(
+                {
+                    "time": when.astimezone().isoformat(timespec="milliseconds"),
+                    "level": record.levelname.lower(),
+                    "text": getattr(record, "plain_text", record.getMessage()),
+                }
                 | (vars(record)["in_job"] | {"logger": record.name} if is_of_worker else job)
-                | ({"traceback": trace} if trace else {}))
+                | ({"traceback": trace} if trace else {})
+            )
         if not (job or is_of_worker) and record.levelno < logging.WARNING:
-            return f"{CLIENT_NAME}: {one_line(record.getMessage())}"    # it has started or stopped
-        time = (when.isoformat(" ", "milliseconds") if self._form == "file"
-                else when.time().isoformat("milliseconds"))
+            return f"{CLIENT_NAME}: {one_line(record.getMessage())}"  # it has started or stopped
+        time = (
+            when.isoformat(" ", "milliseconds")
+            if self._form == "file"
+            else when.time().isoformat("milliseconds")
+        )
         mark = "" if record.levelno == logging.INFO else f"{record.levelname}: "
         return "\n".join(map(one_line, f"[{time}] {mark}{record.getMessage()}".split("\n")))

@@ -57,7 +57,7 @@ class ReadableLog:
 
     def __init__(self, readable: bool = False) -> None:
         self._readable = readable
-        self._membership: Membership | None = None      # the latest, or None if unknown
+        self._membership: Membership | None = None  # the latest, or None if unknown
 
     def lines(self, entry: Entry, done: list[Done]) -> list[str]:
         """Return the lines of an entry. `done` is the result of `Replay.apply` for it."""
@@ -66,8 +66,11 @@ class ReadableLog:
         elif entry.kind == EntryKind.MEMBERSHIP:
             texts = [self._changes(entry)]
         else:
-            texts = [_done_text(each, self._readable) for each in done
-                     if not each.command or each.command[0] not in _UNSEEN]
+            texts = [
+                _done_text(each, self._readable)
+                for each in done
+                if not each.command or each.command[0] not in _UNSEEN
+            ]
         return aligned_lines(entry, texts)
 
     def _changes(self, entry: Entry) -> str:
@@ -82,8 +85,7 @@ class ReadableLog:
         return ", ".join(_phrase(self._readable, *change) for change in changes)
 
 
-def _membership_changes(before: Membership | None,
-                        after: Membership) -> Iterator[tuple[str, ...]]:
+def _membership_changes(before: Membership | None, after: Membership) -> Iterator[tuple[str, ...]]:
     """Yield a phrase and its values for each change."""
     for member in before.members if before is not None else ():
         if after.member(member.node_id) is None:
@@ -102,8 +104,11 @@ def _membership_changes(before: Membership | None,
     if after.founded and not before.founded:
         yield ("the cluster is founded",)
     if after.target != before.target:
-        yield (("members are to be {}", ", ".join(after.target)) if after.target else
-               ("the members are as they were to be",))
+        yield (
+            ("members are to be {}", ", ".join(after.target))
+            if after.target
+            else ("the members are as they were to be",)
+        )
     if after.state_version != before.state_version:
         yield "version {} of the replicated state begins", str(after.state_version)
 
@@ -168,8 +173,11 @@ def _result_text(command: bytes, status: int, payload: bytes, readable: bool) ->
             found = commands.decode_messages(payload)
             return describe_list((describe_bytes(data) for _, data in found), len(found))
         if operation in _ENQUEUES:
-            twice = [str(number) for number, known
-                     in queueresults.decode_enqueue_with_result(payload) if known]
+            twice = [
+                str(number)
+                for number, known in queueresults.decode_enqueue_with_result(payload)
+                if known
+            ]
             ids = describe_list(twice, len(twice))
             return _phrase(readable, "there already: {}", ids) if twice else ""
         if operation in LISTS:
@@ -182,7 +190,10 @@ def _result_text(command: bytes, status: int, payload: bytes, readable: bool) ->
 def _results_text(command: bytes, payload: bytes, readable: bool) -> str:
     """Describe the results of a transaction."""
     inner = transactions.decode_list(command)[1]
-    found = [_result_text(piece, status, result, readable) or "done"
-             for piece, (status, result)
-             in zip(inner, commands.decode_execute_result(payload), strict=True)]
+    found = [
+        _result_text(piece, status, result, readable) or "done"
+        for piece, (status, result) in zip(
+            inner, commands.decode_execute_result(payload), strict=True
+        )
+    ]
     return f"[{'; '.join(found)}]"

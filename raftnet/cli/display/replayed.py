@@ -20,11 +20,11 @@ BYTES_MAX = 16 * 1024 * 1024
 class Done(NamedTuple):
     """A command and its outcome."""
 
-    command: bytes                              # as commands.split_commands returns it
-    result: tuple[int, bytes] | None = None     # status and payload; None if unknown or waiting
-    refusal: str = ""                           # why the request was not executed
-    repeated: bool = False                      # an earlier entry already executed it
-    asked_at: int = 0                           # the entry in which it began to wait
+    command: bytes  # as commands.split_commands returns it
+    result: tuple[int, bytes] | None = None  # status and payload; None if unknown or waiting
+    refusal: str = ""  # why the request was not executed
+    repeated: bool = False  # an earlier entry already executed it
+    asked_at: int = 0  # the entry in which it began to wait
 
 
 class Replay:
@@ -34,7 +34,7 @@ class Replay:
         self.over = ""
         self._machine = Machine(MachineConfig(), WireConfig())
         self._bytes = 0
-        self._waits: dict[tuple[bytes, int], tuple[int, bytes]] = {}    # (entry, command)
+        self._waits: dict[tuple[bytes, int], tuple[int, bytes]] = {}  # (entry, command)
 
     def apply(self, entry: Entry) -> list[Done]:
         """Apply the next entry; return its commands and the waiting ones that it completes."""
@@ -50,7 +50,7 @@ class Replay:
         repeated = self._repeated(requests_)
         try:
             applied = self._machine.apply(entry)
-        except RaftnetError as error:           # the entry needs a newer version
+        except RaftnetError as error:  # the entry needs a newer version
             self.over = str(error)
             return []
         return self._done(entry.index, requests_, repeated, applied)
@@ -65,21 +65,29 @@ class Replay:
             last[session] = known + len(pieces) if first == known + 1 else known
         return found
 
-    def _done(self, index: int, requests_: list[tuple[bytes, int, list[bytes]]],
-              repeated: list[bool], applied: Applied) -> list[Done]:
+    def _done(
+        self,
+        index: int,
+        requests_: list[tuple[bytes, int, list[bytes]]],
+        repeated: list[bool],
+        applied: Applied,
+    ) -> list[Done]:
         found = []
-        for (session, first, pieces), again, reply in zip(requests_, repeated, applied.replies,
-                                                          strict=False):
+        for (session, first, pieces), again, reply in zip(
+            requests_, repeated, applied.replies, strict=False
+        ):
             if reply is None:
                 self._waits.setdefault((session, first), (index, pieces[0]))
                 found.append(Done(pieces[0], repeated=again))
                 continue
             refusal, results = _results(pieces, reply)
-            found += [Done(piece, result, refusal, again)
-                      for piece, result in zip(pieces, results, strict=False)]
+            found += [
+                Done(piece, result, refusal, again)
+                for piece, result in zip(pieces, results, strict=False)
+            ]
         for session, first, reply in applied.completions:
             asked_at, piece = self._waits.pop((session, first), (0, b""))
-            if asked_at == index:       # already listed above, without a result
+            if asked_at == index:  # already listed above, without a result
                 found[found.index(Done(piece))] = Done(piece, _results([piece], reply)[1][0])
             elif piece:
                 found.append(Done(piece, _results([piece], reply)[1][0], asked_at=asked_at))
@@ -96,7 +104,7 @@ def _requests_of(entry: Entry) -> list[tuple[bytes, int, list[bytes]]]:
             session, first, _, _ = requests.decode_request_head(body)
             found.append((session, first, commands.split_commands(body, REQUEST_HEAD_BYTES)))
         except MalformedError:
-            found.append((NO_SESSION, 1, [b""]))    # our clients never send this
+            found.append((NO_SESSION, 1, [b""]))  # our clients never send this
     return found
 
 
@@ -105,6 +113,6 @@ def _results(pieces: list[bytes], reply: bytes) -> tuple[str, list[tuple[int, by
     decoded = requests.decode_reply(reply)
     if decoded.refusal is not None:
         return requests.describe_error(decoded.refusal[0]), [None] * len(pieces)
-    if decoded.results is None:                 # plain enqueues
+    if decoded.results is None:  # plain enqueues
         return "", [(0, b"")] * len(pieces)
     return "", list(decoded.results)

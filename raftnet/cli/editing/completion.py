@@ -22,17 +22,28 @@ from raftnet.errors import RaftnetError, RefusedError
 from raftnet.input.timetable import UTC
 
 LIMIT_S = 0.4
-NAMES_MAX = 200             # per request
+NAMES_MAX = 200  # per request
 _QUEUES, _KEYS, _NODES, _FILES, _TOKENS = "queue", "key", "node", "file", "token"
 _TOPICS, _ZONES = "topic", "zone"
 # The kind of name that an argument takes, by its metavar.
-_TAKES = {"QUEUE": _QUEUES, "KEY": _KEYS, "PREFIX": _KEYS, "FILE": _FILES, "DIRECTORY": _FILES,
-          "ADDRESS": _NODES, "ADDRESS,...": _NODES, "A,B,C": _NODES, "ADDRESS|NODE_ID": _NODES,
-          "TOKEN_NAME": _TOKENS, "TOPIC": _TOPICS, "ZONE": _ZONES}
-_SCHEDULE = "schedule"      # the `dest` of a schedule's name
-_SERVERS = "servers"        # the `dest` of -s
-SECRET = "secret of "       # the `dest` of --secret, before the name of its parser
-_WATCH_QUEUE = "queue"      # watch queue NAME; watch key NAME and watch prefix NAME take keys
+_TAKES = {
+    "QUEUE": _QUEUES,
+    "KEY": _KEYS,
+    "PREFIX": _KEYS,
+    "FILE": _FILES,
+    "DIRECTORY": _FILES,
+    "ADDRESS": _NODES,
+    "ADDRESS,...": _NODES,
+    "A,B,C": _NODES,
+    "ADDRESS|NODE_ID": _NODES,
+    "TOKEN_NAME": _TOKENS,
+    "TOPIC": _TOPICS,
+    "ZONE": _ZONES,
+}
+_SCHEDULE = "schedule"  # the `dest` of a schedule's name
+_SERVERS = "servers"  # the `dest` of -s
+SECRET = "secret of "  # the `dest` of --secret, before the name of its parser
+_WATCH_QUEUE = "queue"  # watch queue NAME; watch key NAME and watch prefix NAME take keys
 
 
 class Names:
@@ -47,12 +58,14 @@ class Names:
 
     def queues(self, prefix: str) -> list[str]:
         """Return up to NAMES_MAX queue names with this prefix."""
+
         def ask() -> list[str]:
             try:
                 found = self._client.statistics(None, NAMES_MAX, "name", os.fsencode(prefix))
                 return [queue.name for queue in found.queues]
-            except RefusedError:            # an older node, or a token with a prefix
+            except RefusedError:  # an older node, or a token with a prefix
                 return [name for name, _ in self._client.queues() if name.startswith(prefix)]
+
         return self._ask(ask)
 
     def topics(self, queue: str) -> list[str]:
@@ -65,13 +78,21 @@ class Names:
 
     def keys(self, prefix: str) -> list[str]:
         """Return up to NAMES_MAX keys with this prefix."""
-        return self._ask(lambda: [os.fsdecode(key) for key, _, _ in itertools.islice(
-            self._client.kv_list(os.fsencode(prefix)), NAMES_MAX)])
+        return self._ask(
+            lambda: [
+                os.fsdecode(key)
+                for key, _, _ in itertools.islice(
+                    self._client.kv_list(os.fsencode(prefix)), NAMES_MAX
+                )
+            ]
+        )
 
     def nodes(self) -> list[str]:
         """Return the addresses of the members, or else of all nodes that the client knows."""
-        return self._ask(lambda: [member.address for member in self._client.members()]) \
+        return (
+            self._ask(lambda: [member.address for member in self._client.members()])
             or self._client.known_nodes
+        )
 
     def tokens(self) -> list[str]:
         """Return the names of the tokens."""
@@ -95,13 +116,13 @@ class Names:
 class Place(NamedTuple):
     """The state of parsing after some words of a command line."""
 
-    parser: argparse.ArgumentParser     # of the command or subcommand (kv get)
-    given: list[str]                    # the positional arguments so far
-    option: argparse.Action | None      # the option that takes the next word
-    only_texts: bool                    # after --
-    servers: str                        # the value of -s, or ""
-    secrets: list[str]                  # the values of --secret
-    queue: str                          # the value or the default of -q, or ""
+    parser: argparse.ArgumentParser  # of the command or subcommand (kv get)
+    given: list[str]  # the positional arguments so far
+    option: argparse.Action | None  # the option that takes the next word
+    only_texts: bool  # after --
+    servers: str  # the value of -s, or ""
+    secrets: list[str]  # the values of --secret
+    queue: str  # the value or the default of -q, or ""
 
 
 def find_place(parser: argparse.ArgumentParser, words: Iterable[str]) -> Place | None:
@@ -109,7 +130,7 @@ def find_place(parser: argparse.ArgumentParser, words: Iterable[str]) -> Place |
     given: list[str] = []
     option: argparse.Action | None = None
     only_texts = False
-    values: list[tuple[str, str]] = []      # of options: `dest`, text
+    values: list[tuple[str, str]] = []  # of options: `dest`, text
     for word in words:
         if option is not None:
             values.append((option.dest, word))
@@ -130,36 +151,54 @@ def find_place(parser: argparse.ArgumentParser, words: Iterable[str]) -> Place |
             if option is not None and equals:
                 values.append((option.dest, value))
                 option = None
-    return Place(parser, given, option, only_texts, dict(values).get(_SERVERS, ""),
-                 [text for dest, text in values if dest.startswith(SECRET)],
-                 dict(values).get("queue") or parser.get_default("queue") or "")
+    return Place(
+        parser,
+        given,
+        option,
+        only_texts,
+        dict(values).get(_SERVERS, ""),
+        [text for dest, text in values if dest.startswith(SECRET)],
+        dict(values).get("queue") or parser.get_default("queue") or "",
+    )
 
 
 def subcommands(parser: argparse.ArgumentParser) -> dict[str, argparse.ArgumentParser] | None:
     """Return the parsers of the subcommands by name, or None if there are none."""
     # argparse offers no public way to list them
-    return next((action.choices for action in parser._actions
-                 if isinstance(action, argparse._SubParsersAction)), None)
+    return next(
+        (
+            action.choices
+            for action in parser._actions
+            if isinstance(action, argparse._SubParsersAction)
+        ),
+        None,
+    )
 
 
 def listed_commands(parser: argparse.ArgumentParser) -> list[str]:
     """Return the names of the parser's commands, except for those without a help line."""
-    return [command.dest for action in parser._actions
-            if isinstance(action, argparse._SubParsersAction)
-            for command in action._choices_actions]
+    return [
+        command.dest
+        for action in parser._actions
+        if isinstance(action, argparse._SubParsersAction)
+        for command in action._choices_actions
+    ]
 
 
 def options_of(parser: argparse.ArgumentParser) -> dict[str, argparse.Action]:
     """Return the options that the parser's help shows."""
-    return {name: action for name, action in parser._option_string_actions.items()
-            if action.help != argparse.SUPPRESS}
+    return {
+        name: action
+        for name, action in parser._option_string_actions.items()
+        if action.help != argparse.SUPPRESS
+    }
 
 
 def _option_that_waits(parser: argparse.ArgumentParser, word: str) -> argparse.Action | None:
     """Return the option that this word names, if it takes the next word as its value."""
     options = parser._option_string_actions
     found = options.get(word)
-    if found is None and word.startswith("--"):         # argparse accepts abbreviations
+    if found is None and word.startswith("--"):  # argparse accepts abbreviations
         like = {id(action): action for action, *_ in parser._get_option_tuples(word)}
         found = next(iter(like.values())) if len(like) == 1 else None
     return None if found is None or found.nargs == 0 else found
@@ -177,8 +216,14 @@ def complete(parser: argparse.ArgumentParser, typed: TypedLine, names: Names | N
         option, equals, value = word.partition("=")
         if equals:
             action = place.parser._option_string_actions.get(option)
-            found = [] if action is None else [
-                (f"{option}={name}", ends) for name, ends in _values(action, place, value, names)]
+            found = (
+                []
+                if action is None
+                else [
+                    (f"{option}={name}", ends)
+                    for name, ends in _values(action, place, value, names)
+                ]
+            )
         else:
             found = [(name, True) for name in options_of(place.parser)]
     elif subcommands(place.parser) is not None:
@@ -188,8 +233,11 @@ def complete(parser: argparse.ArgumentParser, typed: TypedLine, names: Names | N
     else:
         argument = _argument(place)
         found = [] if argument is None else _values(argument, place, word, names)
-    return [typed.with_rest(name, ends) for name, ends in found
-            if name.startswith(word) and name.isprintable()]
+    return [
+        typed.with_rest(name, ends)
+        for name, ends in found
+        if name.startswith(word) and name.isprintable()
+    ]
 
 
 def _argument(place: Place) -> argparse.Action | None:
@@ -200,20 +248,25 @@ def _argument(place: Place) -> argparse.Action | None:
     return wanted[-1] if wanted and wanted[-1].nargs in ("+", "*") else None
 
 
-def _values(action: argparse.Action, place: Place, word: str,
-            names: Names | None) -> list[tuple[str, bool]]:
+def _values(
+    action: argparse.Action, place: Place, word: str, names: Names | None
+) -> list[tuple[str, bool]]:
     """Return the possible values, each with whether it is a complete word."""
     if action.choices is not None:
         return [(str(choice), True) for choice in action.choices]
     takes = _TAKES.get(str(action.metavar), "")
-    if action.metavar == "NAME" and place.given:        # the argument of `watch`
+    if action.metavar == "NAME" and place.given:  # the argument of `watch`
         takes = _QUEUES if place.given[0] == _WATCH_QUEUE else _KEYS
     if takes == _FILES:
         return _files(word)
     if takes == _ZONES:
         import zoneinfo  # slow to load, seldom needed
-        return [(name, True) for name in sorted(zoneinfo.available_timezones() | {UTC})
-                if name[0].isupper()]       # not "localtime", which differs between machines
+
+        return [
+            (name, True)
+            for name in sorted(zoneinfo.available_timezones() | {UTC})
+            if name[0].isupper()
+        ]  # not "localtime", which differs between machines
     if names is not None and action.dest == _SCHEDULE:
         return [(name, True) for name in names.schedules(place.queue)]
     if names is None or not takes:
@@ -221,11 +274,11 @@ def _values(action: argparse.Action, place: Place, word: str,
     if takes == _TOPICS and place.queue and place.parser.prog.endswith("unsubscribe"):
         return [(name, True) for name in names.topics(place.queue)]
     if takes == _NODES:
-        before, comma, _ = word.rpartition(",")         # as in -s A,B,C
+        before, comma, _ = word.rpartition(",")  # as in -s A,B,C
         return [(before + comma + address, True) for address in names.nodes()]
     if takes == _TOKENS:
         return [(name, True) for name in names.tokens()]
-    found = names.keys(word) if takes == _KEYS else names.queues(word)    # topics are queues
+    found = names.keys(word) if takes == _KEYS else names.queues(word)  # topics are queues
     # If the list is cut off, adding the word itself stops the shell from inserting a common prefix.
     more = [(word, False)] if len(found) >= NAMES_MAX else []
     return more + [(name, True) for name in found]
@@ -236,8 +289,10 @@ def _files(word: str) -> list[tuple[str, bool]]:
     before = folder + slash
     try:
         with os.scandir(os.path.expanduser(before) or ".") as entries:
-            return sorted((before + entry.name + ("/" if entry.is_dir() else ""),
-                           not entry.is_dir()) for entry in entries
-                          if beginning or not entry.name.startswith("."))
+            return sorted(
+                (before + entry.name + ("/" if entry.is_dir() else ""), not entry.is_dir())
+                for entry in entries
+                if beginning or not entry.name.startswith(".")
+            )
     except OSError:
         return []

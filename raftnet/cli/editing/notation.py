@@ -20,16 +20,28 @@ _CALL_NAMES = {"queue": "enqueue"}
 _ARROWS = ("→", "->")
 # A string in Python's or typographic quotes, an escape, or an arrow. At most one open quote of each
 # kind is searched to the end of the line.
-_PIECE = re.compile(r'"[^"\\]*(?:\\.[^"\\]*)*"|' r"'[^'\\]*(?:\\.[^'\\]*)*'|"
-                    r"""\\[\\"']|“[^“”]*”|‘[^‘’]*’|→|->""", re.DOTALL)
+_PIECE = re.compile(
+    r'"[^"\\]*(?:\\.[^"\\]*)*"|'
+    r"'[^'\\]*(?:\\.[^'\\]*)*'|"
+    r"""\\[\\"']|“[^“”]*”|‘[^‘’]*’|→|->""",
+    re.DOTALL,
+)
 # The syntax of shlex.split, which takes quadratic time for a long word.
 _QUOTED = r"""'([^']*)'|"([^"\\]*(?:\\.[^"\\]*)*)"|\\(.)"""
 _WORD = rf"""(?s)(?:[^ \t\r\n'"\\]+|{_QUOTED})+|(?P<open>['"\\])"""
-_OPTIONS_OF_EXECUTE = ("--resume", "--json", "--no-redirect", "-s", "--secret", "--timeout", "-h",
-                       "--help")
+_OPTIONS_OF_EXECUTE = (
+    "--resume",
+    "--json",
+    "--no-redirect",
+    "-s",
+    "--secret",
+    "--timeout",
+    "-h",
+    "--help",
+)
 _CALL = re.compile(r"\s*[^\W\d]\w*\(")
-_COUNT = re.compile(r"\W*\d")      # only its start; the option -n checks the rest
-_PLAIN_QUOTES = str.maketrans("“”„‘’", "\"\"\"''")
+_COUNT = re.compile(r"\W*\d")  # only its start; the option -n checks the rest
+_PLAIN_QUOTES = str.maketrans("“”„‘’", '"""\'\'')
 _FORM = 'expected calls such as queue("text"), dequeue() or request_log(), separated by ->'
 
 
@@ -59,7 +71,7 @@ def split_arguments(argv: list[str]) -> tuple[list[str], list[list[str]]]:
     """Split a command line into (general options, the words of each command). Options after calls
     apply to every call. Without calls, the options stay among the words of the only command."""
     place = _command_place(argv)
-    first = place + (argv[place:place + 1] == ["execute"])
+    first = place + (argv[place : place + 1] == ["execute"])
     last = first
     while last < len(argv) and (_CALL.match(argv[last]) or last > first and argv[last] in _ARROWS):
         last += 1
@@ -67,8 +79,10 @@ def split_arguments(argv: list[str]) -> tuple[list[str], list[list[str]]]:
         return [], [argv]
     steps, options = _split_calls(" ".join(argv[first:last])), argv[last:]
     if options and not options[0].startswith("-"):
-        raise ValueError(f'unexpected argument {shown(options[0])}: put text inside the '
-                         'parentheses, as in queue("text")')
+        raise ValueError(
+            f"unexpected argument {shown(options[0])}: put text inside the "
+            'parentheses, as in queue("text")'
+        )
     return argv[:place], [[words[0], *options, *words[1:]] for words in steps]
 
 
@@ -77,8 +91,11 @@ def _command_place(argv: list[str]) -> int:
     place = 0
     while place < len(argv) and argv[place].startswith("-") and argv[place] != "--":
         word = argv[place]
-        has_value = word == "-s" or len(word) > 2 and any(
-            option.startswith(word) for option in ("--servers", "--secret", "--timeout"))
+        has_value = (
+            word == "-s"
+            or len(word) > 2
+            and any(option.startswith(word) for option in ("--servers", "--secret", "--timeout"))
+        )
         place += 2 if has_value else 1
     return place
 
@@ -87,17 +104,19 @@ def without_execute(words: list[str], commands: Container[str]) -> list[str]:
     """Remove `execute` before a command's name, unless a file has that name."""
     place = _command_place(words)
     at = place + 1
-    while words[at:at + 1] in (["--json"], ["--no-redirect"]):
+    while words[at : at + 1] in (["--json"], ["--no-redirect"]):
         at += 1
-    if words[place:place + 1] != ["execute"] or at >= len(words) or words[at] not in commands:
+    if words[place : place + 1] != ["execute"] or at >= len(words) or words[at] not in commands:
         return words
     name = words[at]
     if os.path.exists(name) and not os.path.isdir(name):
-        if words[at + 1:] and words[at + 1] not in _OPTIONS_OF_EXECUTE:
-            raise ValueError(f"{name} is both a command and a file in this directory, so execute "
-                             "would read the file; to run the command, omit the word execute")
+        if words[at + 1 :] and words[at + 1] not in _OPTIONS_OF_EXECUTE:
+            raise ValueError(
+                f"{name} is both a command and a file in this directory, so execute "
+                "would read the file; to run the command, omit the word execute"
+            )
         return words
-    return [*words[:place], name, *words[place + 1:at], *words[at + 1:]]
+    return [*words[:place], name, *words[place + 1 : at], *words[at + 1 :]]
 
 
 # --- calls
@@ -107,7 +126,7 @@ def _split_calls(line: str) -> list[list[str]]:
     parts, start = [], 0
     for piece in _PIECE.finditer(line):
         if piece[0] in _ARROWS:
-            parts.append(line[start:piece.start()])
+            parts.append(line[start : piece.start()])
             start = piece.end()
     return [_call_words(part.strip()) for part in (*parts, line[start:])]
 
@@ -141,8 +160,10 @@ def _executed_words(values: list[str]) -> list[str]:
     if _CALL_NAMES.get(name, name) not in NAMES:
         return _command_words("execute", values)
     if command != name:
-        raise ValueError('pass a command and its arguments separately, as in '
-                         'execute("enqueue", "text"), or type the command without execute')
+        raise ValueError(
+            "pass a command and its arguments separately, as in "
+            'execute("enqueue", "text"), or type the command without execute'
+        )
     return _command_words(name, arguments)
 
 
@@ -153,9 +174,11 @@ def _command_words(name: str, values: list[str]) -> list[str]:
         return [name, subcommand, *_as_texts(values)]
     if name == "dequeue" and values:
         if not _COUNT.match(values[0]):
-            raise ValueError(f"dequeue takes a number of messages, not {shown(values[0])}: type "
-                             "dequeue() for the first message, or `dequeue -q NAME` for another "
-                             "queue")
+            raise ValueError(
+                f"dequeue takes a number of messages, not {shown(values[0])}: type "
+                "dequeue() for the first message, or `dequeue -q NAME` for another "
+                "queue"
+            )
         return [name, "-n", *values]
     return [name, *_as_texts(values)]
 
@@ -170,8 +193,9 @@ def _parse(text: str) -> ast.expr:
         try:
             return ast.parse(written, mode="eval").body
         except UnicodeEncodeError as error:
-            raise ValueError("strings in a call must be UTF-8; use the enqueue command to send "
-                             "other bytes") from error
+            raise ValueError(
+                "strings in a call must be UTF-8; use the enqueue command to send other bytes"
+            ) from error
         except (SyntaxError, MemoryError, RecursionError):
-            continue            # it may have typographic quotes from a document
+            continue  # it may have typographic quotes from a document
     raise ValueError(_FORM)

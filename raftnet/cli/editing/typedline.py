@@ -2,19 +2,19 @@
 
 from typing import NamedTuple
 
-_SPECIAL = set(" \t\"'\\$`&|;<>()[]{}*?!#~")      # special to a shell in some part of a word
-_SPECIAL_QUOTED = set("\"\\$`")                     # special between double quotes
+_SPECIAL = set(" \t\"'\\$`&|;<>()[]{}*?!#~")  # special to a shell in some part of a word
+_SPECIAL_QUOTED = set('"\\$`')  # special between double quotes
 
 
 class TypedLine(NamedTuple):
     """A line up to the cursor. `written` is its last word as typed, `word` the same unquoted."""
 
-    words: list[str]        # before the last word
+    words: list[str]  # before the last word
     word: str
     written: str
-    quote: str              # the quote that is still open, or ""
-    bare: tuple[int, ...]   # offsets in `written` of characters that are not quoted or escaped
-    quote_at: int           # offset in `written` of the open quote
+    quote: str  # the quote that is still open, or ""
+    bare: tuple[int, ...]  # offsets in `written` of characters that are not quoted or escaped
+    quote_at: int  # offset in `written` of the open quote
 
     def kept_by_bash(self, breaks: str) -> int:
         """Return how many characters of `written` bash keeps when it inserts a completion.
@@ -24,12 +24,18 @@ class TypedLine(NamedTuple):
         """
         if self.quote:
             return self.quote_at + 1
-        return max((place + (self.written[place] not in "@$") for place in self.bare
-                    if self.written[place] in breaks), default=0)
+        return max(
+            (
+                place + (self.written[place] not in "@$")
+                for place in self.bare
+                if self.written[place] in breaks
+            ),
+            default=0,
+        )
 
     def with_rest(self, name: str, ends: bool) -> str:
         """Return the last word completed to `name`; with `ends`, close it and add a space."""
-        rest = name[len(self.word):]
+        rest = name[len(self.word) :]
         if self.quote == "'":
             rest = rest.replace("'", "'\\''")
         else:
@@ -43,7 +49,7 @@ def read(line: str) -> TypedLine:
     words: list[str] = []
     word: list[str] = []
     quote = ""
-    begin: int | None = None        # of the current word; None between words
+    begin: int | None = None  # of the current word; None between words
     bare: list[int] = []
     place = quote_at = 0
     while place < len(line):
@@ -52,8 +58,12 @@ def read(line: str) -> TypedLine:
             begin = place
         if quote and character == quote:
             quote = ""
-        elif quote != "'" and character == "\\" and place + 1 < len(line) and (
-                not quote or line[place + 1] in _SPECIAL_QUOTED):
+        elif (
+            quote != "'"
+            and character == "\\"
+            and place + 1 < len(line)
+            and (not quote or line[place + 1] in _SPECIAL_QUOTED)
+        ):
             place += 1
             word.append(line[place])
         elif not quote and character in "'\"":
@@ -67,5 +77,11 @@ def read(line: str) -> TypedLine:
             word, begin, bare = [], None, []
         place += 1
     start = len(line) if begin is None else begin
-    return TypedLine(words, "".join(word), line[start:], quote, tuple(at - start for at in bare),
-                     quote_at - start)
+    return TypedLine(
+        words,
+        "".join(word),
+        line[start:],
+        quote,
+        tuple(at - start for at in bare),
+        quote_at - start,
+    )

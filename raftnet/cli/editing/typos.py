@@ -20,10 +20,17 @@ from raftnet.input.quantities import TIME_UNITS
 from raftnet.input.quoting import shortened, shown
 from raftnet.input.words import meant_words, names_of
 
-_QUOTES = QUOTES | ({"'": "'"} if os.name == "nt" else {})      # cmd.exe has only double quotes
+_QUOTES = QUOTES | ({"'": "'"} if os.name == "nt" else {})  # cmd.exe has only double quotes
 _PLAIN_QUOTES = 'the shell recognises only plain quotes, "like these"'
-_NAMES = {"queue": "queue", "key": "key", "dead_letter": "queue", "to": "queue",
-          "topic_name": "topic", "group": "group", "schedule": "schedule"}
+_NAMES = {
+    "queue": "queue",
+    "key": "key",
+    "dead_letter": "queue",
+    "to": "queue",
+    "topic_name": "topic",
+    "group": "group",
+    "schedule": "schedule",
+}
 _TIME_OPTIONS = ("--delay", "--ttl", "--keep", "--every")
 _TOKEN = r"[0-9a-f]{32}:\d+:[0-9a-f]{16}"
 _TOKEN_PIECES_MAX = 4
@@ -31,12 +38,17 @@ _WATCHED = ("key", "prefix", "queue")
 # Options that other commands have, by the command that lacks them: what to write instead.
 _INSTEAD_OF_OPTION = {
     "kv get": {"--prefix": "to read all keys with a prefix, use kv list PREFIX"},
-    "queues": {"--prefix": "to select queues by name, use stats --prefix TEXT",
-               "--find": "to select queues by name, use stats --find TEXT"},
-    "watch": {"--prefix": "write watch prefix PREFIX, without --prefix",
-              "--key": "write watch key KEY, without --key",
-              "--queue": "write watch queue QUEUE, without --queue",
-              "-q": "write watch queue QUEUE, without -q"}}
+    "queues": {
+        "--prefix": "to select queues by name, use stats --prefix TEXT",
+        "--find": "to select queues by name, use stats --find TEXT",
+    },
+    "watch": {
+        "--prefix": "write watch prefix PREFIX, without --prefix",
+        "--key": "write watch key KEY, without --key",
+        "--queue": "write watch queue QUEUE, without --queue",
+        "-q": "write watch queue QUEUE, without -q",
+    },
+}
 
 
 def meant(words: list[str], parser: Callable[[], argparse.ArgumentParser]) -> list[str]:
@@ -56,8 +68,10 @@ def meant(words: list[str], parser: Callable[[], argparse.ArgumentParser]) -> li
 
 def takes_text(words: list[str]) -> bool:
     """Return whether one of the words names a command whose arguments may be any text."""
-    return any(command.takes_text and name.split()[-1] in words
-               for name, command in catalog.load(words).items())
+    return any(
+        command.takes_text and name.split()[-1] in words
+        for name, command in catalog.load(words).items()
+    )
 
 
 def _with_whole_token(words: list[str], place: int) -> list[str]:
@@ -74,10 +88,16 @@ def _refuse_lone_unit(words: list[str]) -> None:
     for option, value, unit, following in zip(words, words[1:], words[2:], words[3:], strict=False):
         if option == "--":
             return
-        if (option in _TIME_OPTIONS and value.isdigit() and unit in TIME_UNITS
-                and not following.startswith("-")):
-            raise MalformedError(f"{option} {value} {unit}: write the duration without a space, as "
-                                 f"{value}{unit} (to send {unit} as a message, put it after --)")
+        if (
+            option in _TIME_OPTIONS
+            and value.isdigit()
+            and unit in TIME_UNITS
+            and not following.startswith("-")
+        ):
+            raise MalformedError(
+                f"{option} {value} {unit}: write the duration without a space, as "
+                f"{value}{unit} (to send {unit} as a message, put it after --)"
+            )
 
 
 # --- a parsed command
@@ -93,18 +113,23 @@ def check(arguments: argparse.Namespace, say: Callable[[str], None]) -> None:
             raise MalformedError(f"the {noun} name {shown(name)} has {strange}; retype the name")
         if strange or isinstance(name, str) and is_padded(name):
             say(f"the {noun} name {shown(name)} has {strange or 'leading or trailing spaces'}")
-    texts = [text for text in [*getattr(arguments, "message", []), getattr(arguments, "value", "")]
-             if isinstance(text, str) and text and not isinstance(text, Literal)]
+    texts = [
+        text
+        for text in [*getattr(arguments, "message", []), getattr(arguments, "value", "")]
+        if isinstance(text, str) and text and not isinstance(text, Literal)
+    ]
     if texts:
         _check_texts(texts, say)
     path = getattr(arguments, "path", "")
     if re.fullmatch(r"(\d+\.\d+\.\d+\.\d+|localhost):\d+", path):
-        raise MalformedError(f"expected a file name, got the address {path}; to back up that node, "
-                             f"run: backup FILE --local {path}")
+        raise MalformedError(
+            f"expected a file name, got the address {path}; to back up that node, "
+            f"run: backup FILE --local {path}"
+        )
 
 
 def _check_texts(texts: list[str], say: Callable[[str], None]) -> None:
-    unclosed = set()        # quotes that no later text closes
+    unclosed = set()  # quotes that no later text closes
     for place, text in enumerate(texts):
         ends = _QUOTES.get(text[0])
         if ends is None:
@@ -113,15 +138,18 @@ def _check_texts(texts: list[str], say: Callable[[str], None]) -> None:
             say(f"the quotes in {shortened(text)} are kept as part of the text: {_PLAIN_QUOTES}")
         elif ends not in unclosed and not any(end in text[1:] for end in ends):
             unclosed.add(ends)
-            for last, other in enumerate(texts[place + 1:], place + 1):
+            for last, other in enumerate(texts[place + 1 :], place + 1):
                 if other[-1] in ends:
                     raise MalformedError(
-                        f"{shortened(' '.join(texts[place:last + 1]))} was split into "
+                        f"{shortened(' '.join(texts[place : last + 1]))} was split into "
                         f"{last - place + 1} arguments: {_PLAIN_QUOTES} (to send the arguments "
-                        "unchanged, put them after --)")
+                        "unchanged, put them after --)"
+                    )
     if texts[-1][-1] == "\r":
-        say("the last argument ends with a carriage return, which is kept; check your script for "
-            "Windows line endings")
+        say(
+            "the last argument ends with a carriage return, which is kept; check your script for "
+            "Windows line endings"
+        )
 
 
 # --- errors of argparse

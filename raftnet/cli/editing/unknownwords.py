@@ -23,7 +23,7 @@ OTHER_WORDS = {
         "enqueue": "publish pub push produce call lpush rpush xadd sendmessage",
         "enqueue --keep": "submit",
         "dequeue": "pop receive recv consume listen pull fetch next read unqueue lpop rpop blpop "
-                   "brpop xread receivemessage",
+        "brpop xread receivemessage",
         "peek": "browse lrange",
         "ack": "acknowledge done complete xack deletemessage",
         "inspect": "job jobs task message messages show",
@@ -67,15 +67,30 @@ OTHER_WORDS = {
         "token": "login auth user users role acl adduser",
         "help all": "all commands",
         "help compat": "compat",
-        f"{PROGRAM} --version": "version"},
-    "kv": {"get": "read show cat", "put": "set add create update write",
-           "delete": "del rm remove unset", "list": "ls keys scan", "cas": "swap",
-           "watch key": "watch"},
-    "token": {"create": "add new generate issue", "list": "ls", "url": "get show",
-              "revoke": "delete del rm remove"},
-    "shards": {"add": "create new join", "where": "find locate which", "move": "mv migrate",
-               "rebalance": "balance reshard", "remove": "delete del rm drain",
-               "shards without a subcommand": "list ls status show"},
+        f"{PROGRAM} --version": "version",
+    },
+    "kv": {
+        "get": "read show cat",
+        "put": "set add create update write",
+        "delete": "del rm remove unset",
+        "list": "ls keys scan",
+        "cas": "swap",
+        "watch key": "watch",
+    },
+    "token": {
+        "create": "add new generate issue",
+        "list": "ls",
+        "url": "get show",
+        "revoke": "delete del rm remove",
+    },
+    "shards": {
+        "add": "create new join",
+        "where": "find locate which",
+        "move": "mv migrate",
+        "rebalance": "balance reshard",
+        "remove": "delete del rm drain",
+        "shards without a subcommand": "list ls status show",
+    },
     "secret": {"new": "create generate gen init add"},
     "zatt": {"import": "load migrate"},
 }
@@ -84,17 +99,22 @@ OTHER_WORDS = {
 def not_a_command(word: str, names: Collection[str], at_prompt: bool) -> str:
     """Return the error for a word that is none of these commands."""
     pointer = "help" if at_prompt else f"{PROGRAM} help"
-    return (f"{shown(word)} is not a command"
-            + (_meant("", word, names) or f"; `{pointer}` lists the commands"))
+    return f"{shown(word)} is not a command" + (
+        _meant("", word, names) or f"; `{pointer}` lists the commands"
+    )
 
 
 def not_a_subcommand(parent: str, word: str, names: Collection[str]) -> str:
     """Return the error for a word that is none of the parent's subcommands."""
-    return (f"{shown(word)} is not a subcommand of {parent}"
-            + (_meant(parent, word, names) or f"; choose from {', '.join(names)}"))
+    return f"{shown(word)} is not a subcommand of {parent}" + (
+        _meant(parent, word, names) or f"; choose from {', '.join(names)}"
+    )
 
 
 def _meant(parent: str, word: str, names: Collection[str]) -> str:
-    known = [command for command, words in OTHER_WORDS.get(parent, {}).items()
-             if plain_word(word) in words.split()]
+    known = [
+        command
+        for command, words in OTHER_WORDS.get(parent, {}).items()
+        if plain_word(word) in words.split()
+    ]
     return suggestion(known or likely_names(word, names))

@@ -22,9 +22,9 @@ from raftnet.config import MachineConfig
 from raftnet.errors import NoAnswerError, RefusedError
 from raftnet.report.jsonforms import message_object
 
-MOMENT_S = 0.001            # a wait too short to notice
-_SETTLE_S = 2.0             # time to learn the outcome of an interrupted request
-_WAIT_S = 3600.0            # per request; the next request continues the wait
+MOMENT_S = 0.001  # a wait too short to notice
+_SETTLE_S = 2.0  # time to learn the outcome of an interrupted request
+_WAIT_S = 3600.0  # per request; the next request continues the wait
 _PIECE = MachineConfig().dequeue_count_max
 
 T = TypeVar("T")
@@ -57,7 +57,7 @@ class Following:
         self._queue = arguments.queue
         self._left: int | None = None if isinstance(arguments.count, Unsaid) else arguments.count
         self._taken = 0
-        self._has_asked = False         # until then, the token of --resume is still needed
+        self._has_asked = False  # until then, the token of --resume is still needed
         self._interrupts = Interrupts()
 
     def run(self) -> int:
@@ -69,8 +69,9 @@ class Following:
                 if messages is None:
                     self._output.interrupted()
                     self._say_how_to_go_on(True)
-                    self._output.say(f"interrupted: {self._told}; the last request may have "
-                                     "dequeued more")
+                    self._output.say(
+                        f"interrupted: {self._told}; the last request may have dequeued more"
+                    )
                     return INTERRUPTED
                 if not messages and self._arguments.wait and not self._interrupts.count:
                     return DONE if self._taken else NOTHING_THERE
@@ -99,33 +100,36 @@ class Following:
                     return []
                 return self._client.queue(self._queue).dequeue_many(count, wait_s)
             except KeyboardInterrupt:
-                self._interrupts.count += 1         # in case our handler did not count it
+                self._interrupts.count += 1  # in case our handler did not count it
                 if self._client.resume_token is None:
-                    return []                       # nothing was sent
-                return ask_again(self._client, lambda own: own.queue(self._queue).dequeue_many(
-                    count, MOMENT_S))
+                    return []  # nothing was sent
+                return ask_again(
+                    self._client, lambda own: own.queue(self._queue).dequeue_many(count, MOMENT_S)
+                )
             finally:
                 self._interrupts.allowed = False
         except KeyboardInterrupt:
             return None
         except NoAnswerError as error:
             self._say_how_to_go_on(error.resume is not None)
-            raise NoAnswerError(f"{self._told}, then the next request failed: {error}", error.known
-                                ) from error.__cause__ or error
+            raise NoAnswerError(
+                f"{self._told}, then the next request failed: {error}", error.known
+            ) from error.__cause__ or error
         except RefusedError:
             self._say_how_to_go_on(False)
             raise
 
     def _write(self, messages: list[Message]) -> None:
         if self._output.as_json:
-            self._output.lines([json_text(message_object(message), self._output.stdout)
-                                for message in messages])
+            self._output.lines(
+                [json_text(message_object(message), self._output.stdout) for message in messages]
+            )
         elif messages:
             self._output.write(body_lines(message.data for message in messages))
         self._taken += len(messages)
         if self._left is not None:
             self._left -= len(messages)
-            self._output.resumed_with = f"-n {self._left} "     # for the next request
+            self._output.resumed_with = f"-n {self._left} "  # for the next request
 
     def _say_how_to_go_on(self, is_open: bool) -> None:
         """Set the closing hint. `is_open`: the last request may have taken unprinted messages."""
@@ -135,5 +139,7 @@ class Following:
         if self._has_asked or self._client.resume_token is not None:
             # An earlier token is now obsolete.
             options["--resume"] = self._client.resume_token if is_open else None
-        self._output.last = (f"to continue, run{' within 5 minutes' if is_open else ''}: "
-                             f"{command_again(self._arguments, options)}")
+        self._output.last = (
+            f"to continue, run{' within 5 minutes' if is_open else ''}: "
+            f"{command_again(self._arguments, options)}"
+        )

@@ -23,7 +23,7 @@ from raftnet.wire.requests import INTERNAL_SESSION, NO_SESSION, SESSION_BYTES
 
 _MINUTE_S = 60
 _CHECK_DIGITS = 8
-_NUMBER_MAX = 10 ** 18
+_NUMBER_MAX = 10**18
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,7 +32,7 @@ class LinePlace:
 
     line: int = 1
     check: int | None = None
-    session: bytes = b""        # empty if no line has an unknown outcome
+    session: bytes = b""  # empty if no line has an unknown outcome
     sequence: int = 0
     count: int = 0
     minute: int = 0
@@ -86,7 +86,8 @@ def parse_line_place(text: str) -> LinePlace:
     except ValueError:
         raise argparse.ArgumentTypeError(
             "expected the token that the interrupted command printed, or the number of the first "
-            f"line to enqueue, got {shown(text)}") from None
+            f"line to enqueue, got {shown(text)}"
+        ) from None
 
 
 def _checksum(text: str) -> int:

@@ -42,7 +42,7 @@ class Pipe:
                     with self._tls_lock:
                         data = self._tls.decrypt(data)
                 output.write(data)
-            with self._sending:         # the system may have reported a reset to that thread only
+            with self._sending:  # the system may have reported a reset to that thread only
                 if self._problem:
                     raise RaftnetError(self._problem)
 
@@ -64,7 +64,7 @@ class Pipe:
                 except (OSError, FrameError) as error:
                     self._note_lost(error)
                     break
-        with contextlib.suppress(OSError):          # the node has closed the connection
+        with contextlib.suppress(OSError):  # the node has closed the connection
             self._socket.shutdown(socket.SHUT_WR)
 
     def _note_lost(self, error: Exception) -> None:

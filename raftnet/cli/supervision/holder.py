@@ -40,25 +40,26 @@ class Holder:
         self._check_s = min(watchdog.CHECK_SHARE * ttl_s, watchdog.CHECK_S_MAX)
         self._channel, self._their_channel = socket.socketpair()
         self._has_started = False
-        self._signals: list[int] = []           # still to be forwarded
+        self._signals: list[int] = []  # still to be forwarded
         self._handled = [each for each in _FORWARDED if signal.getsignal(each) != signal.SIG_IGN]
         if _IS_POSIX and hasattr(signal, "sigwaitinfo"):
             signal.pthread_sigmask(signal.SIG_BLOCK, self._handled)
             threading.Thread(target=self._wait_for_signals, daemon=True).start()
-        else:                                   # the sender of a signal is unknown
+        else:  # the sender of a signal is unknown
             for each in self._handled:
-                signal.signal(each, lambda number, _: self._note_signal(
-                    number, any(map(os.isatty, range(3)))))
+                signal.signal(
+                    each, lambda number, _: self._note_signal(number, any(map(os.isatty, range(3))))
+                )
 
     def _wait_for_signals(self) -> None:
         while True:
             received = signal.sigwaitinfo(self._handled)
-            self._note_signal(received.si_signo, received.si_code > 0)      # sent by the kernel
+            self._note_signal(received.si_signo, received.si_code > 0)  # sent by the kernel
 
     def _note_signal(self, number: int, from_terminal: bool) -> None:
         if not self._has_started:
             os._exit(128 + number)
-        if not (from_terminal and number in _TYPED):    # the terminal also signals the command
+        if not (from_terminal and number in _TYPED):  # the terminal also signals the command
             self._signals.append(number)
 
     def run(self, words: list[str]) -> Outcome:
@@ -73,24 +74,34 @@ class Holder:
 
     def _run_watched(self, words: list[str], environment: dict[str, str]) -> Outcome:
         prctl(SET_CHILD_SUBREAPER, 1)
-        signal.signal(signal.SIGCHLD, signal.SIG_DFL)       # if ignored, exit statuses are lost
+        signal.signal(signal.SIGCHLD, signal.SIG_DFL)  # if ignored, exit statuses are lost
         mask = signal.pthread_sigmask(signal.SIG_BLOCK, self._handled)
         with self._their_channel as theirs:
             theirs.set_inheritable(True)
-            process = subprocess.Popen(python_command(watchdog.__name__, str(theirs.fileno())),
-                                       env=environment, close_fds=False)
+            process = subprocess.Popen(
+                python_command(watchdog.__name__, str(theirs.fileno())),
+                env=environment,
+                close_fds=False,
+            )
         signal.pthread_sigmask(signal.SIG_SETMASK, mask)
         pid, replies = 0, map(json.loads, self._channel.makefile())
         with process, contextlib.suppress(StopIteration, OSError):
             next(replies)
-            send(self._channel, ([os.fsencode(word).decode("latin-1") for word in words],
-                                 self._ttl_s, self._lock.expiry))
+            send(
+                self._channel,
+                (
+                    [os.fsencode(word).decode("latin-1") for word in words],
+                    self._ttl_s,
+                    self._lock.expiry,
+                ),
+            )
             RepeatingThread(self._report, self._check_s, "raftnet watchdog").start()
             pid = next(replies)
             return Outcome(*next(replies))
         Watchdog(pid, self._ttl_s, expiry=0).run()
-        raise RaftnetError("the command was killed, because its watchdog process ended "
-                           "unexpectedly")
+        raise RaftnetError(
+            "the command was killed, because its watchdog process ended unexpectedly"
+        )
 
     def _report(self) -> None:
         send(self._channel, (LOST, 0) if self._lock.is_revoked else (EXPIRY, self._lock.expiry))
@@ -101,12 +112,16 @@ class Holder:
         """Run the command on Windows, which has neither a watchdog nor SIGTERM."""
         with subprocess.Popen(words, env=environment) as process:
             while not self._lock.is_revoked and (
-                    clock() < self._lock.expiry - watchdog.TERM_SHARE * self._ttl_s):
+                clock() < self._lock.expiry - watchdog.TERM_SHARE * self._ttl_s
+            ):
                 if process.poll() is not None:
                     return Outcome(process.returncode)
                 time.sleep(self._check_s)
             with contextlib.suppress(OSError):
-                subprocess.run(["taskkill", "/F", "/T", "/PID", str(process.pid)],
-                               capture_output=True, check=False)
+                subprocess.run(
+                    ["taskkill", "/F", "/T", "/PID", str(process.pid)],
+                    capture_output=True,
+                    check=False,
+                )
             process.terminate()
         return Outcome(stopped=LOST if self._lock.is_revoked else EXPIRY)

@@ -42,7 +42,7 @@ class ProcessTree:
         when the current one ends."""
         for pid in self.members():
             for number in signals:
-                with contextlib.suppress(OSError):      # it has ended, or belongs to another user
+                with contextlib.suppress(OSError):  # it has ended, or belongs to another user
                     os.kill(pid, number)
 
 

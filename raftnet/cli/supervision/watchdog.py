@@ -34,16 +34,16 @@ from raftnet.cli.supervision.processtree import (
 EXPIRY, SIGNAL, LOST, _EXITED = "expiry", "signal", "lost", "exited"
 # Shares of the time to live: what is left at SIGTERM and at SIGKILL, and the interval of checks.
 TERM_SHARE, _KILL_SHARE, CHECK_SHARE = 0.3, 0.1, 0.02
-CHECK_S_MAX = 0.1           # timeouts do not count the time in which the machine is suspended
+CHECK_S_MAX = 0.1  # timeouts do not count the time in which the machine is suspended
 _GRACE_S = 2.0
 
 
 class Outcome(NamedTuple):
     """How the command ended."""
 
-    status: int = 0         # negative: the signal that killed it
-    stopped: str = ""       # why the watchdog stopped it: EXPIRY or LOST
-    errno: int = 0          # why it could not be started
+    status: int = 0  # negative: the signal that killed it
+    stopped: str = ""  # why the watchdog stopped it: EXPIRY or LOST
+    errno: int = 0  # why it could not be started
 
 
 def _clock() -> float:
@@ -62,8 +62,11 @@ def original_environment() -> dict[str, str]:
             given = [each for each in file.read().split(b"\0") if each.startswith(b"LC_CTYPE=")]
     except OSError:
         # The old value is lost. Before Python 3.15, UTF-8 mode shows that it meant the C locale.
-        if (not sys.flags.utf8_mode or sys.version_info >= (3, 15)
-                or environment.keys() & {"PYTHONUTF8", "LC_ALL"}):
+        if (
+            not sys.flags.utf8_mode
+            or sys.version_info >= (3, 15)
+            or environment.keys() & {"PYTHONUTF8", "LC_ALL"}
+        ):
             return environment
         given = []
     del environment["LC_CTYPE"]
@@ -117,14 +120,17 @@ class Watchdog:
             now = _clock()
             if not stopped and (kind == LOST or now >= self._expiry - TERM_SHARE * self._ttl_s):
                 stopped, term_at = LOST if kind == LOST else EXPIRY, now
-                kill_at = (now + _GRACE_S if kind == LOST else
-                           now + (TERM_SHARE - _KILL_SHARE) * self._ttl_s)
+                kill_at = (
+                    now + _GRACE_S
+                    if kind == LOST
+                    else now + (TERM_SHARE - _KILL_SHARE) * self._ttl_s
+                )
             if kind == SIGNAL:
                 tree.send(forwarded := number)
             elif kind == _EXITED and not stopped:
                 if self._status >= 0 and not forwarded:
                     break
-                if forwarded != signal.SIGTERM:     # background jobs of a shell ignore SIGINT
+                if forwarded != signal.SIGTERM:  # background jobs of a shell ignore SIGINT
                     term_at = now + _GRACE_S
             if now >= min(kill_at, self._expiry - _KILL_SHARE * self._ttl_s):
                 tree.send(signal.SIGKILL)
@@ -132,13 +138,14 @@ class Watchdog:
                 tree.send(signal.SIGTERM, signal.SIGCONT)
                 term_at = math.inf
             if (stopped or forwarded or self._status < 0) and not (
-                    tree.members() or reaper.is_alive()):
+                tree.members() or reaper.is_alive()
+            ):
                 break
         return Outcome(self._status, stopped)
 
 
 def _prepare_command() -> None:
-    prctl(SET_PDEATHSIG, signal.SIGKILL)        # in case both other processes are killed
+    prctl(SET_PDEATHSIG, signal.SIGKILL)  # in case both other processes are killed
     signal.pthread_sigmask(signal.SIG_SETMASK, ())
 
 
@@ -150,14 +157,17 @@ def main(channel: socket.socket) -> None:
     lines = channel.makefile()
     try:
         words, ttl_s, expiry = json.loads(lines.readline())
-    except (OSError, ValueError):               # the holder was killed
+    except (OSError, ValueError):  # the holder was killed
         return
     pid, outcome = 0, Outcome(stopped=EXPIRY)
     try:
         if _clock() < expiry - TERM_SHARE * ttl_s:
-            command = subprocess.Popen([word.encode("latin-1") for word in words], close_fds=False,
-                                       env=original_environment(),
-                                       preexec_fn=_prepare_command)     # noqa: PLW1509
+            command = subprocess.Popen(
+                [word.encode("latin-1") for word in words],
+                close_fds=False,
+                env=original_environment(),
+                preexec_fn=_prepare_command,  # noqa: PLW1509
+            )
             pid = command.pid
     except OSError as error:
         outcome = Outcome(errno=error.errno or 0)
@@ -165,12 +175,12 @@ def main(channel: socket.socket) -> None:
     send(channel, pid)
     if pid:
         for number in signal.sigpending() & {signal.SIGINT, signal.SIGQUIT}:
-            os.kill(pid, number)                # typed before the command was there to receive it
+            os.kill(pid, number)  # typed before the command was there to receive it
         watchdog = Watchdog(pid, ttl_s, expiry)
         threading.Thread(target=watchdog.listen, args=(lines,), daemon=True).start()
         outcome = watchdog.run()
     send(channel, outcome)
-    os._exit(0)                                 # the other threads may still be waiting
+    os._exit(0)  # the other threads may still be waiting
 
 
 if __name__ == "__main__":

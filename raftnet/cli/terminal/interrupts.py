@@ -21,12 +21,14 @@ class Interrupts:
     def __init__(self) -> None:
         self.count = 0
         self.allowed = False
-        self.since = 0.0            # clock() at the first Ctrl-C
+        self.since = 0.0  # clock() at the first Ctrl-C
         self._before: Any = None
 
     def __enter__(self) -> Self:
-        if (threading.current_thread() is threading.main_thread()
-                and signal.getsignal(signal.SIGINT) is signal.default_int_handler):
+        if (
+            threading.current_thread() is threading.main_thread()
+            and signal.getsignal(signal.SIGINT) is signal.default_int_handler
+        ):
             self._before = signal.signal(signal.SIGINT, self._note)
         return self
 

@@ -16,11 +16,11 @@ from raftnet.cli.terminal.text import one_line
 from raftnet.client.blocking.threads import start_thread
 from raftnet.client.core.clocks import clock
 
-FIRST_S = 2.0               # delay before the first notice, and minimum time between two
-SAME_S = 5.0                # time between notices that differ only in the elapsed time
+FIRST_S = 2.0  # delay before the first notice, and minimum time between two
+SAME_S = 5.0  # time between notices that differ only in the elapsed time
 _LOOK_S = 0.25
-_LOOKS = 12                 # the rate is averaged over this many samples
-_COLUMNS = 80               # if the terminal's width is unknown
+_LOOKS = 12  # the rate is averaged over this many samples
+_COLUMNS = 80  # if the terminal's width is unknown
 
 
 class WaitingLine:
@@ -31,19 +31,19 @@ class WaitingLine:
         self._awaited = awaited
         self._lock = threading.Lock()
         self._began = self._quiet_since = clock()
-        self._shown = ""            # the subject of the current waiting notice
+        self._shown = ""  # the subject of the current waiting notice
         self._shown_at = 0.0
         self._number: Callable[[], int] | None = None
-        self._of = ""               # the label of the count
+        self._of = ""  # the label of the count
         self._numbers: deque[tuple[float, int]] = deque(maxlen=_LOOKS)
-        self._text = ""             # the line with count and rate
+        self._text = ""  # the line with count and rate
         self._over = threading.Event()
         self._thread = threading.Thread(target=self._run, name="waiting line", daemon=True)
 
     def __enter__(self) -> Self:
         try:
             start_thread(self._thread)
-        except BaseException:       # the shell continues after Ctrl-C
+        except BaseException:  # the shell continues after Ctrl-C
             self._over.set()
             raise
         return self
@@ -92,12 +92,13 @@ class WaitingLine:
         stays_s = SAME_S if awaited == self._shown else FIRST_S
         if awaited and now - max(self._quiet_since, self._shown_at + stays_s - FIRST_S) >= FIRST_S:
             self._shown, self._shown_at = awaited, now
-            self._write(f"{CLIENT_NAME}: still waiting for {awaited}, "
-                        f"{now - self._began:.0f} s so far")
+            self._write(
+                f"{CLIENT_NAME}: still waiting for {awaited}, {now - self._began:.0f} s so far"
+            )
 
     def _look_at_number(self, now: float, number: int) -> None:
         if not self._numbers or self._numbers[-1][1] != number:
-            self._shown_at = now                # when the count last changed
+            self._shown_at = now  # when the count last changed
         self._numbers.append((now, number))
         before, earlier = self._numbers[0]
         text = f"{CLIENT_NAME}: {number:,} {self._of}"
@@ -115,11 +116,11 @@ class WaitingLine:
             columns = os.get_terminal_size(self._stderr.fileno()).columns or _COLUMNS
         except OSError:
             columns = _COLUMNS
-        width = max(columns - 1, 1)         # writing to the last column would wrap
+        width = max(columns - 1, 1)  # writing to the last column would wrap
         encoding = self._stderr.encoding or "utf-8"
         shown = one_line(text)[:width].encode(encoding, "backslashreplace").decode(encoding)
         try:
             self._stderr.write(f"\r{' ' * width}\r{shown[:width]}")
             self._stderr.flush()
         except OSError:
-            self._over.set()                # the terminal is gone
+            self._over.set()  # the terminal is gone

@@ -2,10 +2,10 @@
 
 import unicodedata
 
-_JOINER = "\u200d"              # joins the next character to the previous one
-_AS_EMOJI = "\ufe0f"            # makes the previous character as wide as an emoji
-_INVISIBLE = ("Mn", "Me", "Cf")     # accents and format characters have no width
-_SOFT_HYPHEN = "\u00ad"         # a format character that terminals do show
+_JOINER = "\u200d"  # joins the next character to the previous one
+_AS_EMOJI = "\ufe0f"  # makes the previous character as wide as an emoji
+_INVISIBLE = ("Mn", "Me", "Cf")  # accents and format characters have no width
+_SOFT_HYPHEN = "\u00ad"  # a format character that terminals do show
 
 
 def one_line(text: str) -> str:
@@ -40,8 +40,11 @@ def width(text: str) -> int:
 
 def _is_added(character: str) -> bool:
     """Return whether the character is drawn in the cell of the previous one."""
-    return (unicodedata.category(character) in _INVISIBLE and character != _SOFT_HYPHEN
-            or "\u1160" <= character <= "\u11ff")       # Hangul vowels and final consonants
+    return (
+        unicodedata.category(character) in _INVISIBLE
+        and character != _SOFT_HYPHEN
+        or "\u1160" <= character <= "\u11ff"
+    )  # Hangul vowels and final consonants
 
 
 def columns(rows: list[tuple[str, ...]]) -> list[str]:
@@ -49,7 +52,11 @@ def columns(rows: list[tuple[str, ...]]) -> list[str]:
     widths = [max(map(width, column)) for column in zip(*rows, strict=True)][:-1]
     lines = []
     for *cells, last in rows:
-        line = "".join([f"{cell}{' ' * (wide - width(cell))}  "
-                        for cell, wide in zip(cells, widths, strict=True)])
+        line = "".join(
+            [
+                f"{cell}{' ' * (wide - width(cell))}  "
+                for cell, wide in zip(cells, widths, strict=True)
+            ]
+        )
         lines.append(line + last if last else line.rstrip(" "))
     return lines

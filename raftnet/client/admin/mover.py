@@ -16,7 +16,7 @@ from raftnet.client.core.nodes import Nodes
 from raftnet.errors import RaftnetError
 from raftnet.security.credentials import Credential
 
-TIMEOUT_S = 8.0     # so that there is an error to show when `why` reports an old parcel
+TIMEOUT_S = 8.0  # so that there is an error to show when `why` reports an old parcel
 RETRY_S = 0.5
 
 
@@ -24,8 +24,9 @@ def main() -> None:
     """Deliver the parcel of the node that stdin names."""
     order = json.loads(sys.stdin.buffer.readline())
     threading.Thread(target=_end_with_parent, daemon=True).start()
-    endpoint = Endpoint((order["address"],),
-                        credentials=tuple(Credential(*each) for each in order["credentials"]))
+    endpoint = Endpoint(
+        (order["address"],), credentials=tuple(Credential(*each) for each in order["credentials"])
+    )
     runner = Runner(Nodes(endpoint), TIMEOUT_S, None)
     while True:
         try:

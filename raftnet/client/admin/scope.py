@@ -23,9 +23,12 @@ def check_first_address(nodes: Nodes) -> None:
             return
     elif first in own or not _resolved([first]).isdisjoint(_resolved(own)):
         return
-    raise RefusedError(ErrorCode.BAD_REQUEST, f"this command concerns the shard of the first "
-                       f"server, but {first} is not known as a node of shard {nodes.shard}, which "
-                       "has answered: list only nodes of the intended shard")
+    raise RefusedError(
+        ErrorCode.BAD_REQUEST,
+        f"this command concerns the shard of the first "
+        f"server, but {first} is not known as a node of shard {nodes.shard}, which "
+        "has answered: list only nodes of the intended shard",
+    )
 
 
 def check_no_other_shard(nodes: Nodes, addresses: Iterable[str], members: Iterable[str]) -> None:
@@ -34,9 +37,11 @@ def check_no_other_shard(nodes: Nodes, addresses: Iterable[str], members: Iterab
         number = nodes.routes.number_at(address)
         if number not in (0, nodes.shard):
             raise RefusedError(
-                ErrorCode.BAD_REQUEST, f"{address} is a node of shard {number}, but the first "
+                ErrorCode.BAD_REQUEST,
+                f"{address} is a node of shard {number}, but the first "
                 f"server is of shard {nodes.shard}: list a node of shard {number} first, or run "
-                "`raftnet shards sync` if that node has left its shard")
+                "`raftnet shards sync` if that node has left its shard",
+            )
 
 
 def _resolved(addresses: Iterable[str]) -> set[object]:

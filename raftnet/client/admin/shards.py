@@ -35,25 +35,45 @@ def _table(store: Store) -> Steps[list[dict[str, Any]]]:
     yield from store.look(needs_shards=False)
     if not store.map.shards:
         home = store.shards[1]
-        return [{"number": 1, "addresses": list(home.entry.addresses),
-                 "leader": home.leader.address, "slots": SLOTS, "moving": 0}]
-    moving = {number: state.view.parcel.slots for number, state in store.shards.items()
-              if state.view.parcel}
+        return [
+            {
+                "number": 1,
+                "addresses": list(home.entry.addresses),
+                "leader": home.leader.address,
+                "slots": SLOTS,
+                "moving": 0,
+            }
+        ]
+    moving = {
+        number: state.view.parcel.slots
+        for number, state in store.shards.items()
+        if state.view.parcel
+    }
     rows = []
     for number in store.map.in_use():
         state = store.shards.get(number)
         entry = state.entry if state else store.map.shards[number - 1]
-        rows.append({"number": number, "addresses": list(entry.addresses),
-                     "leader": state and state.leader.address,
-                     "slots": store.map.owners.count(number),
-                     "moving": moving.get(number, 0).bit_count()})
+        rows.append(
+            {
+                "number": number,
+                "addresses": list(entry.addresses),
+                "leader": state and state.leader.address,
+                "slots": store.map.owners.count(number),
+                "moving": moving.get(number, 0).bit_count(),
+            }
+        )
     return rows
 
 
 def cells(row: dict[str, Any]) -> tuple[str, ...]:
     """Return the texts of a row of `table`, in the order of TITLES."""
-    return (str(row["number"]), str(row["slots"]), str(row["moving"]), row["leader"] or "-",
-            ",".join(row["addresses"]))
+    return (
+        str(row["number"]),
+        str(row["slots"]),
+        str(row["moving"]),
+        row["leader"] or "-",
+        ",".join(row["addresses"]),
+    )
 
 
 def listed(client: Any) -> Any:
@@ -109,8 +129,9 @@ def give_up(client: Any, numbers: list[int], addresses: list[str]) -> tuple[list
     return _recovering(client, addresses, lambda recovery: recovery.give_up(numbers))
 
 
-def _recovering(client: Any, addresses: list[str],
-                steps: Callable[[Recovery], Steps[None]]) -> tuple[list[str], list[str]]:
+def _recovering(
+    client: Any, addresses: list[str], steps: Callable[[Recovery], Steps[None]]
+) -> tuple[list[str], list[str]]:
     store = _store(client)
     recovery = Recovery(store, addresses, time.time)
     client._perform(steps(recovery))
@@ -118,8 +139,9 @@ def _recovering(client: Any, addresses: list[str],
     return recovery.losses, store.unsynced()
 
 
-def move(client: Any, names: list[bytes], target: int, max_size: int = MAX_SIZE,
-         on_move: OnMove = bool) -> list[str]:
+def move(
+    client: Any, names: list[bytes], target: int, max_size: int = MAX_SIZE, on_move: OnMove = bool
+) -> list[str]:
     """Move names to a shard. Like the next two, it returns a line about each shard left out."""
     return _moving(client, lambda moves: moves.move(names, target), max_size, on_move)
 
@@ -134,8 +156,9 @@ def remove(client: Any, number: int, max_size: int = MAX_SIZE, on_move: OnMove =
     return _moving(client, lambda moves: moves.remove(number), max_size, on_move)
 
 
-def _moving(client: Any, steps: Callable[[Moves], Steps[None]], max_size: int,
-            on_move: OnMove) -> list[str]:
+def _moving(
+    client: Any, steps: Callable[[Moves], Steps[None]], max_size: int, on_move: OnMove
+) -> list[str]:
     """Run moves, and then tell the other shards, also if only some of the moves were possible."""
     store, done = _store(client), []
 

@@ -20,24 +20,28 @@ from raftnet.client.core.clocks import clock
 from raftnet.errors import NoAnswerError, RaftnetError
 from raftnet.wire.requests import Reply
 
-_Reading = asyncio.Task[RaftnetError | None]        # its result is the error that ended the session
+_Reading = asyncio.Task[RaftnetError | None]  # its result is the error that ended the session
 
 
 class AsyncAcks(AckPipeline):
     """The unconfirmed acknowledgements of one AsyncConsumer's loop."""
 
-    def __init__(self, client: AsyncRunner, held: HeldLeases, say: Callable[[str], None],
-                 queue: bytes) -> None:
+    def __init__(
+        self, client: AsyncRunner, held: HeldLeases, say: Callable[[str], None], queue: bytes
+    ) -> None:
         super().__init__(client, held, say, queue)
         self._links = client._for_this_loop
-        self._link = self._links.home       # of the shard that has the slot
+        self._link = self._links.home  # of the shard that has the slot
         self._taken: tuple[CallSlot, _Reading] | None = None
-        self._resumes: Resumes | None = None        # of the latest `confirm`
+        self._resumes: Resumes | None = None  # of the latest `confirm`
 
     def is_usable(self) -> bool:
         """Return whether the caller may use the pipeline; never after the client was closed."""
-        return (super().is_usable() and self._client._links is self._links
-                and self._link.loop is asyncio.get_running_loop())
+        return (
+            super().is_usable()
+            and self._client._links is self._links
+            and self._link.loop is asyncio.get_running_loop()
+        )
 
     def post(self) -> bool:
         """Send the new acknowledgements. Return whether all of them are written to the socket."""
@@ -45,8 +49,9 @@ class AsyncAcks(AckPipeline):
             self._send()
         return self._taken is None or self._link.has_written(self._taken[0]) and not self._moved
 
-    async def confirm(self, lease: Command[Any] | None = None,
-                      resumes: Resumes | None = None) -> Any:
+    async def confirm(
+        self, lease: Command[Any] | None = None, resumes: Resumes | None = None
+    ) -> Any:
         """Wait for all acknowledgements, and return the result of `lease`."""
         self._resumes = resumes
         if not self and lease is None:
@@ -60,10 +65,11 @@ class AsyncAcks(AckPipeline):
             if error := reading.result():
                 raise error
         except BaseException:
-            self._resumes = None        # the task's next call must not wait without a limit
+            self._resumes = None  # the task's next call must not wait without a limit
             if lease is not None and not self._link.loop.is_closed():
                 self._client._precede_next_call(
-                    self._links.start(self._give_back(reading, lease, replies)))
+                    self._links.start(self._give_back(reading, lease, replies))
+                )
             raise
         if lease is not None and is_moved(replies[0]):
             return await self._client._send(lease)
@@ -85,16 +91,18 @@ class AsyncAcks(AckPipeline):
         except RaftnetError as error:
             fail_next_call(error)
 
-    async def _give_back(self, reading: _Reading, lease: Command[Any],
-                         replies: list[Reply]) -> None:
+    async def _give_back(
+        self, reading: _Reading, lease: Command[Any], replies: list[Reply]
+    ) -> None:
         """Return the messages of a lease whose caller was cancelled."""
         await asyncio.wait([reading])
         if replies:
             await self._links.run_quietly(returns.give_back_reply(lease, replies[0]))
 
-    def _send(self, lease: Command[Any] | None = None,
-              replies: list[Reply] | None = None) -> _Reading:
-        if self._taken is not None and self._taken[1].done():   # cancelled before it began
+    def _send(
+        self, lease: Command[Any] | None = None, replies: list[Reply] | None = None
+    ) -> _Reading:
+        if self._taken is not None and self._taken[1].done():  # cancelled before it began
             self._free(self._taken[0], is_intact=False)
         if self._taken is None:
             self._link = self._links.at(self._shard())
@@ -102,7 +110,7 @@ class AsyncAcks(AckPipeline):
             self._link.internal.add(slot.number)
             self._taken = slot, self._links.start(self._read_all(slot))
         (slot, reading), link, limit_s = self._taken, self._link, self._client._timeout_s
-        if slot.session.next_sequence == 1:     # after the link's own MOVED, sequences start again
+        if slot.session.next_sequence == 1:  # after the link's own MOVED, sequences start again
             self._read(slot.session)
         self._submit(slot.session, lease, replies)
         if slot.number in link.in_flight:

@@ -24,23 +24,27 @@ from raftnet.wire import commands
 from raftnet.wire.commands import Status
 from raftnet.wire.operations import Operation
 
-PARK_S = 0.2        # how long a cancelled call can be adopted
+PARK_S = 0.2  # how long a cancelled call can be adopted
 
 
 class _Parked(NamedTuple):
     slot: CallSlot
-    until: float            # by `clock`: when parking ends
+    until: float  # by `clock`: when parking ends
 
 
 class CancelledCalls:
     """The cancelled calls of one link. `start` and `run_internal` are those of its Links."""
 
-    def __init__(self, link: AsyncLink, start: Callable[[Coroutine[Any, Any, None]], object],
-                 run_internal: Callable[[Command], Awaitable[Any]]) -> None:
+    def __init__(
+        self,
+        link: AsyncLink,
+        start: Callable[[Coroutine[Any, Any, None]], object],
+        run_internal: Callable[[Command], Awaitable[Any]],
+    ) -> None:
         self._link = link
         self._start = start
         self._run_internal = run_internal
-        self.parked: dict[int, _Parked] = {}        # by slot number, oldest first
+        self.parked: dict[int, _Parked] = {}  # by slot number, oldest first
         self.park_s = PARK_S
         self._timer: asyncio.TimerHandle | None = None
         link.on_abandoned = self._on_abandoned
@@ -49,25 +53,25 @@ class CancelledCalls:
 
     def abandon(self, slot: CallSlot, future: "asyncio.Future[CallSlot]") -> None:
         """Take over the slot of a command whose caller was cancelled."""
-        if self._link.loop.is_closed():     # nothing can be sent any more
+        if self._link.loop.is_closed():  # nothing can be sent any more
             return
         if future.done() and not future.cancelled():
             if future.exception() is not None:
                 self._link.discard(slot)
                 return
-            slot = future.result()          # the answer had already arrived
+            slot = future.result()  # the answer had already arrived
         slot.future = None
         request, session = slot.request, slot.session
         assert request is not None
         if not returns.takes(request.command):
-            slot.request = None             # it may still be executed, as documented
+            slot.request = None  # it may still be executed, as documented
         if not session.unanswered:
             self._on_abandoned(slot, None)
-        elif session.known:                 # it was never sent, or always refused
+        elif session.known:  # it was never sent, or always refused
             self._link.discard(slot)
         elif slot.request is not None:
             self._park(slot)
-        elif slot.number not in self._link.in_flight:   # it failed just after it was cancelled
+        elif slot.number not in self._link.in_flight:  # it failed just after it was cancelled
             self._link.discard(slot)
 
     def _park(self, slot: CallSlot) -> None:
@@ -77,8 +81,9 @@ class CancelledCalls:
 
     # --- adopting a parked call
 
-    def adopt(self, request: Command,
-              limit_s: float) -> "tuple[CallSlot, asyncio.Future[CallSlot]] | None":
+    def adopt(
+        self, request: Command, limit_s: float
+    ) -> "tuple[CallSlot, asyncio.Future[CallSlot]] | None":
         """Return a parked slot whose request suits this one, and a future for its answer. Returns
         None if there is no such slot."""
         if request.marked is None or not returns.takes(request.command):
@@ -119,8 +124,12 @@ class CancelledCalls:
         assert slot.request is not None
         for other in self._link.in_flight.values():
             future, request = other.future, other.request
-            if (future is None or future.done() or request is None
-                    or not returns.can_adopt(request, slot.request)):
+            if (
+                future is None
+                or future.done()
+                or request is None
+                or not returns.can_adopt(request, slot.request)
+            ):
                 continue
             self.parked.pop(slot.number, None)
             future.set_result(slot)
@@ -133,7 +142,7 @@ class CancelledCalls:
 
     def _on_timer(self) -> None:
         self._timer, now = None, clock()
-        soon = now + self.park_s / 4    # include calls parked at about the same time
+        soon = now + self.park_s / 4  # include calls parked at about the same time
         waiting = []
         for slot, until in list(self.parked.values()):
             if until > soon:
@@ -144,7 +153,7 @@ class CancelledCalls:
             elif slot.waits or slot.number not in self._link.in_flight:
                 del self.parked[slot.number]
                 waiting.append(slot)
-            else:                               # its answer is on the way
+            else:  # its answer is on the way
                 self.parked[slot.number] = _Parked(slot, now + PARK_S)
         if waiting:
             self._start(self._end_waits(waiting))
@@ -182,27 +191,38 @@ class CancelledCalls:
         try:
             await follow(returns.give_back(request, payload), self._run_internal)
         except (RaftnetError, asyncio.CancelledError) as error:
-            if request.command[OPERATION_AT] == Operation.DEQUEUE:      # a lease expires anyway
-                self._report([request], "removed messages that could not all be returned to the "
-                             f"queue: {error or 'timed out'}", commands.decode_messages(payload))
+            if request.command[OPERATION_AT] == Operation.DEQUEUE:  # a lease expires anyway
+                self._report(
+                    [request],
+                    "removed messages that could not all be returned to the "
+                    f"queue: {error or 'timed out'}",
+                    commands.decode_messages(payload),
+                )
             if not isinstance(error, RaftnetError):
                 raise
 
     # --- reporting lost messages
 
     def _report_unknown(self, slots: list[CallSlot], why: str) -> None:
-        taken = [slot.request for slot in slots if slot.request is not None
-                 and slot.request.command[OPERATION_AT] == Operation.DEQUEUE]
+        taken = [
+            slot.request
+            for slot in slots
+            if slot.request is not None and slot.request.command[OPERATION_AT] == Operation.DEQUEUE
+        ]
         if taken:
             self._report(taken, f"may have removed messages; if so, they are lost: {why}")
 
-    def _report(self, requests: list[Command], text: str,
-                messages: Iterable[tuple[int, bytes]] = ()) -> None:
+    def _report(
+        self, requests: list[Command], text: str, messages: Iterable[tuple[int, bytes]] = ()
+    ) -> None:
         """Call the event loop's exception handler, which logs the problem by default."""
         queues = ", ".join(sorted({returns.queue_of(request.command) for request in requests}))
-        self._link.loop.call_exception_handler({
-            "message": f"raftnet: a cancelled dequeue ({queues}) {text}",
-            "messages": list(messages)})
+        self._link.loop.call_exception_handler(
+            {
+                "message": f"raftnet: a cancelled dequeue ({queues}) {text}",
+                "messages": list(messages),
+            }
+        )
 
     # --- closing
 
@@ -220,11 +240,15 @@ class CancelledCalls:
                 slot.future = None
                 self._park(slot)
             else:
-                error = NoAnswerError("the client was closed during the call; the request may have "
-                                      "been executed (outcome unknown)", False, exchange.resume)
+                error = NoAnswerError(
+                    "the client was closed during the call; the request may have "
+                    "been executed (outcome unknown)",
+                    False,
+                    exchange.resume,
+                )
             future.set_exception(error)
             if slot.streaming:
-                future.exception()          # mark as retrieved: the caller checks it later
+                future.exception()  # mark as retrieved: the caller checks it later
 
     def end_parking(self) -> None:
         """End all parked calls now, and each later one as soon as it is parked."""

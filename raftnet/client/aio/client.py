@@ -58,11 +58,17 @@ class AsyncClient(AsyncRunner):
 
     _leased_type = AsyncLeasedMessage
 
-    def __init__(self, servers: list[str] | str | Endpoint | None = None,
-                 timeout_s: Time | None = None, redirect: bool = True,
-                 resume: Resume | str | None = None, nobody: Callable[[str], None] | None = None,
-                 redirected: Callable[[str], None] | None = None, *,
-                 secret: SecretFiles = None) -> None:
+    def __init__(
+        self,
+        servers: list[str] | str | Endpoint | None = None,
+        timeout_s: Time | None = None,
+        redirect: bool = True,
+        resume: Resume | str | None = None,
+        nobody: Callable[[str], None] | None = None,
+        redirected: Callable[[str], None] | None = None,
+        *,
+        secret: SecretFiles = None,
+    ) -> None:
         nodes = nodes_of(servers, redirect, secret, nobody, redirected)
         super().__init__(nodes, timeout_s, checked_resume(resume))
         if not self.servers:
@@ -97,8 +103,9 @@ class AsyncClient(AsyncRunner):
 
     def blocking(self) -> Client:
         """A blocking client of the same cluster, to be closed by the caller."""
-        return Client(self.store_endpoint,
-                      None if self._nodes.timeouts.follows else self._timeout_s)
+        return Client(
+            self.store_endpoint, None if self._nodes.timeouts.follows else self._timeout_s
+        )
 
     # --- the methods of Client
 
@@ -126,9 +133,16 @@ class AsyncClient(AsyncRunner):
     kv_page = awaited(_Client.kv_page)
     kv_time_left_ms = awaited(_Client.kv_time_left_ms)
 
-    def watch(self, key: str | bytes | None = None, *, prefix: str | bytes | None = None,
-              queue: str | None = None, from_index: int = 0, local: str | None = None,
-              say: Callable[[str], None] | None = None) -> AsyncWatching:
+    def watch(
+        self,
+        key: str | bytes | None = None,
+        *,
+        prefix: str | bytes | None = None,
+        queue: str | None = None,
+        from_index: int = 0,
+        local: str | None = None,
+        say: Callable[[str], None] | None = None,
+    ) -> AsyncWatching:
         """What changes, as it happens, for a loop without an end:
 
             async with client.watch("colour") as events:
@@ -142,15 +156,17 @@ class AsyncClient(AsyncRunner):
         return AsyncWatching(self, what, name, from_index, local, say)
 
     if not TYPE_CHECKING:
-        kv = absent("AsyncClient has no `kv` mapping, because kv[key] cannot be awaited: use "
-                    "`await client.kv_get(key)`, kv_put, kv_delete or kv_list")
-        work = absent("AsyncClient has no worker pool: use consume(), or call work() on "
-                      "client.blocking()")
+        kv = absent(
+            "AsyncClient has no `kv` mapping, because kv[key] cannot be awaited: use "
+            "`await client.kv_get(key)`, kv_put, kv_delete or kv_list"
+        )
+        work = absent(
+            "AsyncClient has no worker pool: use consume(), or call work() on client.blocking()"
+        )
 
     # --- locks
 
-    def lock(self, name: str | bytes, ttl_s: Time = 10.0,
-             wait_s: Time | None = None) -> AsyncLock:
+    def lock(self, name: str | bytes, ttl_s: Time = 10.0, wait_s: Time | None = None) -> AsyncLock:
         """A lock for an `async with`, of which one program, and one task in it, has one at a time:
 
             async with client.lock("report") as lock:
@@ -163,8 +179,9 @@ class AsyncClient(AsyncRunner):
         then checks `lock.number`, or `lock.condition`: help("raftnet.client.aio.locks")."""
         return AsyncLock(self, name, ttl_s, wait_s)
 
-    def leadership(self, key: str | bytes, ttl_s: Time = 10.0,
-                   wait_s: Time | None = None) -> AsyncLeadership:
+    def leadership(
+        self, key: str | bytes, ttl_s: Time = 10.0, wait_s: Time | None = None
+    ) -> AsyncLeadership:
         """The same for long: the program that leads, of several, until it ends, or `lost` is set,
         which is an asyncio.Event.
 

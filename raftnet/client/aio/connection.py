@@ -33,7 +33,7 @@ from raftnet.wire.requests import NO_CLUSTER
 if TYPE_CHECKING:
     from raftnet.security.tls import Tls
 
-_IDLE_MAX = 2                           # idle connections per node
+_IDLE_MAX = 2  # idle connections per node
 _READ_BYTES = 1 << 16
 
 
@@ -51,7 +51,7 @@ class AsyncConnection(asyncio.BufferedProtocol):
         self._first_answer = won.answer
         self._heard_at = 0.0
         self._written_bytes = 0
-        self._stalled_at = math.inf     # bytes sent when more were waiting; see active_at
+        self._stalled_at = math.inf  # bytes sent when more were waiting; see active_at
         self._buffer = memoryview(bytearray(_READ_BYTES))
         self._reader = FrameReader()
         self._transport: asyncio.Transport | None = None
@@ -59,7 +59,7 @@ class AsyncConnection(asyncio.BufferedProtocol):
         self._on_end: Callable[[Exception], None] | None = None
         self._kept: list[Frame] = []
         self._waiter: asyncio.Future[None] | None = None
-        self._error: Exception | None = None    # why the connection ended
+        self._error: Exception | None = None  # why the connection ended
 
     # --- called by the event loop
 
@@ -162,8 +162,9 @@ class AsyncConnection(asyncio.BufferedProtocol):
         self.cluster_id, self.name = node.cluster_id, node.address
         self.sharding = sharding_of(frame[2])
 
-    def subscribe(self, take: Callable[[list[Frame]], None],
-                  on_end: Callable[[Exception], None]) -> None:
+    def subscribe(
+        self, take: Callable[[list[Frame]], None], on_end: Callable[[Exception], None]
+    ) -> None:
         """Pass all frames to `take` from now on, and the error that ends them to `on_end`."""
         self._on_frames, self._on_end = take, on_end
         kept, self._kept = self._kept, []
@@ -178,7 +179,7 @@ class AsyncConnection(asyncio.BufferedProtocol):
         """Send the data. The transport buffers bytes that cannot be sent yet."""
         if self._tls is None:
             self._write_raw(data)
-        elif self._error is None:       # after a damaged record, TLS cannot encrypt any more
+        elif self._error is None:  # after a damaged record, TLS cannot encrypt any more
             self._write_raw(self._tls.encrypt(data))
 
     def _write_raw(self, data: bytes) -> None:
@@ -293,8 +294,14 @@ class IdleConnections:
             self.drop(address)
 
 
-async def ask_node(endpoint: Endpoint, kind: int, body: bytes, reply_kind: int, limit_s: float,
-                   idle: IdleConnections | None = None) -> bytes:
+async def ask_node(
+    endpoint: Endpoint,
+    kind: int,
+    body: bytes,
+    reply_kind: int,
+    limit_s: float,
+    idle: IdleConnections | None = None,
+) -> bytes:
     """Ask the endpoint's first node once, and return the reply's body. The connection is taken
     from `idle` and put back, if that is given. Raises NoAnswerError or RefusedError."""
     address, read = endpoint.address, Read(kind, body, reply_kind, 1)
@@ -304,7 +311,7 @@ async def ask_node(endpoint: Endpoint, kind: int, body: bytes, reply_kind: int, 
             if connection is not None:
                 try:
                     await _exchange(connection, read)
-                except ConnectionError:         # the connection ended while it was idle
+                except ConnectionError:  # the connection ended while it was idle
                     read.connection_lost()
                     connection.close()
                     connection = None

@@ -28,24 +28,40 @@ from raftnet.errors import NoAnswerError, RaftnetError
 class AsyncConsumer:
     """What AsyncQueue.consume gives, and says."""
 
-    def __init__(self, client: AsyncRunner, queue: bytes, lease_s: Time, prefetch: int,
-                 wait_s: Time | None, consumer: str | None, auto_ack: bool = True) -> None:
+    def __init__(
+        self,
+        client: AsyncRunner,
+        queue: bytes,
+        lease_s: Time,
+        prefetch: int,
+        wait_s: Time | None,
+        consumer: str | None,
+        auto_ack: bool = True,
+    ) -> None:
         self._client = client
         self._queue = queue
         self._is_stopped = False
-        self._loop: asyncio.AbstractEventLoop | None = None     # of the latest `async for`
+        self._loop: asyncio.AbstractEventLoop | None = None  # of the latest `async for`
         self._waits: set[asyncio.Timeout] = set()
         self._begin = lambda: ConsumeLoop(
-            client._caller, queue, lease_s, prefetch, wait_s, consumer, lambda: self._is_stopped,
-            warn, auto_ack=auto_ack)
-        self._begin()                   # raises now for invalid arguments
+            client._caller,
+            queue,
+            lease_s,
+            prefetch,
+            wait_s,
+            consumer,
+            lambda: self._is_stopped,
+            warn,
+            auto_ack=auto_ack,
+        )
+        self._begin()  # raises now for invalid arguments
 
     def stop(self) -> None:
         """End the loop, when the message of now is done with. Another thread or a signal handler
         may call it."""
         self._is_stopped = True
         if self._loop is not None:
-            with contextlib.suppress(RuntimeError):         # the event loop is closed
+            with contextlib.suppress(RuntimeError):  # the event loop is closed
                 self._loop.call_soon_threadsafe(self._end_waits)
 
     def __aiter__(self) -> AsyncIterator[AsyncLeasedMessage]:
@@ -79,7 +95,7 @@ class _MessageIterator:
         self._consuming = consumer._begin()
         self._acks = AsyncAcks(self._client, self._consuming.held, warn, consumer._queue)
         self._steps = self._consuming.steps(self._acks)
-        self._current: Any = None           # the message of this iteration
+        self._current: Any = None  # the message of this iteration
         self._keeper = _LeaseKeeper(self._client, self._consuming, self._acks)
 
     def __aiter__(self) -> Self:
@@ -91,7 +107,7 @@ class _MessageIterator:
         try:
             await self._end_turn()
             message = self._current = await self._next()
-        except BaseException:           # the traceback may keep this object alive for long
+        except BaseException:  # the traceback may keep this object alive for long
             self._keeper.leave()
             self._steps = self._consuming.steps(self._acks)
             raise
@@ -108,7 +124,7 @@ class _MessageIterator:
             return
         try:
             await asyncio.sleep(0)
-        except asyncio.CancelledError:      # the iteration was complete nevertheless
+        except asyncio.CancelledError:  # the iteration was complete nevertheless
             if self._consuming.claim(message):
                 self._consuming.held.drop(message)
                 self._keeper.finish(leases.ack(message))
@@ -132,8 +148,11 @@ class _MessageIterator:
                 self._check()
                 try:
                     has_waited = type(request) is Confirm
-                    found = await (self._acks.confirm(*request) if type(request) is Confirm
-                                   else self._consumer._perform(cast(Command, request)))
+                    found = await (
+                        self._acks.confirm(*request)
+                        if type(request) is Confirm
+                        else self._consumer._perform(cast(Command, request))
+                    )
                 except RaftnetError as error:
                     self._check()
                     request = steps.throw(error)
@@ -146,11 +165,14 @@ class _MessageIterator:
         """Raise NoAnswerError in another event loop or process, or after the client was closed."""
         self._keeper.link.check_owner()
         if self._client._links is not self._keeper.links:
-            raise NoAnswerError("the client was closed while consume() was running; unacknowledged "
-                                "messages are redelivered when their leases expire", True)
+            raise NoAnswerError(
+                "the client was closed while consume() was running; unacknowledged "
+                "messages are redelivered when their leases expire",
+                True,
+            )
 
     def __del__(self) -> None:
-        keeper = self.__dict__.get("_keeper")       # missing if __init__ raised
+        keeper = self.__dict__.get("_keeper")  # missing if __init__ raised
         if keeper is None or keeper.link.process != this_process():
             return
         try:
@@ -174,7 +196,7 @@ class _LeaseKeeper:
         self._acks = acks
         self._held = consuming.held
         self._task: asyncio.Task[None] | None = None
-        self._changed: asyncio.Event | None = None      # while the loop waits for room
+        self._changed: asyncio.Event | None = None  # while the loop waits for room
         self._has_left = False
         self._held.on_change = self._on_change
 
@@ -189,9 +211,9 @@ class _LeaseKeeper:
         every_s = self._consuming.extend_every_s
         while self._held:
             await asyncio.sleep(getattr(self._consuming, "extension_pause_s", every_s))
-            if self._client._links is not self.links:   # the client was closed
+            if self._client._links is not self.links:  # the client was closed
                 return
-            self._acks.post()           # those whose session has failed during a long job
+            self._acks.post()  # those whose session has failed during a long job
             for command in self._held.extensions():
                 try:
                     await self.links.run_extension(command, every_s * EXTENDS)
@@ -211,7 +233,7 @@ class _LeaseKeeper:
     def _on_change(self) -> None:
         """Schedule _notice_change. Any thread may call this: a blocking client can settle too."""
         if self._changed is not None or self._has_left:
-            with contextlib.suppress(RuntimeError):         # the event loop is closed
+            with contextlib.suppress(RuntimeError):  # the event loop is closed
                 self.link.loop.call_soon_threadsafe(self._notice_change)
 
     def _notice_change(self) -> None:
@@ -224,7 +246,7 @@ class _LeaseKeeper:
     def leave(self) -> None:
         """Return the loop's messages, and stop once the program has settled those it was handed."""
         operation = self._consuming.leave()
-        if self._acks and self._client._links is self.links:    # else `close` waits
+        if self._acks and self._client._links is self.links:  # else `close` waits
             self._acks.post()
             self._client._precede_next_call(self.links.start(self._acks.finish()))
         self._has_left = True

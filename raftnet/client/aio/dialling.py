@@ -28,7 +28,7 @@ async def run_race(race: Race, endpoint: Endpoint) -> Dial:
             if winner is not None:
                 return winner
     except asyncio.CancelledError:
-        await attempts.cancel()         # the program may close its event loop next
+        await attempts.cancel()  # the program may close its event loop next
         raise
     finally:
         attempts.close()
@@ -43,7 +43,7 @@ class _Attempts:
         self._endpoint = endpoint
         self._loop = asyncio.get_running_loop()
         self._tasks: dict[Attempt, asyncio.Task[Dial | None]] = {}
-        self._changed = asyncio.Event()     # an attempt has begun or ended
+        self._changed = asyncio.Event()  # an attempt has begun or ended
 
     def end_overdue(self, now: float) -> None:
         for attempt in self._race.overdue(now):
@@ -52,7 +52,7 @@ class _Attempts:
 
     def start_due(self) -> None:
         if attempt := self._race.take_due(clock()):
-            task = asyncio.Task(self._run(attempt))     # never eager, whatever the task factory
+            task = asyncio.Task(self._run(attempt))  # never eager, whatever the task factory
             task.add_done_callback(lambda _: self._changed.set())
             self._tasks[attempt] = task
 
@@ -70,8 +70,9 @@ class _Attempts:
         infos = numeric_infos(attempt.address)
         if not infos:
             self._began(attempt)
-            infos = await self._loop.getaddrinfo(*parse_address(attempt.address),
-                                                 type=socket.SOCK_STREAM)
+            infos = await self._loop.getaddrinfo(
+                *parse_address(attempt.address), type=socket.SOCK_STREAM
+            )
         self._race.found(attempt, infos)
 
     async def _dial(self, attempt: Attempt, info: AddressInfo) -> Dial:
@@ -117,7 +118,7 @@ class _Attempts:
             await asyncio.wait(self._tasks.values())
 
     def close(self) -> None:
-        if not self._loop.is_closed():      # else the tasks end when they are garbage collected
+        if not self._loop.is_closed():  # else the tasks end when they are garbage collected
             for task in self._tasks.values():
                 _discard(task)
 

@@ -57,9 +57,9 @@ from raftnet.wire.slots import (
 )
 
 REPEAT_S = 2.0
-LOOK_S = 60.0               # how long a process may assume that its cluster is still unsharded
-TRANSITION_S = 600.0 + 2 * LOOK_S       # after that, no plain session has a reply any more
-FIRST_SHARD_S = 2.0         # shard 1 counts as down after this time, longer than a usual failover
+LOOK_S = 60.0  # how long a process may assume that its cluster is still unsharded
+TRANSITION_S = 600.0 + 2 * LOOK_S  # after that, no plain session has a reply any more
+FIRST_SHARD_S = 2.0  # shard 1 counts as down after this time, longer than a usual failover
 _ONLY_MOVED = Command(queuecommands.encode_ack([(0, MOVED_DELIVERY)]), lambda *_: None)
 
 
@@ -73,7 +73,7 @@ class _NamedSession(ClientSession):
         return self.dead
 
     @property
-    def resume(self) -> str | None:     # type: ignore[override]
+    def resume(self) -> str | None:  # type: ignore[override]
         """The resume token, or None if this process has not sent the command."""
         return None if super().known else super().resume
 
@@ -111,8 +111,13 @@ def _is_unanswered(task: asyncio.Task[Reply]) -> bool:
     return isinstance(error, NoAnswerError) or is_shut_out(error)
 
 
-async def send_idempotent(client: AsyncClient, session: bytes, command: Command[Any],
-                          only_asks: bool, first_shard: FirstShard | None = None) -> Reply:
+async def send_idempotent(
+    client: AsyncClient,
+    session: bytes,
+    command: Command[Any],
+    only_asks: bool,
+    first_shard: FirstShard | None = None,
+) -> Reply:
     """Send the session's only command over the client's link and return the reply. With
     `only_asks`, an unknown session does not execute it: RefusedError SESSION_EXPIRED.
 
@@ -130,25 +135,30 @@ async def send_idempotent(client: AsyncClient, session: bytes, command: Command[
     if slot >= SLOTS:
         return await _send(client, routes.owner_of(FIRST_SHARD), session, command, only_asks)
     if routes.map and clock() < routes.sharded_at + TRANSITION_S and 1 not in routes.map.lost:
-        send = functools.partial(_send, client, routes.nodes_of(1), session, _ONLY_MOVED, only_asks,
-                                 command.wait_s)
+        send = functools.partial(
+            _send, client, routes.nodes_of(1), session, _ONLY_MOVED, only_asks, command.wait_s
+        )
         try:
-            earlier = await (send() if first_shard is None or routes.map.owner_of(slot) == 1
-                             else first_shard.reply(send))
+            earlier = await (
+                send()
+                if first_shard is None or routes.map.owner_of(slot) == 1
+                else first_shard.reply(send)
+            )
             if earlier is not None and not is_moved(earlier):
                 return earlier
         except RefusedError as error:
             if error.code != ErrorCode.SESSION_EXPIRED:
                 raise
-    return await _send_to_owner(client, slot_session(slot, session[HOME_BYTES:]), command,
-                                only_asks, subjects)
+    return await _send_to_owner(
+        client, slot_session(slot, session[HOME_BYTES:]), command, only_asks, subjects
+    )
 
 
 async def _read_map(client: AsyncClient) -> None:
     routes, asked = client._routes, clock()
     try:
         await client._route(client._router().find_map())
-    except NoAnswerError as error:      # another process may have sent the command
+    except NoAnswerError as error:  # another process may have sent the command
         raise NoAnswerError(str(error), False, problem=error.problem) from None
     except RefusedError as error:
         if not is_too_old(error):
@@ -156,8 +166,13 @@ async def _read_map(client: AsyncClient) -> None:
     routes.unsharded_until = asked + LOOK_S
 
 
-async def _send_to_owner(client: AsyncClient, session: bytes, command: Command[Any],
-                         only_asks: bool, subjects: list[Subject]) -> Reply:
+async def _send_to_owner(
+    client: AsyncClient,
+    session: bytes,
+    command: Command[Any],
+    only_asks: bool,
+    subjects: list[Subject],
+) -> Reply:
     router = client._router()
     nodes = await client._route(router.owner(slot_of(subjects[0])))
     while True:
@@ -169,16 +184,26 @@ async def _send_to_owner(client: AsyncClient, session: bytes, command: Command[A
         try:
             nodes = await client._route(router.follow(subjects, nodes))
         except NoAnswerError as error:
-            raise NoAnswerError(f"the request timed out (outcome unknown): {error.problem}", False,
-                                f"{session.hex()}:1", error.problem) from None
+            raise NoAnswerError(
+                f"the request timed out (outcome unknown): {error.problem}",
+                False,
+                f"{session.hex()}:1",
+                error.problem,
+            ) from None
 
 
-async def _send(client: AsyncClient, nodes: Nodes, session: bytes, command: Command[Any],
-                only_asks: bool, earlier_wait_s: float = 0.0) -> Reply:
+async def _send(
+    client: AsyncClient,
+    nodes: Nodes,
+    session: bytes,
+    command: Command[Any],
+    only_asks: bool,
+    earlier_wait_s: float = 0.0,
+) -> Reply:
     """Send the command to one shard. An earlier command of the session may still be waiting."""
     link, wait_s = client._for_this_loop.at(nodes), max(command.wait_s, earlier_wait_s)
     slot = link.take()
-    own = slot.session          # restored below, or the next call would open a new session
+    own = slot.session  # restored below, or the next call would open a new session
     slot.session = _NamedSession(session, 1, slot.ids, late=only_asks)
     slot.session.submit(command.command)
     future = link.begin(slot, slot.session, wait_s + client.timeout_s, wait_s > 0)
@@ -206,8 +231,9 @@ class IdempotentClient(AsyncClient):
     through it. A call that needs several commands, or a connection, raises MalformedError before
     anything is done."""
 
-    def __init__(self, client: AsyncClient,
-                 perform: Callable[[Command[Any]], Awaitable[Any]]) -> None:
+    def __init__(
+        self, client: AsyncClient, perform: Callable[[Command[Any]], Awaitable[Any]]
+    ) -> None:
         # No super().__init__: this client owns nothing that must be closed.
         self._client = client
         self._perform_once = perform
@@ -217,7 +243,7 @@ class IdempotentClient(AsyncClient):
         self._links = None
         self._client_state = _OldestForms(client._nodes)
         self._routes = self._client_state.routes = client._routes
-        self._client_state.client = client._client_state.client     # acknowledges the messages
+        self._client_state.client = client._client_state.client  # acknowledges the messages
         self._own = CallerState(self._client_state)
 
     def queue(self, name: str = "default") -> "IdempotentQueue":
@@ -225,7 +251,7 @@ class IdempotentClient(AsyncClient):
         return IdempotentQueue(self, name)
 
     @property
-    def _caller(self) -> CallerState:       # type: ignore[override]
+    def _caller(self) -> CallerState:  # type: ignore[override]
         return self._own
 
     @property
@@ -237,14 +263,17 @@ class IdempotentClient(AsyncClient):
 
     async def _send(self, request: Command[Any]) -> Any:
         if next(self._commands):
-            raise RaftnetError("bug in raftnet: two commands were sent with one idempotency key; "
-                               "only the first was executed")
+            raise RaftnetError(
+                "bug in raftnet: two commands were sent with one idempotency key; "
+                "only the first was executed"
+            )
         return await self._perform_once(request)
 
 
 def _refusal(what: str) -> MalformedError:
-    return MalformedError(f"{what} takes several requests, but an idempotency key covers only one: "
-                          "omit the key")
+    return MalformedError(
+        f"{what} takes several requests, but an idempotency key covers only one: omit the key"
+    )
 
 
 def _refused(what: str) -> Any:
@@ -258,27 +287,45 @@ class IdempotentQueue(AsyncQueue):
     """A queue of an IdempotentClient. A wait is a single command: it ends after at most
     dequeues.WAIT_PIECE_S, or when the process that sent it last exits."""
 
-    async def dequeue(self, wait_s: Time = 0.0,     # type: ignore[override]
-                      lease_s: Time | None = None) -> Message | AsyncLeasedMessage | None:
+    async def dequeue(  # type: ignore[override]
+        self, wait_s: Time = 0.0, lease_s: Time | None = None
+    ) -> Message | AsyncLeasedMessage | None:
         """Take one message, like Queue.dequeue."""
-        found = (await self.dequeue_many(1, wait_s) if lease_s is None
-                 else await self.lease(lease_s, 1, wait_s))
+        found = (
+            await self.dequeue_many(1, wait_s)
+            if lease_s is None
+            else await self.lease(lease_s, 1, wait_s)
+        )
         return found[0] if found else None
 
     async def dequeue_many(self, count: int, wait_s: Time = 0.0) -> list[Message]:
         """Take up to `count` messages, like Queue.dequeue_many."""
-        return await self._perform(dequeues.dequeue_once(
-            self._name, check_count(count), _one_wait(wait_s)))
+        return await self._perform(
+            dequeues.dequeue_once(self._name, check_count(count), _one_wait(wait_s))
+        )
 
-    async def lease(self, lease_s: Time, count: int = 1, wait_s: Time = 0.0,
-                    consumer: str | None = None, *,
-                    batch_groups: bool = False) -> list[AsyncLeasedMessage]:
+    async def lease(
+        self,
+        lease_s: Time,
+        count: int = 1,
+        wait_s: Time = 0.0,
+        consumer: str | None = None,
+        *,
+        batch_groups: bool = False,
+    ) -> list[AsyncLeasedMessage]:
         """Lease messages, like Queue.lease. A repeat omits those whose lease has ended since."""
         if batch_groups:
             raise MalformedError("batch_groups cannot be used with an idempotency key: omit it")
-        return await self._perform(leases.lease_once(
-            self._caller, self._name, to_seconds(lease_s, "lease_s"), check_count(count),
-            _one_wait(wait_s), consumer))
+        return await self._perform(
+            leases.lease_once(
+                self._caller,
+                self._name,
+                to_seconds(lease_s, "lease_s"),
+                check_count(count),
+                _one_wait(wait_s),
+                consumer,
+            )
+        )
 
     dequeue_pieces = lease_pieces = _refused("dequeuing or leasing in batches")
     enqueue_many = enqueue_stream = _refused("a stream of messages")

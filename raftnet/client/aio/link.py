@@ -58,27 +58,27 @@ class AsyncLink(LoopOwner, SlotPool):
         LoopOwner.__init__(self)
         SlotPool.__init__(self, nodes)
         self.search = LeaderSearch(nodes)
-        self.has_moved_calls = False        # calls sent here have moved to another connection
+        self.has_moved_calls = False  # calls sent here have moved to another connection
         self.is_closed = False
         self.watch_turns = asyncio.Semaphore(JOB_WATCHES_MAX)
         self.on_abandoned: Callable[[CallSlot, RaftnetError | None], None] | None = None
-        self.internal: set[int] = set()     # slot numbers of the library's own commands
+        self.internal: set[int] = set()  # slot numbers of the library's own commands
         self._half_close = half_close
         # the connection
         self._connection: AsyncConnection | None = None
-        self._is_ready = False          # new calls can be sent at once
+        self._is_ready = False  # new calls can be sent at once
         self._dialled = ""
         self._search_task: asyncio.Task[None] | None = None
-        self._pause_s = 0.0             # before the next attempt
-        self._routed: tuple[object, float] = None, 0.0      # by which map, and until when
-        self._write_now = True          # nothing was written since frames last arrived
-        self._outgoing: list[bytes] = []        # sent after the ready tasks have run
+        self._pause_s = 0.0  # before the next attempt
+        self._routed: tuple[object, float] = None, 0.0  # by which map, and until when
+        self._write_now = True  # nothing was written since frames last arrived
+        self._outgoing: list[bytes] = []  # sent after the ready tasks have run
         # the timer
         self._timer: asyncio.TimerHandle | None = None
-        self._timer_at = math.inf       # when the timer fires; inf if it is not set
-        self._due = math.inf            # no call times out before this
+        self._timer_at = math.inf  # when the timer fires; inf if it is not set
+        self._due = math.inf  # no call times out before this
         self._liveness = Liveness(nodes, clock(), half_close)
-        self._quiet_s = nodes.timeouts.quiet_s("")      # a new call is checked after this time
+        self._quiet_s = nodes.timeouts.quiet_s("")  # a new call is checked after this time
 
     @property
     def is_connected(self) -> bool:
@@ -103,8 +103,15 @@ class AsyncLink(LoopOwner, SlotPool):
             raise no_turn_error(self.search.trouble.problem)
         return clock() - began
 
-    def begin(self, slot: CallSlot, exchange: Exchange, limit_s: float, waits: bool = False,
-              streaming: bool = False, now: float | None = None) -> "asyncio.Future[CallSlot]":
+    def begin(
+        self,
+        slot: CallSlot,
+        exchange: Exchange,
+        limit_s: float,
+        waits: bool = False,
+        streaming: bool = False,
+        now: float | None = None,
+    ) -> "asyncio.Future[CallSlot]":
         """Start a call. The future returns the slot that holds the answer, or raises RefusedError
         or NoAnswerError. `now` saves reading the `session_clock` again."""
         slot.exchange, slot.waits, slot.streaming = exchange, waits, streaming
@@ -121,15 +128,19 @@ class AsyncLink(LoopOwner, SlotPool):
         future = slot.future = self.loop.create_future()
         now = clock()
         slot.deadline = deadline = now + limit_s
-        if deadline < self._due:        # noqa: PLR1730  # hot path: min() is slower
+        if deadline < self._due:  # noqa: PLR1730  # hot path: min() is slower
             self._due = deadline
         if now + self._quiet_s < self._timer_at or deadline < self._timer_at:
             self._schedule_check(now)
         return future
 
-    def resume(self, slot: CallSlot, error: NoAnswerError, limit_s: float,
-               resumes: Callable[[NoAnswerError, Nodes], bool] | None
-               ) -> "asyncio.Future[CallSlot]":
+    def resume(
+        self,
+        slot: CallSlot,
+        error: NoAnswerError,
+        limit_s: float,
+        resumes: Callable[[NoAnswerError, Nodes], bool] | None,
+    ) -> "asyncio.Future[CallSlot]":
         """Start the slot's failed commands again if `resumes` says so, or else raise the error."""
         if resumes is None or not resumes(error, self.nodes):
             raise error
@@ -174,9 +185,12 @@ class AsyncLink(LoopOwner, SlotPool):
         """Return whether the slot's requests are answered, or written to the socket."""
         if not slot.session.unanswered:
             return True
-        return (self._is_ready and self._connection is not None and slot.number in self.in_flight
-                and not (slot.session.has_unsent or self._outgoing
-                         or self._connection.unsent_bytes))
+        return (
+            self._is_ready
+            and self._connection is not None
+            and slot.number in self.in_flight
+            and not (slot.session.has_unsent or self._outgoing or self._connection.unsent_bytes)
+        )
 
     def flush(self) -> None:
         """Write the batched frames now."""
@@ -191,10 +205,10 @@ class AsyncLink(LoopOwner, SlotPool):
             if self.on_abandoned is not None:
                 self.on_abandoned(slot, error)
         elif slot.streaming:
-            if slot.future.done():          # the caller has been woken, and is not waiting again
+            if slot.future.done():  # the caller has been woken, and is not waiting again
                 slot.future = self.loop.create_future()
             slot.future.set_exception(error)
-            slot.future.exception()         # mark as retrieved: the caller checks it later
+            slot.future.exception()  # mark as retrieved: the caller checks it later
         elif not slot.future.done():
             slot.future.set_exception(error)
 
@@ -236,7 +250,7 @@ class AsyncLink(LoopOwner, SlotPool):
                 search.answered()
             if slot.streaming or not slot.exchange.unanswered:
                 self._answered(slot)
-            elif kind != _ERROR and slot.session.has_unsent:    # the reply has made room
+            elif kind != _ERROR and slot.session.has_unsent:  # the reply has made room
                 self.send(slot)
         if is_answer:
             self._liveness.hurry()
@@ -250,7 +264,7 @@ class AsyncLink(LoopOwner, SlotPool):
         if future is None:
             if self.on_abandoned is not None:
                 self.on_abandoned(slot, None)
-        elif not future.done():             # a cancelled call finds the answer in `abandon`
+        elif not future.done():  # a cancelled call finds the answer in `abandon`
             future.set_result(slot)
 
     def _handle_refusals(self, refused: list[tuple[CallSlot, Refusal]]) -> None:
@@ -261,9 +275,9 @@ class AsyncLink(LoopOwner, SlotPool):
         for slot, refusal in refused:
             code = refusal.code
             if slot.future is None and slot.request is None:
-                self.discard(slot)          # cancelled, so it is not retried
+                self.discard(slot)  # cancelled, so it is not retried
                 continue
-            if code in RETRY_HERE and not self._half_close:     # other calls are not affected
+            if code in RETRY_HERE and not self._half_close:  # other calls are not affected
                 trouble = slot.trouble = slot.trouble or FailureState()
                 trouble.note(address, refusal)
                 now = clock()
@@ -275,8 +289,12 @@ class AsyncLink(LoopOwner, SlotPool):
             if code not in RETRY_ELSEWHERE and code not in RETRY_HERE:
                 self.end(slot, search.trouble.final(slot.exchange, refusal))
             elif code == ErrorCode.NOT_LEADER and not search.redirect:
-                self.end(slot, permanent_error(slot.exchange, code, search.trouble.problem,
-                                               refusal.leader or None))
+                self.end(
+                    slot,
+                    permanent_error(
+                        slot.exchange, code, search.trouble.problem, refusal.leader or None
+                    ),
+                )
             else:
                 redirect = refusal
         if redirect is not None:
@@ -329,7 +347,7 @@ class AsyncLink(LoopOwner, SlotPool):
                         self._reroute()
                 else:
                     break
-        except Exception as error:          # a bug in the library must not leave callers hanging
+        except Exception as error:  # a bug in the library must not leave callers hanging
             for slot in list(self.in_flight.values()):
                 self.end(slot, RaftnetError(f"{type(error).__name__}: {error}"))
             raise
@@ -356,23 +374,34 @@ class AsyncLink(LoopOwner, SlotPool):
         if address := shards.informant(outage_s, clock()):
             limit_s = max(DIAL_S_MIN, 2 * ROUND_TRIPS * self.nodes.timeouts.round_trip_s(address))
             with contextlib.suppress(NoAnswerError, RefusedError, MalformedError):
-                shards.informed(await ask_node(self.nodes.endpoint.only(address), Kind.READ,
-                                               LOCAL_MAP, Kind.READ_REPLY, limit_s))
+                shards.informed(
+                    await ask_node(
+                        self.nodes.endpoint.only(address),
+                        Kind.READ,
+                        LOCAL_MAP,
+                        Kind.READ_REPLY,
+                        limit_s,
+                    )
+                )
         self._reroute()
 
     def _reroute(self) -> None:
         """End the calls that the map sends elsewhere. Thousands may be waiting, so the same map is
         applied only once a second."""
         routes, shards, now = self.nodes.routes, self.search.shards, clock()
-        if routes is None or routes.map is None or (
-                routes.map is self._routed[0] and now < self._routed[1]):
+        if (
+            routes is None
+            or routes.map is None
+            or (routes.map is self._routed[0] and now < self._routed[1])
+        ):
             return
         self._routed = routes.map, now + 1.0
         slots = {slot.exchange: slot for slot in self.in_flight.values()}
         for exchange in shards.leaving(list(slots)):
             if refusal := exchange.leave(self.nodes.shard):
-                self.end(slots[exchange],
-                         permanent_error(exchange, refusal.code, refusal.text, None))
+                self.end(
+                    slots[exchange], permanent_error(exchange, refusal.code, refusal.text, None)
+                )
             else:
                 self._answered(slots[exchange])
         if problem := shards.why_gone():
@@ -410,7 +439,7 @@ class AsyncLink(LoopOwner, SlotPool):
             if race.retry_first():
                 return
             if connection is not None:
-                await self._ask_other_shard(math.inf)       # the shard may be elsewhere now
+                await self._ask_other_shard(math.inf)  # the shard may be elsewhere now
             self._refuse_all(error)
             return
         if stranger is not None:
@@ -451,7 +480,7 @@ class AsyncLink(LoopOwner, SlotPool):
             self.forget_sent(slot)
             self._wake(slot)
             if slot.future is None and slot.request is None:
-                self.discard(slot)                  # cancelled, so it is not retried
+                self.discard(slot)  # cancelled, so it is not retried
 
     @staticmethod
     def _wake(slot: CallSlot) -> None:
@@ -496,15 +525,17 @@ class AsyncLink(LoopOwner, SlotPool):
 
     def _end_all(self) -> None:
         for slot in list(self.in_flight.values()):
-            self.end(slot, NoAnswerError("the client was closed", slot.exchange.known,
-                                         slot.exchange.resume))
+            self.end(
+                slot,
+                NoAnswerError("the client was closed", slot.exchange.known, slot.exchange.resume),
+            )
 
     # --- the timer
 
     def _schedule_check(self, now: float) -> None:
         """Set the timer after a call began to wait or the link connected."""
         if self._timer is None:
-            if self._is_ready and self._liveness.is_stale(now):     # `begin` connects again
+            if self._is_ready and self._liveness.is_stale(now):  # `begin` connects again
                 self.search.target = self.address
                 self._drop()
             self._liveness.heard(now)
@@ -533,7 +564,7 @@ class AsyncLink(LoopOwner, SlotPool):
                     self._on_lost(error)
             self._set_timer(now, min(self._due, at, now + QUIET_S_MAX))
         elif self.has_moved_calls and self._connection is not None:
-            self._drop()        # or the node would count the moved calls as in flight for ever
+            self._drop()  # or the node would count the moved calls as in flight for ever
 
     def _check_node(self, now: float) -> float:
         """Return when to check again. Raises TimeoutError if the node is silent."""
@@ -546,13 +577,13 @@ class AsyncLink(LoopOwner, SlotPool):
 
     def _probe(self, now: float) -> None:
         assert self._connection is not None
-        self.flush()                   # the probe follows all that was sent
+        self.flush()  # the probe follows all that was sent
         self._connection.write(self._liveness.probe)
         self._liveness.probed(now, session_clock())
 
     def _probe_answered(self, kind: int, body: bytes) -> None:
         now = clock()
-        if now >= self._timer_at:       # other tasks have held up the event loop
+        if now >= self._timer_at:  # other tasks have held up the event loop
             self._liveness.drop_sample()
         self._liveness.replied(kind, body, now)
 
@@ -561,5 +592,6 @@ class AsyncLink(LoopOwner, SlotPool):
         for slot in list(self.in_flight.values()):
             if now >= slot.deadline + extra_s:
                 self._out_of_time(slot)
-        self._due = extra_s + min([slot.deadline for slot in self.in_flight.values()],
-                                  default=math.inf)
+        self._due = extra_s + min(
+            [slot.deadline for slot in self.in_flight.values()], default=math.inf
+        )

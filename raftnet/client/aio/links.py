@@ -60,8 +60,9 @@ class Links:
         """Run a command at its shard and return its result. `end_calls` does not interrupt it."""
         limit_s = self._give_up_s if limit_s is None else limit_s
         router = Router(CallerState(self._client_state), limit_s, limit_s)
-        return await follow(router.send(command), lambda request: self._run(
-            request, limit_s + request.wait_s))
+        return await follow(
+            router.send(command), lambda request: self._run(request, limit_s + request.wait_s)
+        )
 
     async def run_extension(self, command: Command, lease_s: float) -> Any:
         """Run a command that extends leases. It tries for as long as they may last, because the
@@ -72,7 +73,7 @@ class Links:
         """Run one request of an internal command on the link of its shard."""
         if isinstance(request, Question) and request.kind == PAUSE:
             return await asyncio.sleep(request.wait_s)
-        self.home.check_owner()     # a forked child that runs its parent's loop renews nothing
+        self.home.check_owner()  # a forked child that runs its parent's loop renews nothing
         link = self.at(request.nodes or self.home.nodes)
         turns = link.lanes.internal
         if not turns.take(1):
@@ -114,7 +115,7 @@ class Links:
 
     async def settle(self) -> None:
         """End all parked calls now, and wait until their messages are returned."""
-        await asyncio.sleep(0)          # let ending consumer loops return their messages
+        await asyncio.sleep(0)  # let ending consumer loops return their messages
         while self._tasks or any(each.parked for each in self.cancelled.values()):
             for each in list(self.cancelled.values()):
                 each.end_parking()

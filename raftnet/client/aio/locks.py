@@ -31,8 +31,9 @@ class AsyncLock(LockState):
     lost: asyncio.Event
     _client: AsyncRunner
 
-    def __init__(self, client: AsyncRunner, key: str | bytes, ttl_s: Time,
-                 wait_s: Time | None) -> None:
+    def __init__(
+        self, client: AsyncRunner, key: str | bytes, ttl_s: Time, wait_s: Time | None
+    ) -> None:
         super().__init__(client, key, ttl_s, wait_s)
         self.lost = asyncio.Event()
 
@@ -46,7 +47,7 @@ class AsyncLock(LockState):
                 if not await self._wait_until_free(end):
                     return False
         except BaseException:
-            links.run_in_background(claim.release())     # the lock may be ours already
+            links.run_in_background(claim.release())  # the lock may be ours already
             raise
         self._note_acquired(claim)
         self._renewing = _Renewer(self, links, claim)
@@ -60,7 +61,7 @@ class AsyncLock(LockState):
             return
         renewing.end()
         try:
-            with contextlib.suppress(RaftnetError):     # the stream's own caller gets the error
+            with contextlib.suppress(RaftnetError):  # the stream's own caller gets the error
                 await self._client._settle(self._claim.release().command)
         finally:
             await asyncio.wait([self._links.run_in_background(self._claim.release())])

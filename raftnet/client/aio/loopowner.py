@@ -21,16 +21,20 @@ class LoopOwner:
     @property
     def belongs_to_other_loop(self) -> bool:
         """Whether the owner is another event loop of this process that is not closed."""
-        return (self.loop is not asyncio.get_running_loop() and not self.loop.is_closed()
-                and self.process == this_process())
+        return (
+            self.loop is not asyncio.get_running_loop()
+            and not self.loop.is_closed()
+            and self.process == this_process()
+        )
 
     def check_owner(self) -> None:
         """Raise NoAnswerError if called from another event loop or process."""
         if self.process != this_process():
             raise NoAnswerError(FORKED, False)
         if self.loop is not asyncio.get_running_loop():
-            raise NoAnswerError("this operation belongs to another event loop: start it again in "
-                                "this loop", False)
+            raise NoAnswerError(
+                "this operation belongs to another event loop: start it again in this loop", False
+            )
 
     def start_task(self, work: Coroutine[Any, Any, Result]) -> asyncio.Task[Result]:
         """Start a task that begins in a later iteration of the owning loop.

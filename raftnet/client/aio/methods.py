@@ -39,13 +39,16 @@ class InThread(Protocol):
 
 
 @overload
-def awaited(method: Callable[Concatenate[Any, Parameters], Result],
-            ) -> Callable[Concatenate[Any, Parameters], Coroutine[Any, Any, Result]]: ...
+def awaited(
+    method: Callable[Concatenate[Any, Parameters], Result],
+) -> Callable[Concatenate[Any, Parameters], Coroutine[Any, Any, Result]]: ...
 
 
 @overload
-def awaited(method: Callable[Concatenate[Any, Parameters], Any], returns: type[Other],
-            ) -> Callable[Concatenate[Any, Parameters], Coroutine[Any, Any, Other]]: ...
+def awaited(
+    method: Callable[Concatenate[Any, Parameters], Any],
+    returns: type[Other],
+) -> Callable[Concatenate[Any, Parameters], Coroutine[Any, Any, Other]]: ...
 
 
 def awaited(method: Any, returns: Any = None) -> Any:
@@ -54,13 +57,16 @@ def awaited(method: Any, returns: Any = None) -> Any:
 
 
 @overload
-def iterated(method: Callable[Concatenate[Any, Parameters], Iterator[Result]],
-             ) -> Callable[Concatenate[Any, Parameters], AsyncIterator[Result]]: ...
+def iterated(
+    method: Callable[Concatenate[Any, Parameters], Iterator[Result]],
+) -> Callable[Concatenate[Any, Parameters], AsyncIterator[Result]]: ...
 
 
 @overload
-def iterated(method: Callable[Concatenate[Any, Parameters], Any], returns: type[Other],
-             ) -> Callable[Concatenate[Any, Parameters], AsyncIterator[Other]]: ...
+def iterated(
+    method: Callable[Concatenate[Any, Parameters], Any],
+    returns: type[Other],
+) -> Callable[Concatenate[Any, Parameters], AsyncIterator[Other]]: ...
 
 
 def iterated(method: Any, returns: Any = None) -> Any:
@@ -71,8 +77,13 @@ def iterated(method: Any, returns: Any = None) -> Any:
 
 def _typed(method: Any, returns: Any) -> Any:
     """Return a copy of the method with this return annotation."""
-    function = types.FunctionType(method.__code__, method.__globals__, method.__name__,
-                                  method.__defaults__, method.__closure__)
+    function = types.FunctionType(
+        method.__code__,
+        method.__globals__,
+        method.__name__,
+        method.__defaults__,
+        method.__closure__,
+    )
     function.__kwdefaults__ = method.__kwdefaults__
     function.__doc__, function.__qualname__ = method.__doc__, method.__qualname__
     function.__annotations__ = method.__annotations__ | {"return": returns}
@@ -81,14 +92,16 @@ def _typed(method: Any, returns: Any) -> Any:
 
 def absent(why: str) -> Any:
     """Return a property that raises AttributeError(why), for a feature of the blocking client."""
+
     def refuse(_: object) -> Any:
         raise AttributeError(why)
 
     return property(refuse, doc=why)
 
 
-def in_thread(method: Callable[Concatenate[Any, Parameters], Result],
-              ) -> Callable[Concatenate[Any, Parameters], Coroutine[Any, Any, Result]]:
+def in_thread(
+    method: Callable[Concatenate[Any, Parameters], Result],
+) -> Callable[Concatenate[Any, Parameters], Coroutine[Any, Any, Result]]:
     """Adapt a method that is rare, slow or writes files to run in a thread, with its own blocking
     client. `progress` is called in the event loop. If the caller is cancelled, the thread stops at
     its next progress report."""
@@ -110,7 +123,7 @@ def in_thread(method: Callable[Concatenate[Any, Parameters], Result],
 
         def work() -> Result:
             with self.blocking() as client:
-                return method(**bound | {"self": client})       # type: ignore
+                return method(**bound | {"self": client})  # type: ignore
 
         if "progress" in signature.parameters:
             bound["progress"] = tell

@@ -70,17 +70,31 @@ class AsyncQueue:
         """Return the job with this message id. This sends no request."""
         return AsyncJob(self._client, self._name, id)
 
-    async def enqueue_many(self, messages: Messages | None = None, *, json: object = ...,
-                           group: Tag | None = None, keep_s: Time = 0.0) -> list[int]:
+    async def enqueue_many(
+        self,
+        messages: Messages | None = None,
+        *,
+        json: object = ...,
+        group: Tag | None = None,
+        keep_s: Time = 0.0,
+    ) -> list[int]:
         """Append the messages of any iterable, also an asynchronous one, each by itself, pipelined;
         returns their ids. `json`: such an iterable of JSON values, instead of `messages`."""
         stream = self.enqueue_stream(messages, json=json, group=group, keep_s=keep_s)
         return [found async for found in stream if not isinstance(found, RefusedError)]
 
-    def enqueue_stream(self, messages: MessagesAndNone | None = None, priority: int = 0,
-                       delay_s: Delay = 0.0, ttl_s: Time = 0.0, refusals: bool = False, *,
-                       json: object = ..., group: Tag | None = None,
-                       keep_s: Time = 0.0) -> AsyncIterator[int | RefusedError]:
+    def enqueue_stream(
+        self,
+        messages: MessagesAndNone | None = None,
+        priority: int = 0,
+        delay_s: Delay = 0.0,
+        ttl_s: Time = 0.0,
+        refusals: bool = False,
+        *,
+        json: object = ...,
+        group: Tag | None = None,
+        keep_s: Time = 0.0,
+    ) -> AsyncIterator[int | RefusedError]:
         """As Queue.enqueue_stream; the messages may come from an asynchronous iterable."""
         if messages is None and isinstance(json, AsyncIterable):
             messages = (payloads.json_data(None, value) async for value in json)
@@ -99,8 +113,15 @@ class AsyncQueue:
 
     # --- consumer loops
 
-    def consume(self, lease_s: Time = 30.0, prefetch: int = 10, wait_s: Time | None = None,
-                consumer: str | None = None, *, auto_ack: bool = True) -> AsyncConsumer:
+    def consume(
+        self,
+        lease_s: Time = 30.0,
+        prefetch: int = 10,
+        wait_s: Time | None = None,
+        consumer: str | None = None,
+        *,
+        auto_ack: bool = True,
+    ) -> AsyncConsumer:
         """The messages one after the other, for a loop of your own:
 
             async for message in queue.consume():
@@ -126,12 +147,15 @@ class AsyncQueue:
         The loop ends by stop() of what this gives, which any thread or signal handler may call.
         Once a node has answered, it outlives any outage, and logs that to `raftnet` (logging).
         """
-        return AsyncConsumer(self._client, self._name, lease_s, prefetch, wait_s, consumer,
-                             auto_ack)
+        return AsyncConsumer(
+            self._client, self._name, lease_s, prefetch, wait_s, consumer, auto_ack
+        )
 
     if not TYPE_CHECKING:
-        work = absent("AsyncQueue has no worker pool: use consume(), or call work() on a queue of "
-                      "client.blocking()")
+        work = absent(
+            "AsyncQueue has no worker pool: use consume(), or call work() on a queue of "
+            "client.blocking()"
+        )
 
     # --- inspecting
 
@@ -141,23 +165,27 @@ class AsyncQueue:
     leases = awaited(_Queue.leases)
     waiters = awaited(_Queue.waiters)
 
-    if TYPE_CHECKING:           # `awaited` would keep only the first overload
+    if TYPE_CHECKING:  # `awaited` would keep only the first overload
+
         @overload
         async def dequeue(self, wait_s: Time = 0.0, lease_s: None = None) -> Message | None: ...
 
         @overload
-        async def dequeue(self, wait_s: Time = 0.0,
-                          lease_s: Time = ...) -> AsyncLeasedMessage | None: ...
+        async def dequeue(
+            self, wait_s: Time = 0.0, lease_s: Time = ...
+        ) -> AsyncLeasedMessage | None: ...
 
         async def dequeue(self, *arguments: Any, **options: Any) -> Any: ...
 
         @overload
-        async def inspect(self, limit: int = 10,
-                          local: str | None = None) -> tuple[int, list[Inspected]]: ...
+        async def inspect(
+            self, limit: int = 10, local: str | None = None
+        ) -> tuple[int, list[Inspected]]: ...
 
         @overload
-        async def inspect(self, limit: int = 10, local: str | None = None,
-                          **options: Unpack[ListingOptions]) -> tuple[int, MessagePage]: ...
+        async def inspect(
+            self, limit: int = 10, local: str | None = None, **options: Unpack[ListingOptions]
+        ) -> tuple[int, MessagePage]: ...
 
         async def inspect(self, *arguments: Any, **options: Any) -> Any: ...
     else:

@@ -7,11 +7,19 @@ from raftnet.wire.queueresults import Outcome
 from raftnet.wire.receives import Settle
 
 
-async def receive(client: AsyncClient, queue: bytes, lease_s: float, count: int, wait_s: float,
-                  consumer: str | None, options: int) -> list[Received]:
+async def receive(
+    client: AsyncClient,
+    queue: bytes,
+    lease_s: float,
+    count: int,
+    wait_s: float,
+    consumer: str | None,
+    options: int,
+) -> list[Received]:
     """Like AsyncQueue.lease, with the options of a RECEIVE."""
-    return await client._perform(receives.receive(client._caller, queue, lease_s, count, wait_s,
-                                                  consumer, options))
+    return await client._perform(
+        receives.receive(client._caller, queue, lease_s, count, wait_s, consumer, options)
+    )
 
 
 async def settle(client: AsyncClient, command: Settle) -> list[Outcome]:

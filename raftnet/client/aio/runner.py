@@ -68,9 +68,9 @@ class AsyncRunner(ClientBase):
     def __init__(self, nodes: Nodes, timeout_s: Time | None, resume: Resume | None) -> None:
         super().__init__(nodes, timeout_s, resume)
         self._links: Links | None = None
-        self._idle_connections: IdleConnections | None = None       # for questions to one node
-        self._guard: Guard | None = None                            # likewise
-        self._taskless_state = _TaskState(self._client_state)       # used outside any task
+        self._idle_connections: IdleConnections | None = None  # for questions to one node
+        self._guard: Guard | None = None  # likewise
+        self._taskless_state = _TaskState(self._client_state)  # used outside any task
         # By the task's id(). Every call looks here, and a WeakKeyDictionary is much slower.
         self._task_states: dict[int, _TaskState] = {}
 
@@ -87,9 +87,14 @@ class AsyncRunner(ClientBase):
                 await self._finish_pipelines()
                 async with asyncio.timeout(min(limit_s, self._timeout_s)):
                     await links.settle()
-                    await asyncio.gather(*[future for link in list(links.by_nodes.values())
-                                           for future in _end_sessions(link, limit_s)],
-                                         return_exceptions=True)
+                    await asyncio.gather(
+                        *[
+                            future
+                            for link in list(links.by_nodes.values())
+                            for future in _end_sessions(link, limit_s)
+                        ],
+                        return_exceptions=True,
+                    )
             finally:
                 links.close()
                 await links.wait_closed()
@@ -107,22 +112,27 @@ class AsyncRunner(ClientBase):
     def _for_this_loop(self) -> Links:
         """The links of the running event loop, created on first use."""
         links = self._links
-        if (links is None or links.home.loop is not asyncio.get_running_loop()
-                or links.home.process != this_process()):
+        if (
+            links is None
+            or links.home.loop is not asyncio.get_running_loop()
+            or links.home.process != this_process()
+        ):
             return self._move_to_this_loop(links)
         return links
 
     def _move_to_this_loop(self, old: Links | None) -> Links:
         if old is not None and old.home.belongs_to_other_loop:
-            raise MalformedError("this AsyncClient is in use by another event loop: create one "
-                                 "client per loop, or close the other loop first")
+            raise MalformedError(
+                "this AsyncClient is in use by another event loop: create one "
+                "client per loop, or close the other loop first"
+            )
         links = self._links = Links(self._client_state, self._nodes, self._timeout_s)
         self._nodes.awaited = links.home.awaited
-        self._pipelines.clear()         # they belong to the old loop
+        self._pipelines.clear()  # they belong to the old loop
         return links
 
     @property
-    def _caller(self) -> _TaskState:        # type: ignore[override]
+    def _caller(self) -> _TaskState:  # type: ignore[override]
         try:
             task = asyncio.current_task()
         except RuntimeError:
@@ -161,9 +171,9 @@ class AsyncRunner(ClientBase):
         """Return an awaitable for the operation's result."""
         kind = type(operation)
         if kind is Command:
-            return self._send(operation)        # type: ignore[arg-type]
+            return self._send(operation)  # type: ignore[arg-type]
         if kind is Question:
-            return self._ask(operation)         # type: ignore[arg-type]
+            return self._ask(operation)  # type: ignore[arg-type]
         return follow(operation, self._perform)
 
     async def _iterate(self, operation: ItemSteps) -> AsyncIterator[Any]:
@@ -177,7 +187,7 @@ class AsyncRunner(ClientBase):
                     request = next(operation)
                     continue
                 try:
-                    found = await self._perform(request)        # type: ignore[arg-type]
+                    found = await self._perform(request)  # type: ignore[arg-type]
                 except RaftnetError as error:
                     request = operation.throw(error)
                 else:
@@ -219,7 +229,7 @@ class AsyncRunner(ClientBase):
                 turns = link.lanes.settling
             weight = 1 + len(command) // BYTES_PER_CALL
             if not turns.take(weight):
-                caller.newest = None        # if it is cancelled now, there is nothing to resume
+                caller.newest = None  # if it is cancelled now, there is nothing to resume
                 limit_s -= await link.wait_for_turn(turns, min(limit_s, self._timeout_s), weight)
                 sent = time.time()
             slot = link.take(True, turns, weight)
@@ -234,7 +244,7 @@ class AsyncRunner(ClientBase):
         try:
             while True:
                 try:
-                    slot = await future     # may be the slot of a cancelled call
+                    slot = await future  # may be the slot of a cancelled call
                     break
                 except NoAnswerError as error:
                     future = link.resume(slot, error, max(wait_s, 0.0) + self._timeout_s, resumes)
@@ -246,30 +256,39 @@ class AsyncRunner(ClientBase):
                 raise
             raise client_state.keep_resumed(resumed, error) from error
         except RaftnetError as error:
-            if slot.future is future:       # or else `close` has taken over the slot
+            if slot.future is future:  # or else `close` has taken over the slot
                 link.free_after_error(slot)
             if fallback_of(session) is not None:
                 return await self._send(request)
-            if nodes is None and isinstance(error, RefusedError) and (
-                    self._routes.should_follow(error)):
+            if (
+                nodes is None
+                and isinstance(error, RefusedError)
+                and (self._routes.should_follow(error))
+            ):
                 rest = shortened(request, slot.deadline - self._timeout_s)
                 return await self._route_command(rest, error, resumed is not None)
             raise
         except BaseException:
             cancelled.abandon(slot, future)
             raise
-        if wait_s > 0:                      # the session was in use until now
+        if wait_s > 0:  # the session was in use until now
             slot.used = session_clock()
         link.give_back(slot)
         return found
 
-    async def _route_command(self, request: Command, refusal: RefusedError | None = None,
-                             was_resumed: bool = False) -> Any:
+    async def _route_command(
+        self, request: Command, refusal: RefusedError | None = None, was_resumed: bool = False
+    ) -> Any:
         """Send a command to the shard that has its names."""
         router = self._router(request.wait_s)
         if not was_resumed and (parts := router.split(request)):
-            return router.join(request, parts, await asyncio.gather(
-                *[self._route_command(part.command) for part in parts], return_exceptions=True))
+            return router.join(
+                request,
+                parts,
+                await asyncio.gather(
+                    *[self._route_command(part.command) for part in parts], return_exceptions=True
+                ),
+            )
         return await self._route(router.command(request, refusal, was_resumed))
 
     async def _route(self, steps: Operation) -> Any:
@@ -327,11 +346,11 @@ class AsyncRunner(ClientBase):
             if shard is not None:
                 exchange.about = about
             try:
-                await link.begin(slot, exchange, limit_s, now=0.0)      # a read has no age
+                await link.begin(slot, exchange, limit_s, now=0.0)  # a read has no age
             finally:
                 link.give_back(slot)
             try:
-                return read(caller, exchange.answer)    # type: ignore[arg-type]
+                return read(caller, exchange.answer)  # type: ignore[arg-type]
             except RefusedError as error:
                 if shard is None and self._routes.should_follow(error):
                     router = self._router(slot.deadline - self._timeout_s - clock())
@@ -349,15 +368,22 @@ class AsyncRunner(ClientBase):
         return read(caller, reply)
 
     def _ask_node(self, address: str, question: Question, limit_s: float) -> Awaitable[bytes]:
-        reply = ask_node(self._nodes.endpoint.only(address), question.kind, question.body,
-                         question.reply_kind, limit_s, self._idle_connections)
+        reply = ask_node(
+            self._nodes.endpoint.only(address),
+            question.kind,
+            question.body,
+            question.reply_kind,
+            limit_s,
+            self._idle_connections,
+        )
         if self._guard is None or question.kind == Kind.STATUS:
             return reply
         return self._guard(address, reply)
 
 
-async def _next_change(link: AsyncLink, watch: bytes, while_value: bytes | None,
-                       wait_s: float) -> bytes | None:
+async def _next_change(
+    link: AsyncLink, watch: bytes, while_value: bytes | None, wait_s: float
+) -> bytes | None:
     """Run a NextChange for `wait_s` at most, and return its answer."""
     answer = None
     with contextlib.suppress(TimeoutError):

@@ -38,24 +38,37 @@ def shard_of(client: AsyncClient, subject: Subject | None) -> int:
 
 async def local_view(client: AsyncClient, address: str) -> View:
     """Return the view in one node's own state."""
-    return await client._perform(Question(Kind.READ, LOCAL_MAP, Kind.READ_REPLY,
-                                          lambda _, body: read_view(body), address))
+    return await client._perform(
+        Question(Kind.READ, LOCAL_MAP, Kind.READ_REPLY, lambda _, body: read_view(body), address)
+    )
 
 
-async def queues_page(client: AsyncClient, after: bytes, limit: int,
-                      prefix: bytes, beside: bytes = b"") -> tuple[queues.Names, bytes]:
+async def queues_page(
+    client: AsyncClient, after: bytes, limit: int, prefix: bytes, beside: bytes = b""
+) -> tuple[queues.Names, bytes]:
     """Like Client.queues_page, for a caller that wants only names with this prefix. If the prefix
     includes a whole root, only that root's shard is asked. With `beside`, only that queue's
     shard is asked."""
     about = beside or (b"" if subject_of_prefix(prefix) == EVERY_SLOT else prefix)
-    return await follow(queues.page(client._caller, after, limit, None),
-                        lambda question: client._perform(question._replace(about=about)))
+    return await follow(
+        queues.page(client._caller, after, limit, None),
+        lambda question: client._perform(question._replace(about=about)),
+    )
 
 
 async def statistics(client: AsyncClient, shard: int) -> Statistics:
     """Return the statistics of a shard's leader. Shard 0 is the client's own cluster."""
     if not shard:
         return await client.statistics()
-    return await client.statistics(await client._perform(Question(
-        Kind.STATUS, b"", Kind.STATUS_REPLY, lambda _, body: decode_status(body).address,
-        of_leader=True, nodes=client._routes.nodes_of(shard))))
+    return await client.statistics(
+        await client._perform(
+            Question(
+                Kind.STATUS,
+                b"",
+                Kind.STATUS_REPLY,
+                lambda _, body: decode_status(body).address,
+                of_leader=True,
+                nodes=client._routes.nodes_of(shard),
+            )
+        )
+    )

@@ -19,8 +19,8 @@ from raftnet.client.core.session import ClientSession, new_session
 from raftnet.client.core.slotsessions import SlotSessions
 from raftnet.wire.requests import Reply
 
-SLOTS_MAX = 1 << 20         # most calls in flight; also the step between a slot's request ids
-SLOT_MASK = SLOTS_MAX - 1       # the bits of a request id that hold the slot number
+SLOTS_MAX = 1 << 20  # most calls in flight; also the step between a slot's request ids
+SLOT_MASK = SLOTS_MAX - 1  # the bits of a request id that hold the slot number
 _ID_MAX = 0xFFFFFFFF
 
 
@@ -52,17 +52,17 @@ class CallSlot:
         self.nodes = nodes
         self.ids = itertools.count(number, SLOTS_MAX)
         self.session: ClientSession = new_session(nodes.shard, self.ids)
-        self.used = session_clock()             # when the session was last used
-        self.written = self.used                # when its latest write began
+        self.used = session_clock()  # when the session was last used
+        self.written = self.used  # when its latest write began
         self.exchange: Exchange = self.session
-        self.request: Command | None = None     # the command in flight
+        self.request: Command | None = None  # the command in flight
         self.future: asyncio.Future[CallSlot] | None = None
         self.deadline = 0.0
-        self.waits = False                      # the request may wait at the node
-        self.streaming = False                  # the future is resolved at each answer
-        self.trouble: FailureState | None = None     # refusals of this call alone
-        self.turns: Turns | None = None         # where its call has taken a turn
-        self.weight = 1                         # of that turn
+        self.waits = False  # the request may wait at the node
+        self.streaming = False  # the future is resolved at each answer
+        self.trouble: FailureState | None = None  # refusals of this call alone
+        self.turns: Turns | None = None  # where its call has taken a turn
+        self.weight = 1  # of that turn
         self._reply: Reply | None = None
 
     @property
@@ -93,12 +93,12 @@ class SlotPool:
     """The slots of one link, both free and in flight."""
 
     def __init__(self, nodes: Nodes) -> None:
-        self.slot_sessions = SlotSessions()     # of streams; named after slots of the store
+        self.slot_sessions = SlotSessions()  # of streams; named after slots of the store
         self.nodes = nodes
-        self.in_flight: dict[int, CallSlot] = {}        # by slot number
+        self.in_flight: dict[int, CallSlot] = {}  # by slot number
         self.lanes = Lanes()
         self._numbers = itertools.count(1)
-        self._free: list[CallSlot] = []             # most recently used last
+        self._free: list[CallSlot] = []  # most recently used last
 
     def take(self, writes: bool = False, turns: Turns | None = None, weight: int = 1) -> CallSlot:
         """Return a free slot, or a new one. Only a call that `writes` may use its session. If the
@@ -107,14 +107,15 @@ class SlotPool:
             slot = self._free.pop()
         else:
             slot = CallSlot(next(self._numbers), self.nodes)
-        slot.future = None          # that of its last call
+        slot.future = None  # that of its last call
         slot.turns = turns
         slot.weight = weight
         if writes:
             now = session_clock()
             if now - slot.written >= PAUSE_S or not slot.session.acknowledged:
-                slot.session = session_after(slot.session, now - slot.used, self.nodes.shard,
-                                             slot.ids)
+                slot.session = session_after(
+                    slot.session, now - slot.used, self.nodes.shard, slot.ids
+                )
             slot.used = slot.written = now
         return slot
 
@@ -122,7 +123,7 @@ class SlotPool:
         """Free the slot of a finished call. Its session must have no unanswered requests."""
         self.in_flight.pop(slot.number, None)
         slot._reply = slot.request = slot.trouble = None
-        slot.exchange = slot.session            # a Read may hold an answer of megabytes
+        slot.exchange = slot.session  # a Read may hold an answer of megabytes
         self._free.append(slot)
         turns, slot.turns = slot.turns, None
         if turns is not None:
@@ -149,8 +150,9 @@ class SlotPool:
         """Empty the pool, and return the free slots whose sessions the cluster still has."""
         old, self._free = self._free, []
         now = session_clock()
-        return [slot for slot in old
-                if slot.session.acknowledged and now - slot.used < SESSION_IDLE_S]
+        return [
+            slot for slot in old if slot.session.acknowledged and now - slot.used < SESSION_IDLE_S
+        ]
 
     def leave_sessions(self) -> None:
         """Replace the sessions of the free slots, so that closing the client leaves them open."""

@@ -18,18 +18,19 @@ from raftnet.errors import RaftnetError, RefusedError
 from raftnet.wire.slots import slot_of
 
 MessagesAndNone = Iterable[str | bytes | None] | AsyncIterable[str | bytes | None]
-_YIELD_EVERY = 1_000        # messages after which other tasks may run
+_YIELD_EVERY = 1_000  # messages after which other tasks may run
 
 
 class AsyncStream:
     """The work behind AsyncQueue.enqueue_stream. `encode` makes the command for one message."""
 
-    def __init__(self, client: AsyncRunner, queue: bytes, encode: Callable[[bytes], bytes],
-                 refusals: bool) -> None:
+    def __init__(
+        self, client: AsyncRunner, queue: bytes, encode: Callable[[bytes], bytes], refusals: bool
+    ) -> None:
         self._client = client
         self._encode = encode
         self._refusals = refusals
-        self._home = slot_of(queue)         # the queue's slot in the store
+        self._home = slot_of(queue)  # the queue's slot in the store
         self._used = 0.0
 
     async def ids(self, messages: MessagesAndNone) -> AsyncIterator[int | RefusedError]:
@@ -43,8 +44,9 @@ class AsyncStream:
         if not turns.take(1):
             await link.wait_for_turn(turns, client.timeout_s)
         self._connect(nodes)
-        session = self._session = self._link.slot_sessions.take(self._home, self._slot.ids,
-                                                                SESSION_IDLE_S)
+        session = self._session = self._link.slot_sessions.take(
+            self._home, self._slot.ids, SESSION_IDLE_S
+        )
         unsettled.append(self.settle)
         try:
             async for message in _each(messages):
@@ -53,7 +55,7 @@ class AsyncStream:
                     if not session.full:
                         continue
                     await self._progress(waits=False)
-                    while session.full:         # no room for more: wait for answers
+                    while session.full:  # no room for more: wait for answers
                         await self._progress()
                 else:
                     await self.settle()
@@ -63,7 +65,7 @@ class AsyncStream:
                 await self._progress()
                 for found in self._take_ids():
                     yield found
-            for found in self._take_ids():      # answered while another call waited
+            for found in self._take_ids():  # answered while another call waited
                 yield found
             self._link.slot_sessions.give_back(self._home, session, self._used)
         finally:
@@ -90,8 +92,8 @@ class AsyncStream:
         link, slot = self._link, self._slot
         link.check_owner()
         if slot.future is not None and slot.future.done():
-            slot.future.result()                # raises an error that came while nobody waited
-        limit_s = self._client.timeout_s        # between two answers
+            slot.future.result()  # raises an error that came while nobody waited
+        limit_s = self._client.timeout_s  # between two answers
         if slot.number in link.in_flight:
             link.expect(slot, limit_s)
             link.send(slot)
@@ -111,7 +113,8 @@ class AsyncStream:
                 raise
             session.connection_lost()
             nodes = await client._route(
-                client._router().follow_session(self._home, self._link.nodes, session))
+                client._router().follow_session(self._home, self._link.nodes, session)
+            )
             self._link.give_back(self._slot)
             self._connect(nodes)
             session.reconnect(self._slot.ids)

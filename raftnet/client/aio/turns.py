@@ -7,7 +7,7 @@ from typing import NamedTuple
 from raftnet.config import GatewayConfig, MachineConfig
 from raftnet.errors import NoAnswerError
 
-CALLS_MAX = 1_000           # more would not raise the throughput
+CALLS_MAX = 1_000  # more would not raise the throughput
 WAITS_MAX = MachineConfig().waiters_max // 4
 # A large command counts as one more call for each of these, so that one client fills at most a
 # quarter of the leader's room for pending writes.
@@ -17,7 +17,7 @@ BYTES_PER_CALL = GatewayConfig().waiting_bytes_max // 4 // CALLS_MAX
 class _Waiter(NamedTuple):
     """A call that waits for its turn."""
 
-    future: "asyncio.Future[bool]"      # whether the turn has come
+    future: "asyncio.Future[bool]"  # whether the turn has come
     weight: int
 
 
@@ -27,7 +27,7 @@ class Turns:
     def __init__(self, limit: int) -> None:
         self._room = limit
         self._line: deque[_Waiter] = deque()
-        self._waiting_tasks = 0     # includes those that have their turn, but have not run yet
+        self._waiting_tasks = 0  # includes those that have their turn, but have not run yet
         self._is_closed = False
 
     def take(self, weight: int) -> bool:
@@ -52,7 +52,7 @@ class Turns:
             return has_turn
         except BaseException:
             future.cancel()
-            if not future.cancelled() and future.result():      # the turn had just come
+            if not future.cancelled() and future.result():  # the turn had just come
                 self.release(weight)
             raise
         finally:
@@ -95,8 +95,8 @@ class Lanes:
         self.reads = Turns(CALLS_MAX)
         self.writes = Turns(CALLS_MAX)
         self.settling = Turns(CALLS_MAX)
-        self.waits = Turns(WAITS_MAX)       # also streams, which may last as long
-        self.internal = Turns(CALLS_MAX)    # the library's own commands, such as renewals
+        self.waits = Turns(WAITS_MAX)  # also streams, which may last as long
+        self.internal = Turns(CALLS_MAX)  # the library's own commands, such as renewals
 
     def close_for_program(self) -> None:
         """Fail the program's calls that wait for a turn."""

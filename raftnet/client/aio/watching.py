@@ -31,14 +31,15 @@ from raftnet.wire import frames, requests
 from raftnet.wire.frames import Kind
 from raftnet.wire.watches import encode_unwatch
 
-HELD_BYTES = 1024 * 1024        # limit for events that have not been taken
+HELD_BYTES = 1024 * 1024  # limit for events that have not been taken
 
 
 class _Exchange(WatchExchange):
     """A WatchExchange on a slot of a link, which pauses when it holds over HELD_BYTES."""
 
-    def __init__(self, link: AsyncLink, what: int, name: bytes, from_index: int,
-                 local: bool) -> None:
+    def __init__(
+        self, link: AsyncLink, what: int, name: bytes, from_index: int, local: bool
+    ) -> None:
         self._link = link
         self.slot = link.take()
         super().__init__(what, name, from_index, local, self.slot.ids)
@@ -56,8 +57,9 @@ class _Exchange(WatchExchange):
         """Tell the node to stop sending events, until the watch is requested again."""
         link, slot = self._link, self.slot
         if link.in_flight.pop(slot.number, None) is not None and self.begun and link.is_connected:
-            link.write(frames.encode_frame(Kind.UNWATCH, slot.next_id(),
-                                           encode_unwatch(self._request_id)))
+            link.write(
+                frames.encode_frame(Kind.UNWATCH, slot.next_id(), encode_unwatch(self._request_id))
+            )
         self.connection_lost()
 
     def move_to(self, link: AsyncLink) -> None:
@@ -79,20 +81,28 @@ class AsyncWatching(Outages):
 
     _exchange: _Exchange
 
-    def __init__(self, client: AsyncRunner, what: int, name: bytes, from_index: int,
-                 local: str | None, say: Callable[[str], None] | None = None) -> None:
+    def __init__(
+        self,
+        client: AsyncRunner,
+        what: int,
+        name: bytes,
+        from_index: int,
+        local: str | None,
+        say: Callable[[str], None] | None = None,
+    ) -> None:
         check_watch_options(from_index, local)
         check_callback(say, "say")
-        self._client = client           # a collected client would close the connection
+        self._client = client  # a collected client would close the connection
         self._say = say or (lambda _: None)
         self._timeout_s = client.timeout_s
         self._local = local is not None
         self._own_link = None if local is None else AsyncLink(client._nodes.only(local))
         self._link = self._own_link or client._for_this_loop.at(
-            client._routes.owner_of(slot_of_watch(client, what, name)))
+            client._routes.owner_of(slot_of_watch(client, what, name))
+        )
         self._exchange = _Exchange(self._link, what, name, from_index, self._local)
-        self._until = clock() + self._timeout_s     # for the first answer
-        self._lost_at: float | None = None          # start of the outage; None if there is none
+        self._until = clock() + self._timeout_s  # for the first answer
+        self._lost_at: float | None = None  # start of the outage; None if there is none
         self._is_closed = False
 
     async def __aenter__(self) -> Self:
@@ -123,7 +133,8 @@ class AsyncWatching(Outages):
             except RefusedError as error:
                 client = self._client
                 nodes = await client._route(
-                    self._follow(client, error, self._link.nodes, math.inf, self._until))
+                    self._follow(client, error, self._link.nodes, math.inf, self._until)
+                )
                 if not self._is_closed:
                     self._link = client._for_this_loop.at(nodes)
                     exchange.move_to(self._link)
@@ -147,8 +158,8 @@ class AsyncWatching(Outages):
         limit_s = math.inf if exchange.begun else self._until - clock()
         if slot.number in link.in_flight:
             future = link.expect(slot, limit_s)
-            link.send(slot)                     # requests the watch again after a listing
-        elif slot.future is not None and slot.has_failed:       # while nobody was waiting
+            link.send(slot)  # requests the watch again after a listing
+        elif slot.future is not None and slot.has_failed:  # while nobody was waiting
             future = slot.future
         else:
             future = link.begin(slot, exchange, limit_s, streaming=True)
@@ -160,9 +171,9 @@ class AsyncWatching(Outages):
                 if future.done():
                     future.result()
         except RaftnetError:
-            if slot.future is future:           # after `close`, another call may have the slot
+            if slot.future is future:  # after `close`, another call may have the slot
                 slot.future = None
-            exchange.connection_lost()          # the next call requests the watch again
+            exchange.connection_lost()  # the next call requests the watch again
             raise
         if exchange.begun:
             self._until, self._lost_at = math.inf, None
@@ -185,13 +196,14 @@ class AsyncWatching(Outages):
         """Run a read with the watch's consistency and return (index, status, payload)."""
         link = self._link
         slot = link.take()
-        read = Read(Kind.READ, requests.encode_read(self._local, command), Kind.READ_REPLY,
-                    slot.next_id())
+        read = Read(
+            Kind.READ, requests.encode_read(self._local, command), Kind.READ_REPLY, slot.next_id()
+        )
         try:
             await link.begin(slot, read, math.inf)
         finally:
             link.give_back(slot)
-        index, status, payload = requests.decode_read_reply(read.answer)    # type: ignore[arg-type]
+        index, status, payload = requests.decode_read_reply(read.answer)  # type: ignore[arg-type]
         check_status(status, payload)
         return index, status, payload
 

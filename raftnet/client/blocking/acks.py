@@ -24,26 +24,27 @@ from raftnet.client.core.process import this_process
 from raftnet.errors import NoAnswerError, RaftnetError, RefusedError
 from raftnet.wire.requests import Reply
 
-WATCH_S = 0.1       # how often the thread checks whether the loop has stopped reading replies
+WATCH_S = 0.1  # how often the thread checks whether the loop has stopped reading replies
 
 
 class BlockingAcks(AckPipeline):
     """The unconfirmed acknowledgements of one Consumer's loop."""
 
-    def __init__(self, client: Any, held: HeldLeases, say: Callable[[str], None],
-                 queue: bytes) -> None:
+    def __init__(
+        self, client: Any, held: HeldLeases, say: Callable[[str], None], queue: bytes
+    ) -> None:
         super().__init__(client, held, say, queue)
         self._lock = threading.RLock()
-        self._is_busy = False           # with the lock: a signal handler has interrupted this code
+        self._is_busy = False  # with the lock: a signal handler has interrupted this code
         self._taken: tuple[Pool, Channel] | None = None
         self._is_written = True
         self._thread: RepeatingThread | None = None
-        self._has_posted = False        # since the thread last checked
+        self._has_posted = False  # since the thread last checked
 
     def post(self) -> bool:
         """Send the new acknowledgements. Return whether all of them are written to the socket."""
         if not self._unsent:
-            return self._is_written and not self._is_busy       # the thread may be sending
+            return self._is_written and not self._is_busy  # the thread may be sending
         if not self._lock.acquire(blocking=False):
             return False
         try:
@@ -60,7 +61,7 @@ class BlockingAcks(AckPipeline):
                 if session.acknowledged != before or not session.unanswered:
                     self._read(session)
                 self._is_written = not (session.has_unsent or self._moved)
-        except RaftnetError:            # `confirm` tries again, and raises the error
+        except RaftnetError:  # `confirm` tries again, and raises the error
             self._discard()
         except BaseException:
             self._discard(was_interrupted=True)
@@ -90,13 +91,13 @@ class BlockingAcks(AckPipeline):
             return
         try:
             self._wait(min(limit_s, self._client._timeout_s), gives_up=True)
-        except NoAnswerError:               # the thread has held the lock all that time
+        except NoAnswerError:  # the thread has held the lock all that time
             self._stop_waiting()
         finally:
             self._end_thread()
 
     def _settle(self) -> None:
-        if self._process != this_process():      # the parent waits for them
+        if self._process != this_process():  # the parent waits for them
             self._unregister()
             return
         try:
@@ -104,9 +105,14 @@ class BlockingAcks(AckPipeline):
         except RaftnetError as error:
             fail_next_call(error)
 
-    def _wait(self, limit_s: float, lease: Command[Any] | None = None,
-              replies: list[Reply] | None = None, gives_up: bool = False,
-              resumes: Resumes | None = None) -> None:
+    def _wait(
+        self,
+        limit_s: float,
+        lease: Command[Any] | None = None,
+        replies: list[Reply] | None = None,
+        gives_up: bool = False,
+        resumes: Resumes | None = None,
+    ) -> None:
         deadline = clock() + limit_s
         if not self._lock.acquire(timeout=min(limit_s, threading.TIMEOUT_MAX)):
             raise NoAnswerError("the request timed out", False, problem=NO_ANSWER)
@@ -123,8 +129,13 @@ class BlockingAcks(AckPipeline):
             self._is_busy = was_busy
             self._lock.release()
 
-    def _exchange(self, deadline: float, lease: Command[Any] | None,
-                  replies: list[Reply] | None, resumes: Resumes | None) -> None:
+    def _exchange(
+        self,
+        deadline: float,
+        lease: Command[Any] | None,
+        replies: list[Reply] | None,
+        resumes: Resumes | None,
+    ) -> None:
         channel = self._channel()
         try:
             self._submit(channel.session, lease, replies)
@@ -154,7 +165,7 @@ class BlockingAcks(AckPipeline):
 
     def _await_lease(self, channel: Channel) -> None:
         """Get the reply to an interrupted lease, so that its messages can be given back."""
-        channel.link.close()                # part of a frame may have been sent or read
+        channel.link.close()  # part of a frame may have been sent or read
         channel.session.connection_lost()
         with contextlib.suppress(RaftnetError):
             channel.link.finish(channel.session, clock() + END_S)
@@ -186,7 +197,7 @@ class BlockingAcks(AckPipeline):
                 self._wait(self._client._timeout_s)
             self._end_thread()
         except RaftnetError:
-            pass                            # the next check tries again
+            pass  # the next check tries again
         finally:
             self._lock.release()
 
@@ -200,5 +211,5 @@ class BlockingAcks(AckPipeline):
 
     def _end_thread(self) -> None:
         if (thread := self._thread) is not None:
-            thread.end()                    # if this is interrupted, `_watch` repeats it
+            thread.end()  # if this is interrupted, `_watch` repeats it
             self._thread = None

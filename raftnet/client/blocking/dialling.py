@@ -15,8 +15,8 @@ from raftnet.client.core.networkerrors import NO_ANSWER, is_foreign
 from raftnet.client.core.race import Attempt, Race
 from raftnet.errors import MalformedError
 
-_WAIT_S_MAX = 3600.0        # poll and select take no infinite time
-_LOOK_UP_CHECK_S = 0.005    # a look-up has no socket to wait for, so it is checked this often
+_WAIT_S_MAX = 3600.0  # poll and select take no infinite time
+_LOOK_UP_CHECK_S = 0.005  # a look-up has no socket to wait for, so it is checked this often
 
 
 def run_race(race: Race, endpoint: Endpoint, deadline: float, greets: bool = True) -> Dial:
@@ -94,7 +94,7 @@ class _Attempts:
             return not dial.opening
         try:
             dial.take_answer(attempt.address, dial.socket.recv(Dial.ANSWER_BYTES))
-        except BlockingIOError:         # a socket may be reported as ready without data
+        except BlockingIOError:  # a socket may be reported as ready without data
             return False
         return True
 
@@ -119,7 +119,7 @@ class _Attempts:
 
 def _wait_for_sockets(dials: dict[Attempt, Dial], seconds: float) -> list[Attempt]:
     """Return the attempts that have connected, failed or been answered, the oldest first."""
-    if not hasattr(select, "poll"):     # Windows has none, and eventlet removes it
+    if not hasattr(select, "poll"):  # Windows has none, and eventlet removes it
         connecting = [dial.socket for dial in dials.values() if dial.is_connecting]
         connected = [dial.socket for dial in dials.values() if not dial.is_connecting]
         readable, writable, refused = select.select(connected, connecting, connecting, seconds)

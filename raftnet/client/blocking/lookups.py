@@ -17,11 +17,12 @@ def numeric_infos(address: str) -> Sequence[AddressInfo]:
     """Return the result of getaddrinfo if the host is an IP address, and nothing if it is a name.
     Raises MalformedError if it is neither."""
     try:
-        return socket.getaddrinfo(*parse_address(address), type=socket.SOCK_STREAM,
-                                  flags=socket.AI_NUMERICHOST)
+        return socket.getaddrinfo(
+            *parse_address(address), type=socket.SOCK_STREAM, flags=socket.AI_NUMERICHOST
+        )
     except socket.gaierror:
         return []
-    except UnicodeError as error:       # the IDNA codec rejects names such as a..b
+    except UnicodeError as error:  # the IDNA codec rejects names such as a..b
         raise MalformedError(f"{address} is not a valid address: {error}") from error
 
 
@@ -36,7 +37,7 @@ class LookUp:
         try:
             self._thread = threading.Thread(target=self._run, name="raftnet look-up", daemon=True)
             start_thread(self._thread)
-        except RuntimeError as error:       # this interpreter can start no such thread
+        except RuntimeError as error:  # this interpreter can start no such thread
             if is_foreign(error):
                 raise
             self._run()
@@ -44,7 +45,7 @@ class LookUp:
     def _run(self) -> None:
         try:
             self._infos = socket.getaddrinfo(*parse_address(self._address), type=socket.SOCK_STREAM)
-        except Exception as error:      # noqa: BLE001  # `result` raises it
+        except Exception as error:  # noqa: BLE001  # `result` raises it
             self._error = error
         self.is_done = True
 

@@ -30,9 +30,9 @@ from raftnet.client.core.slotsessions import SlotSessions
 from raftnet.errors import RaftnetError
 from raftnet.wire import commands
 
-CHANNELS_KEPT = 8           # further channels are closed after CHANNEL_IDLE_S without use
+CHANNELS_KEPT = 8  # further channels are closed after CHANNEL_IDLE_S without use
 CHANNEL_IDLE_S = 60.0
-END_S = 1.0                 # the time limit for closing one channel
+END_S = 1.0  # the time limit for closing one channel
 
 
 class Channel:
@@ -43,12 +43,12 @@ class Channel:
     def __init__(self, link: Link, session: ClientSession, used: float, turns: Turns):
         self.link = link
         self.session = session
-        self.used = used            # session_clock() when it was last taken
-        self.written = used         # when its latest write began
-        self.session_used = used    # the same, or when that write stopped waiting at the node
+        self.used = used  # session_clock() when it was last taken
+        self.written = used  # when its latest write began
+        self.session_used = used  # the same, or when that write stopped waiting at the node
         # Stands for its call in `turns`. The turn ends even if an interrupt loses the channel.
         self.turn = weakref.ref(self, turns.running.discard)
-        hash(self.turn)             # `discard` needs it, and a dead reference cannot compute it
+        hash(self.turn)  # `discard` needs it, and a dead reference cannot compute it
 
     def end(self, deadline: float, wait: bool = True, others: SlotSessions | None = None) -> None:
         """Close the session, if connected, and the connection. `wait` waits for the node's answer.
@@ -81,10 +81,10 @@ class Pool:
 
     def _start_empty(self) -> None:
         """Start without channels or sessions, at creation and again in a forked child."""
-        self._free: deque[Channel] = deque()        # the most recently used is on the right
+        self._free: deque[Channel] = deque()  # the most recently used is on the right
         self.slot_sessions = SlotSessions()
         self._turns = Turns()
-        self._process = this_process()      # set last, because other threads may be taking channels
+        self._process = this_process()  # set last, because other threads may be taking channels
 
     def take(self, writes: bool = False, deadline: float | None = None) -> Channel:
         """Return a channel for one call, creating one if none is idle.
@@ -109,8 +109,12 @@ class Pool:
         now = channel.used = session_clock()
         if writes:
             if now - channel.written >= PAUSE_S or not channel.session.acknowledged:
-                channel.session = session_after(channel.session, now - channel.session_used,
-                                                self._link.nodes.shard, self._request_ids)
+                channel.session = session_after(
+                    channel.session,
+                    now - channel.session_used,
+                    self._link.nodes.shard,
+                    self._request_ids,
+                )
             channel.session_used = channel.written = now
         return channel
 
@@ -129,7 +133,7 @@ class Pool:
     def give_back(self, channel: Channel) -> None:
         """Return a channel whose requests are all answered."""
         if channel.link.process != self._process:
-            return                      # it belongs to the parent process
+            return  # it belongs to the parent process
         turns = self._turns
         turns.running.discard(channel.turn)
         self._free.append(channel)
@@ -153,7 +157,7 @@ class Pool:
         """Abandon the sessions used so far, so that their replies are kept until they expire."""
         self.slot_sessions.clear()
         for _ in range(len(self._free)):
-            with contextlib.suppress(IndexError):       # a call has taken it
+            with contextlib.suppress(IndexError):  # a call has taken it
                 channel = self._free.popleft()
                 channel.session = self.new_session()
                 self._free.append(channel)
@@ -162,7 +166,7 @@ class Pool:
         """Close the idle channels now, and each busy one when it is returned."""
         self._closed = True
         while self._free:
-            with contextlib.suppress(IndexError):       # another thread closes it
+            with contextlib.suppress(IndexError):  # another thread closes it
                 self._free.pop().end(deadline, others=self.slot_sessions)
 
     def _end_idle(self) -> None:

@@ -18,7 +18,7 @@ class Wakeup:
 
     def set(self) -> None:
         """End the current wait, or else the next one."""
-        with contextlib.suppress(RuntimeError):     # it is set already
+        with contextlib.suppress(RuntimeError):  # it is set already
             self._lock.release()
 
     def wait(self, limit_s: float) -> bool:

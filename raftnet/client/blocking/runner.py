@@ -54,7 +54,7 @@ class _ThreadState(CallerState):
         super().__init__(client_state)
         # Called before the thread's next request: for running streams, and for acknowledgements.
         self.unsettled: list[Callable[[], None]] = []
-        self.is_urgent = False      # its commands do not wait for a turn
+        self.is_urgent = False  # its commands do not wait for a turn
 
 
 @functools.cache
@@ -73,7 +73,7 @@ class Runner(ClientBase):
         self._request_ids = itertools.count(1)
         self._template = Link(nodes)
         self._pool = Pool(self._template, self._request_ids)
-        self._shard_pools: dict[Nodes, Pool] = {}       # of all shards but the client's home
+        self._shard_pools: dict[Nodes, Pool] = {}  # of all shards but the client's home
         self._caller = _thread_local(threading.local)(self._client_state)
 
     def _close_pool(self, limit_s: float) -> None:
@@ -87,7 +87,8 @@ class Runner(ClientBase):
         if nodes is self._nodes:
             return self._pool
         return self._shard_pools.get(nodes) or self._shard_pools.setdefault(
-            nodes, Pool(Link(nodes), self._request_ids))
+            nodes, Pool(Link(nodes), self._request_ids)
+        )
 
     def _perform(self, operation: Any, send: Callable[[Command], Any] | None = None) -> Any:
         """Send all requests of an operation and return its result. `send` replaces `_send`."""
@@ -129,8 +130,11 @@ class Runner(ClientBase):
                     request = next(operation)
                     continue
                 try:
-                    found = (self._send(request, stop) if type(request) is Command
-                             else self._ask(request))
+                    found = (
+                        self._send(request, stop)
+                        if type(request) is Command
+                        else self._ask(request)
+                    )
                 except RaftnetError as error:
                     request = operation.throw(error)
                 else:
@@ -155,8 +159,9 @@ class Runner(ClientBase):
                     pool = self._shard_pools.get(owner) or self._pool_of(owner)
         if marked is None:
             marked = command
-        taken = (client_state.take_resumed(marked, self._request_ids) if client_state.resumed
-                 else None)
+        taken = (
+            client_state.take_resumed(marked, self._request_ids) if client_state.resumed else None
+        )
         deadline = clock() + wait_s + self._timeout_s
         if wait_s > 0 or taken or caller.is_urgent or command[OPERATION_AT] in SETTLING:
             channel = pool.take(writes=True)
@@ -164,7 +169,7 @@ class Runner(ClientBase):
             try:
                 channel = pool.take(True, deadline)
             except BaseException:
-                caller.newest = None        # nothing was sent, so there is nothing to resume
+                caller.newest = None  # nothing was sent, so there is nothing to resume
                 raise
         if taken is None:
             resumed, sent = None, time.time()
@@ -179,7 +184,7 @@ class Runner(ClientBase):
                 if wait_s > 0:
                     session.submit(command)
                     self._wait(channel, session, deadline, stop)
-                elif resumed is None and session.acknowledged:      # else a CLOSE may be due
+                elif resumed is None and session.acknowledged:  # else a CLOSE may be due
                     reply = self._send_single(channel, command, deadline)
                 else:
                     session.submit(command)
@@ -190,13 +195,14 @@ class Runner(ClientBase):
         except RefusedError as error:
             if session.unanswered:
                 pool.discard(channel)
-            else:                       # the refusal was the reply, so the session is fine
+            else:  # the refusal was the reply, so the session is fine
                 pool.give_back(channel)
             if fallback_of(session) is not None:
                 return self._send(request, stop)
             if nodes is None and self._routes.should_follow(error):
-                return self._route(shortened(request, deadline - self._timeout_s), stop, error,
-                                   resumed is not None)
+                return self._route(
+                    shortened(request, deadline - self._timeout_s), stop, error, resumed is not None
+                )
             raise
         except MalformedError as error:
             # the session is not used again: the next request would acknowledge that reply
@@ -210,8 +216,14 @@ class Runner(ClientBase):
         pool.give_back(channel)
         return found
 
-    def _continue(self, channel: Channel, error: NoAnswerError, resumes: Resumes | None,
-                  wait_s: float = 0.0, stop: Stop | None = None) -> None:
+    def _continue(
+        self,
+        channel: Channel,
+        error: NoAnswerError,
+        resumes: Resumes | None,
+        wait_s: float = 0.0,
+        stop: Stop | None = None,
+    ) -> None:
         """Run the channel's session after an error, until it is answered or `resumes` says no."""
         while resumes is not None and resumes(error, channel.link.nodes):
             channel.session.restart_window()
@@ -224,16 +236,24 @@ class Runner(ClientBase):
                 error = later
         raise error
 
-    def _route(self, request: Command, stop: Stop | None, refusal: RefusedError | None = None,
-               was_resumed: bool = False) -> Any:
+    def _route(
+        self,
+        request: Command,
+        stop: Stop | None,
+        refusal: RefusedError | None = None,
+        was_resumed: bool = False,
+    ) -> Any:
         """Send a command to the shard that has its names."""
-        router = self._router(request.wait_s,
-                              lambda: stop is not None and stop.asked and request.wait_s > 0)
+        router = self._router(
+            request.wait_s, lambda: stop is not None and stop.asked and request.wait_s > 0
+        )
         if not was_resumed and (parts := router.split(request)):
-            return router.join(request, parts,
-                               for_each(lambda part: self._route(part.command, stop), parts))
-        return self._perform(router.command(request, refusal, was_resumed),
-                             functools.partial(self._send, stop=stop))
+            return router.join(
+                request, parts, for_each(lambda part: self._route(part.command, stop), parts)
+            )
+        return self._perform(
+            router.command(request, refusal, was_resumed), functools.partial(self._send, stop=stop)
+        )
 
     def _settle(self, data: bytes = b"", start: int = OPERATION_AT) -> None:
         """Wait for this thread's unfinished work, which must precede its next request. That
@@ -252,8 +272,9 @@ class Runner(ClientBase):
             return None if event is None else read(self._caller, event)
         deadline = clock() + wait_s + self._timeout_s
         if address is None:
-            exchange: Any = Read(kind, body, reply_kind, next(self._request_ids) & 0xFFFFFFFF,
-                                 of_leader)
+            exchange: Any = Read(
+                kind, body, reply_kind, next(self._request_ids) & 0xFFFFFFFF, of_leader
+            )
             if shard is not None:
                 exchange.about = about
             elif self._routes.is_needed and kind == _READ:
@@ -277,12 +298,14 @@ class Runner(ClientBase):
             nodes.not_reached(way, str(error))
             if nodes.way_to(address) == way:
                 raise
-            reply = ask_node(nodes.endpoint.only(nodes.way_to(address)), kind, body, reply_kind,
-                             deadline)
+            reply = ask_node(
+                nodes.endpoint.only(nodes.way_to(address)), kind, body, reply_kind, deadline
+            )
         return read(self._caller, reply)
 
-    def _next_change(self, watch: bytes, while_value: bytes | None,
-                     deadline: float) -> bytes | None:
+    def _next_change(
+        self, watch: bytes, while_value: bytes | None, deadline: float
+    ) -> bytes | None:
         """Run a NextChange until the deadline at most, and return its answer."""
         pool = self._pool_of(self._routes.owner_of(slot_of(decode_watch(watch).name)))
         channel = pool.take()
@@ -292,12 +315,13 @@ class Runner(ClientBase):
             while exchange.unanswered:
                 link.turn(exchange, deadline)
                 if link.is_answered and clock() >= deadline:
-                    break               # another turn would close the connection
+                    break  # another turn would close the connection
             if link.connection is not None:
-                link.connection.send(exchange.unwatch(next(self._request_ids) & 0xFFFFFFFF),
-                                     clock() + END_S)
+                link.connection.send(
+                    exchange.unwatch(next(self._request_ids) & 0xFFFFFFFF), clock() + END_S
+                )
         except BaseException as error:
-            link.close()                # which also ends the watch
+            link.close()  # which also ends the watch
             is_late = isinstance(error, NoAnswerError) and clock() >= deadline
             if not is_late and (not isinstance(error, OSError) or is_foreign(error)):
                 raise
@@ -322,8 +346,9 @@ class Runner(ClientBase):
         link, nodes = channel.link, self._nodes
         nodes.awaited = link.awaited
         try:
-            reply = link.ask(channel.session, command, deadline + link.timeouts.extra_s,
-                             channel.used)
+            reply = link.ask(
+                channel.session, command, deadline + link.timeouts.extra_s, channel.used
+            )
         finally:
             nodes.awaited = None
         if reply is None:
@@ -341,8 +366,9 @@ class Runner(ClientBase):
         finally:
             nodes.awaited = None
 
-    def _wait(self, channel: Channel, session: ClientSession, deadline: float,
-              stop: Stop | None) -> None:
+    def _wait(
+        self, channel: Channel, session: ClientSession, deadline: float, stop: Stop | None
+    ) -> None:
         """Run a command that may wait at the node, until it is answered or `stop` ends it."""
         link, nodes, timeouts = channel.link, self._nodes, channel.link.timeouts
         nodes.awaited = link.awaited_message

@@ -15,7 +15,7 @@ from raftnet.client.core.endpoint import Endpoint
 from raftnet.client.core.process import Process, this_process
 from raftnet.client.core.race import AddressInfo
 
-_TCP_THIN_LINEAR_TIMEOUTS = 16      # linux/tcp.h: no exponential back-off for retransmissions
+_TCP_THIN_LINEAR_TIMEOUTS = 16  # linux/tcp.h: no exponential back-off for retransmissions
 
 _sockets: "dict[Process, weakref.WeakSet[socket.socket]]" = {}
 
@@ -55,15 +55,15 @@ def send_promptly(sock: socket.socket) -> None:
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         if sys.platform == "linux":
             sock.setsockopt(socket.IPPROTO_TCP, _TCP_THIN_LINEAR_TIMEOUTS, 1)
-    except OSError as error:        # WSL 1 and macOS may refuse these options
-        if error.errno is None:     # raised by a signal handler
+    except OSError as error:  # WSL 1 and macOS may refuse these options
+        if error.errno is None:  # raised by a signal handler
             raise
 
 
 class Dial:
     """A non-blocking socket to one IP address, and the first bytes in each direction."""
 
-    ANSWER_BYTES = 8 * 1024     # the size of the first read
+    ANSWER_BYTES = 8 * 1024  # the size of the first read
 
     def __init__(self, endpoint: Endpoint, info: AddressInfo, greets: bool = True) -> None:
         family, kind, protocol, _, self.socket_address = info

@@ -15,7 +15,7 @@ from raftnet.client.core.process import this_process
 from raftnet.client.core.session import ClientSession
 from raftnet.wire import commands
 
-END_S = 2.0                 # the time limit for ending a wait, and for each final request
+END_S = 2.0  # the time limit for ending a wait, and for each final request
 
 
 class Stop:
@@ -28,21 +28,21 @@ class Stop:
         self._writes.setblocking(False)
 
     def __del__(self) -> None:
-        for sock in getattr(self, "_sockets", ()):      # missing if socketpair() failed
+        for sock in getattr(self, "_sockets", ()):  # missing if socketpair() failed
             sock.close()
 
     def ask(self) -> None:
         """End all current and future waits."""
         first, self.asked = not self.asked, True
-        if first and self._process == this_process():       # a child must not wake its parent
+        if first and self._process == this_process():  # a child must not wake its parent
             with contextlib.suppress(OSError):
-                self._writes.send(b"\0")                    # never read, so all waiters see it
+                self._writes.send(b"\0")  # never read, so all waiters see it
 
     def turn(self, link: Link, session: ClientSession, deadline: float) -> bool:
         """Run one turn of a wait, or end the wait if a stop was requested. Returns whether the
         session was closed to end it."""
         if not self.asked:
-            link.turn(session, deadline, block=False)       # connects if necessary
+            link.turn(session, deadline, block=False)  # connects if necessary
             if link.connection is None or not session.unanswered:
                 return False
             with link.connection.woken_by(self._wakes):

@@ -26,14 +26,14 @@ from raftnet.wire.requests import Reply, decode_reply
 from raftnet.wire.slots import slot_of, slot_of_session
 
 OUTCOME_LOST = (ErrorCode.SESSION_EXPIRED, ErrorCode.ALREADY_ACKNOWLEDGED)
-_PLAIN_ID_BYTES = 8         # the size of an ENQUEUE's result; an ENQUEUE_WITH's is longer
+_PLAIN_ID_BYTES = 8  # the size of an ENQUEUE's result; an ENQUEUE_WITH's is longer
 
 
 class InFlight(NamedTuple):
     """Messages that were sent and not answered, and may have been enqueued."""
 
     session: bytes
-    sequence: int           # of the first message
+    sequence: int  # of the first message
     messages: int
 
 
@@ -41,12 +41,18 @@ class Stream:
     """The body of Queue.enqueue_stream. `encode` makes the command for one message.
     `after_turn` is called after each wait for the node, and may raise to end the stream."""
 
-    def __init__(self, client: Runner, queue: bytes, encode: Callable[[bytes], bytes],
-                 refusals: bool, after_turn: Callable[[], None] = lambda: None):
+    def __init__(
+        self,
+        client: Runner,
+        queue: bytes,
+        encode: Callable[[bytes], bytes],
+        refusals: bool,
+        after_turn: Callable[[], None] = lambda: None,
+    ):
         self._client = client
         self._slot = slot_of(queue)
         self._unsettled = client._caller.unsettled
-        self._timeout_s = client.timeout_s      # between two answers
+        self._timeout_s = client.timeout_s  # between two answers
         self._encode = encode
         self._refusals = refusals
         self._after_turn = after_turn
@@ -57,8 +63,9 @@ class Stream:
         encode, lock = self._encode, self._lock
         client = self._client
         self._connect(client._perform(client._router().owner(self._slot)))
-        self._session = session = self._pool.slot_sessions.take(self._slot, client._request_ids,
-                                                                SESSION_IDLE_S)
+        self._session = session = self._pool.slot_sessions.take(
+            self._slot, client._request_ids, SESSION_IDLE_S
+        )
         self._used = 0.0
         self._unsettled.append(self._settle)
         try:
@@ -98,8 +105,11 @@ class Stream:
         session = self._session
         if session.known:
             return None
-        return InFlight(session.session, session.lowest_unanswered,
-                        session.next_sequence - session.lowest_unanswered)
+        return InFlight(
+            session.session,
+            session.lowest_unanswered,
+            session.next_sequence - session.lowest_unanswered,
+        )
 
     def _settle(self) -> None:
         """Wait until all messages so far are answered, unless the stream is waiting already."""
@@ -152,16 +162,18 @@ class Stream:
             client._nodes.awaited = None
 
 
-def resume_stream(client: Runner, session: bytes, sequence: int, late: bool,
-                  commands: list[bytes]) -> list[int | RefusedError]:
+def resume_stream(
+    client: Runner, session: bytes, sequence: int, late: bool, commands: list[bytes]
+) -> list[int | RefusedError]:
     """Return the outcomes of messages that another process had in flight, enqueueing those that it
     had not. The two processes may even race.
 
     `commands` are those of the first messages. The result covers the request in which the first one
     was sent, which may have had more. Raises RefusedError with a code of OUTCOME_LOST if nobody
     can tell any more."""
-    request = EarlierRequest(session, sequence, late, commands,
-                             next(client._request_ids) & 0xFFFFFFFF)
+    request = EarlierRequest(
+        session, sequence, late, commands, next(client._request_ids) & 0xFFFFFFFF
+    )
     deadline, router = clock() + client.timeout_s, client._router()
     client._settle()
     nodes, slot = client._nodes, slot_of_session(session)

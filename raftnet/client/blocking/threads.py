@@ -22,7 +22,7 @@ def start_thread(thread: threading.Thread) -> None:
     Thread.start waits for an Event. An exception from a signal handler can leave that Event locked,
     or be replaced by a RuntimeError. So a helper thread, which runs no handlers, makes the call.
     """
-    if sys.is_finalizing():     # Python 3.11 would start a thread that never runs
+    if sys.is_finalizing():  # Python 3.11 would start a thread that never runs
         raise NoThreadError("the interpreter is exiting")
     errors: list[Exception] = []
     done = threading.Lock()
@@ -31,7 +31,7 @@ def start_thread(thread: threading.Thread) -> None:
     def start() -> None:
         try:
             thread.start()
-        except Exception as error:      # noqa: BLE001  # raised below
+        except Exception as error:  # noqa: BLE001  # raised below
             errors.append(error)
         finally:
             done.release()
@@ -54,7 +54,7 @@ def for_each(function: Callable[[Item], Any], items: Sequence[Item]) -> list[Any
     def run(place: int) -> None:
         try:
             results[place] = function(items[place])
-        except Exception as error:      # noqa: BLE001  # the caller raises it
+        except Exception as error:  # noqa: BLE001  # the caller raises it
             results[place] = error
 
     threads = []

@@ -12,7 +12,7 @@ from raftnet.client.blocking.repeating import Wakeup
 from raftnet.client.core.bursts import no_turn_error
 from raftnet.client.core.clocks import clock
 
-CALLS_MAX = 500     # each has a connection, and a process often has only 1,024 file descriptors
+CALLS_MAX = 500  # each has a connection, and a process often has only 1,024 file descriptors
 
 
 class Turns:
@@ -37,7 +37,7 @@ class Turns:
                     raise no_turn_error()
             yield
         finally:
-            with contextlib.suppress(ValueError):       # interrupted before it was in the line
+            with contextlib.suppress(ValueError):  # interrupted before it was in the line
                 self.line.remove(wakeup)
             self.wake_first()
 

@@ -33,7 +33,7 @@ from raftnet.wire.requests import Reply
 from raftnet.wire.slots import FIRST_SHARD, slot_of, subjects_of
 
 _RECEIPT = struct.Struct(">QQ")
-_ACK_OF_ONE = queuecommands.encode_ack([(0, 0)])[:-_RECEIPT.size]       # without its receipt
+_ACK_OF_ONE = queuecommands.encode_ack([(0, 0)])[: -_RECEIPT.size]  # without its receipt
 _ONE_DONE = Status.OK, queueresults.encode_outcomes_result([Outcome.DONE])
 
 
@@ -42,28 +42,29 @@ class Confirm(NamedTuple):
     after them and must not wait for messages."""
 
     lease: Command[Any] | None = None
-    resumes: Resumes | None = None      # as for a Command
+    resumes: Resumes | None = None  # as for a Command
 
 
 class AckPipeline(abc.ABC):
     """The unconfirmed acknowledgements of one loop; false if there are none, and in a forked
     child. Their messages stay in `held`. `say` gets a line if some cannot be confirmed."""
 
-    def __init__(self, client: Any, held: HeldLeases, say: Callable[[str], None],
-                 queue: bytes) -> None:
+    def __init__(
+        self, client: Any, held: HeldLeases, say: Callable[[str], None], queue: bytes
+    ) -> None:
         self._client = client
         self._slot = slot_of(queue)
         self._held = held
         self._say = say
         self._process = this_process()
         self._unsent: list[LeasedMessage] = []
-        self._sent: dict[int, list[LeasedMessage]] = {}     # by sequence
-        self._leases: dict[int, list[Reply]] = {}           # by sequence: where the reply goes
-        self._moved: list[LeasedMessage] = []   # refused with MOVED
-        self._maybe_settled: set[int] = set()   # deliveries for which STALE is no news
+        self._sent: dict[int, list[LeasedMessage]] = {}  # by sequence
+        self._leases: dict[int, list[Reply]] = {}  # by sequence: where the reply goes
+        self._moved: list[LeasedMessage] = []  # refused with MOVED
+        self._maybe_settled: set[int] = set()  # deliveries for which STALE is no news
         # A thread or task is identified by its list of what must precede its next call.
         self._owner: list[Any] = []
-        self._registered: list[Any] | None = None           # the list that contains `_settle`
+        self._registered: list[Any] | None = None  # the list that contains `_settle`
 
     def __bool__(self) -> bool:
         return bool(self._unsent or self._sent or self._moved) and self._process == this_process()
@@ -81,8 +82,11 @@ class AckPipeline(abc.ABC):
         """Return whether the caller runs the loop, and has nothing else that must be sent first.
         The messages of a stream must be enqueued before their source is acknowledged."""
         unsettled = self._client._caller.unsettled
-        return (unsettled is self._owner and len(unsettled) == (unsettled is self._registered)
-                and self._process == this_process())
+        return (
+            unsettled is self._owner
+            and len(unsettled) == (unsettled is self._registered)
+            and self._process == this_process()
+        )
 
     def is_apart_from(self, command: bytes) -> bool:
         """Return whether a command, without its length, concerns only other shards. It cannot see
@@ -90,7 +94,8 @@ class AckPipeline(abc.ABC):
         routes = self._client._routes
         slots = [] if routes.map is None else list(map(slot_of, subjects_of(command)))
         return bool(slots) and all(
-            slot <= FIRST_SHARD and routes.owner_of(slot) is not self._shard() for slot in slots)
+            slot <= FIRST_SHARD and routes.owner_of(slot) is not self._shard() for slot in slots
+        )
 
     def add(self, message: LeasedMessage, maybe_settled: bool = False) -> None:
         """Take a finished message. `post`, `confirm` or `finish` must follow."""
@@ -122,16 +127,20 @@ class AckPipeline(abc.ABC):
         """Return the shard of the loop's queue, as far as the client knows."""
         return self._client._routes.owner_of(self._slot)
 
-    def _submit(self, session: ClientSession, lease: Command[Any] | None = None,
-                replies: list[Reply] | None = None) -> None:
+    def _submit(
+        self,
+        session: ClientSession,
+        lease: Command[Any] | None = None,
+        replies: list[Reply] | None = None,
+    ) -> None:
         """Submit the new acknowledgements, and then the lease, whose reply is put in `replies`."""
         if self._registered is not self._owner:
             self._unregister()
             self._registered = self._owner
             self._owner.append(self._settle)
             self._client._pipelines.add(self)
-        if messages := self._unsent[:]:         # another thread may add to the list
-            count = len(messages)   # a call between the next two lines could be interrupted
+        if messages := self._unsent[:]:  # another thread may add to the list
+            count = len(messages)  # a call between the next two lines could be interrupted
             self._sent[session.submit(_encode_ack(messages))] = messages
             del self._unsent[:count]
         if lease is not None and replies is not None:
@@ -139,8 +148,11 @@ class AckPipeline(abc.ABC):
 
     def _read(self, session: ClientSession) -> None:
         """Process the replies that have arrived. Raises RefusedError or MalformedError."""
-        results = {sequence: result for reply in session.take_answers()
-                   for sequence, result in enumerate(reply.results or (), reply.first_sequence)}
+        results = {
+            sequence: result
+            for reply in session.take_answers()
+            for sequence, result in enumerate(reply.results or (), reply.first_sequence)
+        }
         for sequence in self._leases.keys() & results.keys():
             self._leases.pop(sequence).append(Reply(sequence, 1, None, [results.pop(sequence)]))
         for sequence, result in results.items():
@@ -163,7 +175,7 @@ class AckPipeline(abc.ABC):
         def read(status: int, payload: bytes) -> None:
             for message, outcome in zip(messages, _outcomes(status, payload, len(messages))):
                 self._note(message, outcome == Outcome.STALE)
-            del self._moved[:len(messages)]
+            del self._moved[: len(messages)]
 
         return Command(_encode_ack(messages), read)
 
@@ -178,7 +190,7 @@ class AckPipeline(abc.ABC):
         """Have the unanswered acknowledgements sent again, in a new session."""
         messages = [message for some in (self._moved, *self._sent.values()) for message in some]
         self._moved = []
-        if was_interrupted:                 # a second acknowledgement will find them stale
+        if was_interrupted:  # a second acknowledgement will find them stale
             self._maybe_settled.update(message.delivery for message in messages + self._unsent)
         self._unsent[:0] = messages
         self._sent.clear()
@@ -196,14 +208,15 @@ class AckPipeline(abc.ABC):
     def _stop_waiting(self) -> None:
         """Leave the acknowledgements that are in flight to themselves."""
         self._unregister()
-        self._report([message for some in list(self._sent.values()) for message in some],
-                     NO_ANSWER)
+        self._report([message for some in list(self._sent.values()) for message in some], NO_ANSWER)
 
     def _report(self, messages: list[LeasedMessage], why: object) -> None:
         if messages:
             ids = ", ".join(str(message.id) for message in messages)
-            self._say(f"finished jobs may be redelivered (message ids: {ids}), because their "
-                      f"acknowledgements were not confirmed: {why}")
+            self._say(
+                f"finished jobs may be redelivered (message ids: {ids}), because their "
+                f"acknowledgements were not confirmed: {why}"
+            )
 
     def _unregister(self) -> None:
         registered, self._registered = self._registered, None
@@ -221,8 +234,11 @@ def fail_next_call(error: RaftnetError) -> None:
     """Raise NoAnswerError if waiting for the acknowledgements has used up the next call's time.
     After any other error, that call is sent and gets its own result."""
     if isinstance(error, NoAnswerError) and error.problem:
-        raise NoAnswerError(f"the request timed out and was not executed; last error: "
-                            f"{error.problem}", True, problem=error.problem) from error
+        raise NoAnswerError(
+            f"the request timed out and was not executed; last error: {error.problem}",
+            True,
+            problem=error.problem,
+        ) from error
 
 
 def _encode_ack(messages: list[LeasedMessage]) -> bytes:

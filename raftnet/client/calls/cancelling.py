@@ -32,26 +32,30 @@ _STOPPED_S = 3600
 def cancel_running(caller: CallerState, queue: str, ids: Iterable[int] | int) -> Steps[IdOutcomes]:
     """Cancel messages and their children. A job that may be running has the outcome "stopping"."""
     if len(queue_name(queue)) > JOB_QUEUE_BYTES_MAX:
-        raise MalformedError("running jobs can be cancelled only in a queue whose name has at most "
-                             f"{JOB_QUEUE_BYTES_MAX} bytes: use a shorter name")
+        raise MalformedError(
+            "running jobs can be cancelled only in a queue whose name has at most "
+            f"{JOB_QUEUE_BYTES_MAX} bytes: use a shorter name"
+        )
     outcomes, gone = yield from _cancel_or_request(caller, queue, ids)
     yield from _conclude(caller, gone)
     unknown = {job.result: job.id for job in gone if outcomes[job.id] == "unknown"}
     for key in sorted((yield from workflows.existing(caller, list(unknown)))):
         item = yield keys.get(key, None)
-        if item and JobOutcome.of(item.value) == ("failed", b"purged"):     # by purge --leased
+        if item and JobOutcome.of(item.value) == ("failed", b"purged"):  # by purge --leased
             outcomes[unknown[key]] = "stopping"
     return outcomes
 
 
-def _cancel_or_request(caller: CallerState, queue: str,
-                       ids: Iterable[int] | int) -> Steps[tuple[IdOutcomes, list[JobKeys]]]:
+def _cancel_or_request(
+    caller: CallerState, queue: str, ids: Iterable[int] | int
+) -> Steps[tuple[IdOutcomes, list[JobKeys]]]:
     """Return the outcomes, and the jobs that are no longer in the queue."""
     outcomes = yield from messages.cancel(caller, queue_name(queue), ids)
     gone = _gone(queue, outcomes)
     if leased := [id for id, word in outcomes.items() if word == "leased"]:
-        yield from workflows.execute_all(caller, [
-            {"put": JobKeys(queue, id).stop, "value": "", "ttl": KEPT_S} for id in leased])
+        yield from workflows.execute_all(
+            caller, [{"put": JobKeys(queue, id).stop, "value": "", "ttl": KEPT_S} for id in leased]
+        )
         # A pool that has given a message back by now may not read the requests again.
         gone += _gone(queue, (yield from messages.cancel(caller, queue_name(queue), leased)))
     outcomes |= dict.fromkeys(leased, "stopping")
@@ -69,12 +73,22 @@ def _conclude(caller: CallerState, gone: list[JobKeys]) -> Steps[None]:
     while families:
         for queue, ids in (yield from _child_ids(caller, families.pop(), seen)).items():
             families.append((yield from _cancel_or_request(caller, queue, ids))[1])
-    yield from workflows.execute_all(caller, [operation for job in gone for operation in (
-        {"put": job.stopped, "value": "", "ttl": _STOPPED_S}, {"delete": job.stop})])
+    yield from workflows.execute_all(
+        caller,
+        [
+            operation
+            for job in gone
+            for operation in (
+                {"put": job.stopped, "value": "", "ttl": _STOPPED_S},
+                {"delete": job.stop},
+            )
+        ],
+    )
 
 
-def _child_ids(caller: CallerState, jobs: list[JobKeys],
-               seen: set[JobKeys]) -> Steps[dict[str, list[int]]]:
+def _child_ids(
+    caller: CallerState, jobs: list[JobKeys], seen: set[JobKeys]
+) -> Steps[dict[str, list[int]]]:
     """Return the ids of the children that are not in `seen`, by queue, and add them to it."""
     ids_by_queue = defaultdict(list)
     existing_keys = yield from workflows.existing(caller, [job.steps for job in jobs])
@@ -95,10 +109,12 @@ def _child_ids(caller: CallerState, jobs: list[JobKeys],
 def requested(queue: str) -> Steps[set[int]]:
     """Return the ids of the messages that have an open request."""
     prefix = queue_name(queue) + reservedkeys.STOP.folder_bytes
-    names = [key[len(prefix):] for key, _, value in (yield from list_keys(prefix))
-             if not value]      # a key with a value belongs to the user's program
-    return {int(name) for name in names
-            if name.isdigit() and name[:1] != b"0" and int(name) <= U64_MAX}
+    names = [
+        key[len(prefix) :] for key, _, value in (yield from list_keys(prefix)) if not value
+    ]  # a key with a value belongs to the user's program
+    return {
+        int(name) for name in names if name.isdigit() and name[:1] != b"0" and int(name) <= U64_MAX
+    }
 
 
 def carry_out(caller: CallerState, queue: str, ids: Sequence[int]) -> Steps[None]:
@@ -110,10 +126,17 @@ def carry_out(caller: CallerState, queue: str, ids: Sequence[int]) -> Steps[None
 def remove_leased(caller: CallerState, leased: list[LeasedMessage]) -> Steps[list[Outcome]]:
     """End the leases of one queue's stopped jobs. Call `carry_out` next."""
     try:
-        return (yield from execute(caller, [
-            {"release": leased, "delay": CANCELLED.delay_s},
-            {"cancel": leased[0].queue, "ids": [message.id for message in leased]}], None))[0]
+        return (
+            yield from execute(
+                caller,
+                [
+                    {"release": leased, "delay": CANCELLED.delay_s},
+                    {"cancel": leased[0].queue, "ids": [message.id for message in leased]},
+                ],
+                None,
+            )
+        )[0]
     except RefusedError as error:
-        if error.status != Status.ABORTED:      # else a lease has been lost
+        if error.status != Status.ABORTED:  # else a lease has been lost
             raise
     return (yield leases.release_command([*leased], CANCELLED.delay_s or 0))

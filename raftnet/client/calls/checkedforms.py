@@ -26,7 +26,7 @@ from raftnet.wire.requests import REQUEST_HEAD_BYTES, Reply
 _COMMAND_BYTES_MAX = WireConfig().request_bytes_max - REQUEST_HEAD_BYTES
 _OPERATIONS_MAX = MachineConfig().execute_operations_max
 _CHANGE_KEYS = select(lambda row: row.memory in (Memory.PUTS, Memory.DELETES))
-_FILL_REPLY = select(lambda row: row.memory is Memory.TAKES)    # so a DESCRIBE might not fit
+_FILL_REPLY = select(lambda row: row.memory is Memory.TAKES)  # so a DESCRIBE might not fit
 _COUNT = struct.Struct(">I")
 _COUNT_AND_FIRST_ID = struct.Struct(">IQ")
 _ID_BYTES = 8
@@ -91,7 +91,8 @@ def _checked_transaction(transaction: bytes) -> bytes:
     forms = [_listing_ids(piece) for piece in pieces]
     keys = [take_name(piece)[0] for piece in pieces if piece[0] in _CHANGE_KEYS]
     has_room = len(pieces) < _OPERATIONS_MAX and _FILL_REPLY.isdisjoint(
-        piece[0] for piece in pieces)
+        piece[0] for piece in pieces
+    )
     if keys and has_room:
         # A queue with the name of the key has the same shard, and needs the same rights.
         forms.append(queuecommands.encode_describe(keys[0]))
@@ -141,7 +142,10 @@ def _check_settings(configure: bytes, payload: bytes) -> None:
     """Raise MalformedError unless the queue had these settings after the stored command."""
     _, settings = queuecommands.decode_configure(configure)
     _, result = commands.decode_execute_result(payload)[-1]
-    description = (queueresults.decode_describe_result(result) if _is_description(result)
-                   else queueresults.decode_describe_with_result(result))
+    description = (
+        queueresults.decode_describe_result(result)
+        if _is_description(result)
+        else queueresults.decode_describe_with_result(result)
+    )
     if not settings.items() <= description.settings.items():
         raise MalformedError("the reply has different settings")

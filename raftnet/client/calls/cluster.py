@@ -35,6 +35,7 @@ def status(address: str) -> Question[NodeStatus]:
 
 def leader_status() -> Question[NodeStatus]:
     """Ask the leader for its status, and remember the members that it reports."""
+
     def read(caller: CallerState, body: bytes) -> NodeStatus:
         found = requests.decode_status(body)
         caller.known_members = [member.address for member in found.members]
@@ -44,22 +45,39 @@ def leader_status() -> Question[NodeStatus]:
     return Question(Kind.STATUS, b"", Kind.STATUS_REPLY, read, of_leader=True)
 
 
-def statistics(address: str | None, queues: int, order: str, prefix: str | bytes,
-               part: str | bytes, has_ready: bool,
-               after: QueueStatistics | None, fold_dead: bool = False) -> Steps[Statistics]:
+def statistics(
+    address: str | None,
+    queues: int,
+    order: str,
+    prefix: str | bytes,
+    part: str | bytes,
+    has_ready: bool,
+    after: QueueStatistics | None,
+    fold_dead: bool = False,
+) -> Steps[Statistics]:
     """Ask the node at `address`, or the leader, for its statistics."""
     question = encode_question(queues, order, prefix, part, has_ready, after, fold_dead)
     if address is None:
         address = (yield leader_status()).address
     checked_address(address, "address")
     try:
-        return (yield Question(Kind.STATISTICS, question, Kind.STATISTICS_REPLY,
-                               lambda _, body: decode_statistics_reply(body), address))
+        return (
+            yield Question(
+                Kind.STATISTICS,
+                question,
+                Kind.STATISTICS_REPLY,
+                lambda _, body: decode_statistics_reply(body),
+                address,
+            )
+        )
     except RefusedError as error:
         if error.code != ErrorCode.UNKNOWN_KIND:
             raise
-        raise RefusedError(error.code, f"{address} runs a version of raftnet that has no "
-                           "statistics: upgrade that node", error.leader) from error
+        raise RefusedError(
+            error.code,
+            f"{address} runs a version of raftnet that has no statistics: upgrade that node",
+            error.leader,
+        ) from error
 
 
 def log(from_index: int, limit: int | None, local: str | None) -> ItemSteps:
@@ -70,10 +88,12 @@ def log(from_index: int, limit: int | None, local: str | None) -> ItemSteps:
         checked_address(local, "local")
     end = None
     while limit is None or limit > 0:
-        body = requests.encode_log(local is not None, from_index,
-                                   LOG_PAGE if limit is None else min(limit, LOG_PAGE))
-        commit_index, next_index, entries = yield Question(Kind.LOG, body, Kind.LOG_REPLY,
-                                                           read_log, local)
+        body = requests.encode_log(
+            local is not None, from_index, LOG_PAGE if limit is None else min(limit, LOG_PAGE)
+        )
+        commit_index, next_index, entries = yield Question(
+            Kind.LOG, body, Kind.LOG_REPLY, read_log, local
+        )
         end = commit_index if end is None else end
         yield Items([entry for entry in entries if entry.index <= end])
         if next_index > end or next_index <= from_index:

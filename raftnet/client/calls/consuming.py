@@ -38,9 +38,9 @@ from raftnet.errors import MalformedError, NoAnswerError, RefusedError
 from raftnet.wire.queuecommands import encode_describe
 from raftnet.wire.queueresults import Outcome
 
-EXTENDS = 3                 # how often a lease is extended within its time
-FULL_WAIT_S = 0.1           # how often a loop that holds `prefetch` messages checks for a stop
-QUICK_S = 0.1               # after a longer job, waiting for its acknowledgement costs little
+EXTENDS = 3  # how often a lease is extended within its time
+FULL_WAIT_S = 0.1  # how often a loop that holds `prefetch` messages checks for a stop
+QUICK_S = 0.1  # after a longer job, waiting for its acknowledgement costs little
 
 LoopSteps = Generator[Request | Confirm | Items, Any, Result]
 
@@ -50,10 +50,19 @@ class ConsumeLoop:
     `wait_s`. `say` receives a line about each long delay and each lost lease. `ending` returns the
     operation that settles a processed message; only the default is pipelined."""
 
-    def __init__(self, caller: CallerState, queue: bytes, lease_s: Time, prefetch: int,
-                 wait_s: Time | None, consumer: str | None, stopped: Callable[[], bool],
-                 say: Callable[[str], None], auto_ack: bool = True,
-                 ending: Callable[[LeasedMessage], Operation[list[Outcome]]] = leases.ack):
+    def __init__(
+        self,
+        caller: CallerState,
+        queue: bytes,
+        lease_s: Time,
+        prefetch: int,
+        wait_s: Time | None,
+        consumer: str | None,
+        stopped: Callable[[], bool],
+        say: Callable[[str], None],
+        auto_ack: bool = True,
+        ending: Callable[[LeasedMessage], Operation[list[Outcome]]] = leases.ack,
+    ):
         lease_ms = bounded_milliseconds(lease_s, "lease_s", "lease_ms_max")
         bounded_count(prefetch, "dequeue_count_max", "prefetch")
         short_text(consumer or "", "consumer")
@@ -72,13 +81,13 @@ class ConsumeLoop:
         self._auto_ack = auto_ack
         self._ending = ending
         self._retries = RetryRule(caller.client_state.routes, say)
-        self._began = False                         # a node has answered
+        self._began = False  # a node has answered
         self._told_stuck = False
         self._acks: AckPipeline
         self._current: LeasedMessage | None = None  # the message whose turn it is
-        self._quick_until = 0.0                     # by `clock`: for the current job
-        self._fresh_until = 0.0                     # the same for the leases of the current batch
-        self._is_drained = False                    # the last lease got less than it asked for
+        self._quick_until = 0.0  # by `clock`: for the current job
+        self._fresh_until = 0.0  # the same for the leases of the current batch
+        self._is_drained = False  # the last lease got less than it asked for
 
     @property
     def extension_pause_s(self) -> float:
@@ -126,14 +135,14 @@ class ConsumeLoop:
             self._quick_until, self._caller.used_receipt = clock() + QUICK_S, False
         yield Items([message])
         self._end_turn()
-        self._acks.own()                # another thread or task may have asked for this turn
+        self._acks.own()  # another thread or task may have asked for this turn
         if not self.claim(message):
             return
         if self._ending is leases.ack and self._acks.is_usable():
             self._acks.add(message, self._is_maybe_settled(message))
             return
         yield from self._retrying(lambda: self._ending(message))
-        self.held.drop(message)         # if nobody answered, it may be gone: it is not given back
+        self.held.drop(message)  # if nobody answered, it may be gone: it is not given back
         if message.lost and not self._is_maybe_settled(message):
             self.held.report_lost(message)
 
@@ -167,7 +176,7 @@ class ConsumeLoop:
         """Return whether the loop has to acknowledge a message whose turn is over, and mark it."""
         if message.settled or not self._auto_ack:
             return False
-        message._auto_acked = True      # first: another thread may be entering its block just now
+        message._auto_acked = True  # first: another thread may be entering its block just now
         if message._in_block or message._settled_by not in ("", "ack"):
             message._auto_acked = False
         return message._auto_acked
@@ -177,17 +186,23 @@ class ConsumeLoop:
         stuck_at = clock() + self.lease_s
         while (room := self._prefetch - len(self.held)) <= 0 and not self._stopped():
             yield Items([None])
-            if (not self._told_stuck and clock() > stuck_at and len(self.held) >= self._prefetch
-                    and not any(message._in_block for message in self.held.messages())):
+            if (
+                not self._told_stuck
+                and clock() > stuck_at
+                and len(self.held) >= self._prefetch
+                and not any(message._in_block for message in self.held.messages())
+            ):
                 self._told_stuck = True
-                self._say(f"consume(auto_ack=False) has been blocked for {self.lease_s:g} s "
-                          f"because {self._prefetch} messages (the prefetch limit) are "
-                          "unacknowledged: call ack() or nack() on each, or use `with message:`")
+                self._say(
+                    f"consume(auto_ack=False) has been blocked for {self.lease_s:g} s "
+                    f"because {self._prefetch} messages (the prefetch limit) are "
+                    "unacknowledged: call ack() or nack() on each, or use `with message:`"
+                )
         return room
 
     def _lease(self, count: int) -> LoopSteps[list[LeasedMessage]]:
         if self._is_drained and self._wait_s != 0 and not self._acks.has_unsent:
-            yield from self._confirm()      # a lease that does not wait would probably be wasted
+            yield from self._confirm()  # a lease that does not wait would probably be wasted
         end = None if self._wait_s is None else clock() + self._wait_s
         while True:
             now = clock()
@@ -195,10 +210,18 @@ class ConsumeLoop:
             # A wait adds to the time limit, so the first request does not wait. Nor does one that
             # follows acknowledgements, whose replies would have to wait too.
             waits = self._began and not (self._acks and self._acks.is_usable())
-            found = yield from self._retrying(functools.partial(
-                leases.lease_once, self._caller, self._queue, self.lease_s, count,
-                min(left, dequeues.WAIT_PIECE_S) if waits else 0.0, self._consumer,
-                self._after_acks))
+            found = yield from self._retrying(
+                functools.partial(
+                    leases.lease_once,
+                    self._caller,
+                    self._queue,
+                    self.lease_s,
+                    count,
+                    min(left, dequeues.WAIT_PIECE_S) if waits else 0.0,
+                    self._consumer,
+                    self._after_acks,
+                )
+            )
             if found or self._stopped() or not left:
                 for message in found or ():
                     self.held.add(message)
@@ -212,8 +235,9 @@ class ConsumeLoop:
         return Confirm(lease, self._resumes) if follows else lease
 
     def _resumes(self, error: NoAnswerError, shard: Nodes) -> bool:
-        return not self._stopped() and self._retries.resumes(encode_describe(self._queue), error,
-                                                             shard)
+        return not self._stopped() and self._retries.resumes(
+            encode_describe(self._queue), error, shard
+        )
 
     def _retrying(self, operation: Callable[[], Any]) -> LoopSteps[Any]:
         """Retry an operation and return its result, or None if the loop is stopped first."""
@@ -221,8 +245,11 @@ class ConsumeLoop:
         while True:
             asked = operation()
             try:
-                found = ((yield from asked) if isinstance(asked, Generator)
-                         else (yield asked._replace(resumes=self._resumes)))
+                found = (
+                    (yield from asked)
+                    if isinstance(asked, Generator)
+                    else (yield asked._replace(resumes=self._resumes))
+                )
             except (NoAnswerError, RefusedError) as error:
                 if not is_transient(error):
                     raise

@@ -26,8 +26,8 @@ from raftnet.wire import commands
 from raftnet.wire.commands import Status
 
 _LIMITS = MachineConfig()
-WAIT_PIECE_S = _LIMITS.wait_ms_max / 1000   # longer waits are split; each piece queues up last
-_PIECE = _LIMITS.dequeue_count_max          # messages that one request may take
+WAIT_PIECE_S = _LIMITS.wait_ms_max / 1000  # longer waits are split; each piece queues up last
+_PIECE = _LIMITS.dequeue_count_max  # messages that one request may take
 # A reply of this size may have no room for another message. Each message adds _COUNTED_BYTES.
 _FULL_BYTES = WireConfig().result_bytes_max - WireConfig().message_bytes_max
 _COUNTED_BYTES = 24
@@ -39,13 +39,13 @@ Take = Callable[[int, Time, int], Steps[list]]
 _Found = list | None
 _Asked = Command[_Found]
 
-_encode = functools.lru_cache(commands.encode_dequeue)       # calls in a loop repeat the command
+_encode = functools.lru_cache(commands.encode_dequeue)  # calls in a loop repeat the command
 
 
 def dequeue(queue: bytes, wait_s: Time) -> Steps[Message | None]:
     """Dequeue the first message, or return None if none arrives."""
     found: _Found = None
-    if wait_s == 0:             # a fast path of `take`, without waits and counts
+    if wait_s == 0:  # a fast path of `take`, without waits and counts
         command = _encode(queue, 1, 0)
         while found is None:
             found = yield Command(command, _read_one, 0.0, command)
@@ -71,28 +71,40 @@ def dequeue_once(queue: bytes, count: int, wait_s: float) -> Command[list[Messag
     return Command(_encode(queue, count, round(wait_s * 1000)), read_messages, wait_s)
 
 
-def dequeue_pieces(caller: CallerState, queue: bytes, count: int | None,
-                   wait_s: Time) -> ItemSteps:
+def dequeue_pieces(caller: CallerState, queue: bytes, count: int | None, wait_s: Time) -> ItemSteps:
     """Dequeue up to `count` messages, or all, and yield Items with one list per request."""
     return pieces(caller, queue, functools.partial(_dequeue, queue), count, wait_s)
 
 
 def _dequeue(queue: bytes, count: int, wait_s: Time, wanted: int) -> Steps[list[Message]]:
-    return take(functools.partial(_encode, queue, count), _encode(queue, wanted, 0),
-                read_messages, count, wait_s)
+    return take(
+        functools.partial(_encode, queue, count),
+        _encode(queue, wanted, 0),
+        read_messages,
+        count,
+        wait_s,
+    )
 
 
-def take(encode: Callable[[int], bytes], marked: bytes, read_taken: Callable[[int, bytes], list],
-         count: int, wait_s: Time, caller: CallerState | None = None,
-         pause_s: float = 0.0) -> Steps[list]:
+def take(
+    encode: Callable[[int], bytes],
+    marked: bytes,
+    read_taken: Callable[[int, bytes], list],
+    count: int,
+    wait_s: Time,
+    caller: CallerState | None = None,
+    pause_s: float = 0.0,
+) -> Steps[list]:
     """Take up to `count` messages with the command `encode(wait_ms)`, in its newest form if
     `caller` is given. One request covers the whole wait, to keep its position among the waiters.
     If the node ends it early, the next request follows after `pause_s`."""
+
     def read_some(status: int, payload: bytes) -> _Found:
         found = read_taken(status, payload)
         if len(found) > count:
-            raise MalformedError(f"the reply has {len(found)} messages, but the request was for "
-                                 f"{count}")
+            raise MalformedError(
+                f"the reply has {len(found)} messages, but the request was for {count}"
+            )
         return None if status == Status.CANCELLED else found
 
     def ask(form: bytes) -> _Asked:
@@ -109,7 +121,7 @@ def take(encode: Callable[[int], bytes], marked: bytes, read_taken: Callable[[in
         else:
             found = yield from in_newest_form(caller, command, ask)
         if found is None and not piece:
-            continue        # the lease ended before the reply came: the queue may not be empty
+            continue  # the lease ended before the reply came: the queue may not be empty
         # no messages: the connection was down for too long, or one piece of the wait is over
         if found or wait_s <= 0:
             return found or []
@@ -121,8 +133,9 @@ def take(encode: Callable[[int], bytes], marked: bytes, read_taken: Callable[[in
             left -= pause_s
 
 
-def pieces(caller: CallerState, queue: bytes, take_some: Take, count: int | None,
-           wait_s: Time) -> ItemSteps:
+def pieces(
+    caller: CallerState, queue: bytes, take_some: Take, count: int | None, wait_s: Time
+) -> ItemSteps:
     """Yield batches until the queue gives no more or `count` is reached. Without `count`, stop
     after as many messages as the queue held, because more may keep arriving."""
     takes_all = may_have_groups = count is None
@@ -141,11 +154,15 @@ def pieces(caller: CallerState, queue: bytes, take_some: Take, count: int | None
         expected -= len(found)
         # A short reply usually ends the queue. But replies are smaller while memory is full, and
         # the next message of a group is ready once the caller has acknowledged.
-        if not found or (len(found) < asked and size_found < _FULL_BYTES and expected <= 0
-                         and not any(message.group for message in found)):
+        if not found or (
+            len(found) < asked
+            and size_found < _FULL_BYTES
+            and expected <= 0
+            and not any(message.group for message in found)
+        ):
             return
         left -= len(found)
         wait_s = 0.0
-        if not left and may_have_groups:        # the size has counted only the ready messages
+        if not left and may_have_groups:  # the size has counted only the ready messages
             rest, may_have_groups = (yield from describe(caller, queue, None)), False
             left = rest.ready + rest.behind if rest.groups else 0

@@ -23,26 +23,43 @@ from raftnet.client.values.times import Time
 from raftnet.wire import commands, jobs, queuecommands
 from raftnet.wire.operations import Operation
 
-_encoder = functools.lru_cache(enqueue_encoder)     # calls in a loop repeat the queue
+_encoder = functools.lru_cache(enqueue_encoder)  # calls in a loop repeat the queue
 
 
-def enqueue(queue: bytes, message: str | bytes, priority: int, delay_s: Delay, ttl_s: Time,
-            dedup: Tag | None, group: Tag | None = None, keep_s: Time = 0.0) -> Command[int]:
+def enqueue(
+    queue: bytes,
+    message: str | bytes,
+    priority: int,
+    delay_s: Delay,
+    ttl_s: Time,
+    dedup: Tag | None,
+    group: Tag | None = None,
+    keep_s: Time = 0.0,
+) -> Command[int]:
     """Enqueue one message and return its id."""
     data = message_data(message)
     if _is_plain(priority, delay_s, ttl_s) and dedup is None and group is None and not keep_s:
         return Command(_encoder(queue)(data), read_id)
     ids, fixed = None if dedup is None else [dedup], fixed_delay(delay_s)
     command = encode_enqueue(queue, [data], priority, delay_s, ttl_s, ids, group, keep_s)
-    marked = (encode_enqueue(queue, [data], priority, fixed, ttl_s, ids, group, keep_s)
-              if fixed else None)
-    return Command(command, lambda status, payload: read_enqueued(1, status, payload)[0],
-                   marked=marked)
+    marked = (
+        encode_enqueue(queue, [data], priority, fixed, ttl_s, ids, group, keep_s) if fixed else None
+    )
+    return Command(
+        command, lambda status, payload: read_enqueued(1, status, payload)[0], marked=marked
+    )
 
 
-def enqueue_batch(queue: bytes, messages: Iterable[str | bytes], priority: int, delay_s: Delay,
-                  ttl_s: Time, dedup: Sequence[Tag] | None, group: Tag | None = None,
-                  keep_s: Time = 0.0) -> Steps[Enqueued]:
+def enqueue_batch(
+    queue: bytes,
+    messages: Iterable[str | bytes],
+    priority: int,
+    delay_s: Delay,
+    ttl_s: Time,
+    dedup: Sequence[Tag] | None,
+    group: Tag | None = None,
+    keep_s: Time = 0.0,
+) -> Steps[Enqueued]:
     """Enqueue all of the messages or none, and return their ids."""
     messages = list(messages)
     if not messages:
@@ -55,31 +72,58 @@ def enqueue_batch(queue: bytes, messages: Iterable[str | bytes], priority: int, 
     return (yield Command(command, functools.partial(read_enqueued, count), 0.0, marked))
 
 
-def encode_enqueue(queue: bytes, messages: Iterable[str | bytes], priority: int = 0,
-                   delay_s: Delay = 0.0, ttl_s: Time = 0.0,
-                   dedup: Sequence[Tag] | None = None, group: Tag | None = None,
-                   keep_s: Time = 0.0) -> bytes:
+def encode_enqueue(
+    queue: bytes,
+    messages: Iterable[str | bytes],
+    priority: int = 0,
+    delay_s: Delay = 0.0,
+    ttl_s: Time = 0.0,
+    dedup: Sequence[Tag] | None = None,
+    group: Tag | None = None,
+    keep_s: Time = 0.0,
+) -> bytes:
     """Return the oldest command that has these options: ENQUEUE, ENQUEUE_WITH or SEND."""
     data = [message_data(message) for message in messages]
     is_plain = _is_plain(priority, delay_s, ttl_s)
     ids = check_dedup_ids(dedup, len(data))
     if group is not None or keep_s:
-        command = jobs.encode_send(jobs.Send(
-            queue, data, priority, milliseconds(delay_s, "delay_s"), milliseconds(ttl_s, "ttl_s"),
-            ids, group_name(group), bounded_milliseconds(keep_s, "keep_s", "ttl_ms_max")))
+        command = jobs.encode_send(
+            jobs.Send(
+                queue,
+                data,
+                priority,
+                milliseconds(delay_s, "delay_s"),
+                milliseconds(ttl_s, "ttl_s"),
+                ids,
+                group_name(group),
+                bounded_milliseconds(keep_s, "keep_s", "ttl_ms_max"),
+            )
+        )
     elif is_plain and ids is None:
         command = commands.encode_enqueue(queue, data)
     else:
         command = queuecommands.encode_enqueue_with(
-            queue, data, priority, milliseconds(delay_s, "delay_s"), milliseconds(ttl_s, "ttl_s"),
-            ids)
+            queue,
+            data,
+            priority,
+            milliseconds(delay_s, "delay_s"),
+            milliseconds(ttl_s, "ttl_s"),
+            ids,
+        )
     check_request_bytes(len(command))
     return command
 
 
-def stream_encoder(queue: bytes, priority: int, delay_s: Delay, ttl_s: Time,
-                   group: Tag | None = None, keep_s: Time = 0.0) -> Callable[[bytes], bytes]:
+def stream_encoder(
+    queue: bytes,
+    priority: int,
+    delay_s: Delay,
+    ttl_s: Time,
+    group: Tag | None = None,
+    keep_s: Time = 0.0,
+) -> Callable[[bytes], bytes]:
     """Return the function that encodes the command for each message of a stream."""
+
     def encode(data: bytes) -> bytes:
         return encode_enqueue(queue, [data], priority, delay_s, ttl_s, None, group, keep_s)
 
@@ -91,8 +135,11 @@ def stream_encoder(queue: bytes, priority: int, delay_s: Delay, ttl_s: Time,
 
 def _is_plain(priority: int, delay_s: Delay, ttl_s: Time) -> bool:
     """Return whether a plain ENQUEUE is enough. Raises MalformedError for an invalid option."""
-    if (not (priority or delay_s or ttl_s) and type(priority) is int
-            and type(delay_s) is type(ttl_s) is float):         # the defaults
+    if (
+        not (priority or delay_s or ttl_s)
+        and type(priority) is int
+        and type(delay_s) is type(ttl_s) is float
+    ):  # the defaults
         return True
     delay_ms, ttl_ms = milliseconds(delay_s, "delay_s"), milliseconds(ttl_s, "ttl_s")
     # A due time that has passed keeps the form of its command, whose reply a resumed call reads.

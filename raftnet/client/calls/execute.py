@@ -21,12 +21,19 @@ def execute(caller: CallerState, operations: list[dict], when: list[dict] | None
     command, readers = encode_list(operations, when)
     newest = marked = command
     if any(fixed_delay(operation.get("delay")) for operation in operations):
-        marked, _ = encode_list([one | {"delay": fixed} if (fixed := fixed_delay(one.get("delay")))
-                                 else one for one in operations], when)
+        marked, _ = encode_list(
+            [
+                one | {"delay": fixed} if (fixed := fixed_delay(one.get("delay"))) else one
+                for one in operations
+            ],
+            when,
+        )
     if any("lease" in operation for operation in operations):
         newest, _ = encode_list(operations, when, newest=True)
-        readers = [_reader_of_lease(caller, operation) if "lease" in operation else reader
-                   for operation, reader in zip(operations, readers, strict=True)]
+        readers = [
+            _reader_of_lease(caller, operation) if "lease" in operation else reader
+            for operation, reader in zip(operations, readers, strict=True)
+        ]
 
     def ask(form: bytes) -> Command[list]:
         return Command(form, read, marked=marked)
@@ -38,14 +45,19 @@ def execute(caller: CallerState, operations: list[dict], when: list[dict] | None
         return outcomes
 
     steps = in_newest_form(caller, command, ask, newest)
-    settings = {name: value for operation in operations if "configure" in operation
-                for name, value in normalized(operation["settings"]).items()}
+    settings = {
+        name: value
+        for operation in operations
+        if "configure" in operation
+        for name, value in normalized(operation["settings"]).items()
+    }
     return queues.naming_newer_settings(steps, settings) if settings else steps
 
 
 def _reader_of_lease(caller: CallerState, operation: dict) -> Reader:
-    return leases.reader(caller, queue_name(operation["lease"]),
-                         to_seconds(operation["seconds"], "seconds"))
+    return leases.reader(
+        caller, queue_name(operation["lease"]), to_seconds(operation["seconds"], "seconds")
+    )
 
 
 def _note_settled(caller: CallerState, operation: dict, outcome: Any) -> None:
@@ -53,7 +65,12 @@ def _note_settled(caller: CallerState, operation: dict, outcome: Any) -> None:
     for verb in _LEASE_VERBS:
         if verb in operation:
             delay = operation.get("delay", 0.0)
-            ending = None if verb == "extend" else checked_ending(
-                verb, None if delay == "backoff" else delay, operation.get("reason", ""))
+            ending = (
+                None
+                if verb == "extend"
+                else checked_ending(
+                    verb, None if delay == "backoff" else delay, operation.get("reason", "")
+                )
+            )
             messages = leases.messages_of(caller, operation[verb])
             note_outcomes(messages, outcome, ending)

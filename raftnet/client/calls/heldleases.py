@@ -22,15 +22,15 @@ class HeldLeases:
     """Messages from their lease until they are settled. `say` gets a line for each lost lease."""
 
     def __init__(self, lease_s: float, say: Callable[[str], None]) -> None:
-        self.on_change: Callable[[], None] = lambda: None       # called in any thread
+        self.on_change: Callable[[], None] = lambda: None  # called in any thread
         self._lease_s = lease_s
         self._say = say
         # A message that outlives its loop is held only as long as the program refers to it.
         self._held = weakref.WeakValueDictionary[tuple[int, int], LeasedMessage]()
         self._of_loop: dict[tuple[int, int], LeasedMessage] = {}
-        self._stale: set[str] = set()       # receipts that the last extension found stale
-        self._settling: set[str] = set()    # receipts that were being settled in the last round
-        self.has_failed = False             # an extension of the last round has failed
+        self._stale: set[str] = set()  # receipts that the last extension found stale
+        self._settling: set[str] = set()  # receipts that were being settled in the last round
+        self.has_failed = False  # an extension of the last round has failed
 
     def __len__(self) -> int:
         return len(self._held)
@@ -55,8 +55,11 @@ class HeldLeases:
     def leave(self) -> Steps[None] | None:
         """End the loop. Return the operation that gives back all messages but those that the
         program has to settle or that are being acknowledged, or None if there are none."""
-        found = [message for message in self.messages()
-                 if not (message._in_block or message._handed_over or message.settled)]
+        found = [
+            message
+            for message in self.messages()
+            if not (message._in_block or message._handed_over or message.settled)
+        ]
         for message in found:
             message._auto_acked = False
             self.drop(message)
@@ -65,12 +68,14 @@ class HeldLeases:
 
     def extensions(self) -> list[Command[None]]:
         """Return the commands that extend all leases. Call it several times within a lease."""
-        if not self.has_failed:     # a retry comes too soon to show that an ack was given up
+        if not self.has_failed:  # a retry comes too soon to show that an ack was given up
             self._drop_abandoned()
         self.has_failed = False
         messages, stale_before, self._stale = self.messages(), self._stale, set()
-        return [self._extension(messages[at:at + _RECEIPTS_MAX], stale_before)
-                for at in range(0, len(messages), _RECEIPTS_MAX)]
+        return [
+            self._extension(messages[at : at + _RECEIPTS_MAX], stale_before)
+            for at in range(0, len(messages), _RECEIPTS_MAX)
+        ]
 
     def extension_failed(self, error: RaftnetError) -> None:
         """Stop extending the leases if the token or the cluster is gone. After other errors the
@@ -103,9 +108,12 @@ class HeldLeases:
         return Command(extend.command, read)
 
     def _note_lost(self, receipts: set[str]) -> None:
-        lost = [message for message in self.messages()
-                if message.receipt in receipts and not message.settled]
-        for message in reversed(lost):      # a loop that sees one lost must not start the next
+        lost = [
+            message
+            for message in self.messages()
+            if message.receipt in receipts and not message.settled
+        ]
+        for message in reversed(lost):  # a loop that sees one lost must not start the next
             message.note_end(lost=True)
         for message in lost:
             self.report_lost(message)
@@ -117,9 +125,11 @@ class HeldLeases:
 
 def lost_text(message: LeasedMessage, lease_s: float) -> str:
     """Return the warning about a lease that has expired."""
-    return (f"the lease of message {message.id} expired before the job finished, so the message "
-            "may be redelivered; this process or the network may have stalled for more than "
-            f"{lease_s:g} s")
+    return (
+        f"the lease of message {message.id} expired before the job finished, so the message "
+        "may be redelivered; this process or the network may have stalled for more than "
+        f"{lease_s:g} s"
+    )
 
 
 def _give_back(messages: list[LeasedMessage]) -> Steps[None]:

@@ -25,9 +25,9 @@ from raftnet.wire.commands import Status
 from raftnet.wire.reservedkeys import HISTORY
 from raftnet.wire.slots import slot_of
 
-_TRIES_MAX = 30             # to append, while other pools are faster
-_TRIM_COUNT = 200           # batches in one request
-_SMALL_BYTES = 4096         # batches that have this size together are merged
+_TRIES_MAX = 30  # to append, while other pools are faster
+_TRIM_COUNT = 200  # batches in one request
+_SMALL_BYTES = 4096  # batches that have this size together are merged
 # A merge renews the time to live of the older records. So a batch takes new records only for this
 # share of that time.
 _OPEN_SHARE = 0.01
@@ -39,7 +39,7 @@ class Page(NamedTuple):
     """Some batches of a history, the newest first."""
 
     batches: list[Batch]
-    after: bytes | None     # the key after which more follow
+    after: bytes | None  # the key after which more follow
 
 
 def read_page(queue: str, after: str | bytes, limit: int, local: str | None = None) -> Steps[Page]:
@@ -68,14 +68,15 @@ def read_newest(queue: str, local: str | None = None) -> Steps[Batch | None]:
     return None
 
 
-def append(caller: CallerState, queue: str, values: list[bytes], kept_ms: int,
-           pause_s: float) -> Steps[None]:
+def append(
+    caller: CallerState, queue: str, values: list[bytes], kept_ms: int, pause_s: float
+) -> Steps[None]:
     """Add batches to a queue's history. Each time that another pool is faster, wait `pause_s`
     longer before the next try.
 
     Raises RefusedError with FULL if memory or disk space is short, even before the nodes refuse
     writes."""
-    newest = yield from read_newest(queue)      # first, because it finds the queue's shard
+    newest = yield from read_newest(queue)  # first, because it finds the queue's shard
     yield from _check_room(caller, queue)
     tries = 0
     while True:
@@ -94,12 +95,14 @@ def _check_room(caller: CallerState, queue: str) -> Steps[None]:
     nodes = caller.client_state.routes.owner_of(slot_of(queue_name(queue)))
     leader = yield cluster.leader_status()._replace(nodes=nodes)
     if _SHORT_OF_ROOM in leader.note:
-        raise RefusedError(ErrorCode.FULL, "the nodes are short of memory or disk space: see "
-                           "`raftnet why`")
+        raise RefusedError(
+            ErrorCode.FULL, "the nodes are short of memory or disk space: see `raftnet why`"
+        )
 
 
-def _append_after(caller: CallerState, queue: str, newest: Batch | None, values: list[bytes],
-                  kept_ms: int) -> Steps[None]:
+def _append_after(
+    caller: CallerState, queue: str, newest: Batch | None, values: list[bytes], kept_ms: int
+) -> Steps[None]:
     """Write the batches, unless another pool has appended since `newest` was read."""
     offset = 0
     if newest is not None:

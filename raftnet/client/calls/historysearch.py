@@ -24,7 +24,7 @@ from raftnet.errors import MalformedError
 from raftnet.input.quoting import shown
 from raftnet.wire.reservedkeys import KEY_BYTES_MAX
 
-_PAGE_BATCHES = 20          # in one request; the web process parses them without a pause
+_PAGE_BATCHES = 20  # in one request; the web process parses them without a pause
 _CURSOR = re.compile(r"finished\.([0-9]{1,14})\.([0-9]{1,7})")
 
 
@@ -32,7 +32,7 @@ class Query(NamedTuple):
     """The conditions that a record must meet. An empty field is no condition."""
 
     id: int = 0
-    find: str = ""          # in the message, the task or the reason; see `_pattern`
+    find: str = ""  # in the message, the task or the reason; see `_pattern`
     task: str = ""
     group: str = ""
 
@@ -45,14 +45,14 @@ class Query(NamedTuple):
 
     def text_allows(self, text: bytes) -> bool:
         """Return False if the JSON of a batch shows that no record matches."""
-        if self.id and b"[%d," % self.id not in text:       # the start of its record
+        if self.id and b"[%d," % self.id not in text:  # the start of its record
             return False
         if self.task and as_stored(self.task) not in text:
             return False
         if not self.find:
             return True
-        escaped = as_stored(self.find)[1:-1].lower()        # without the quotes
-        if escaped.isdigit() and b"\\u" not in text:        # such an escape ends in digits
+        escaped = as_stored(self.find)[1:-1].lower()  # without the quotes
+        if escaped.isdigit() and b"\\u" not in text:  # such an escape ends in digits
             # This is a faster and less exact form of `_pattern`, for the many numbers in a batch.
             return re.search(b"%b(?![0-9])(?<![1-9]%b)" % (escaped, escaped), text) is not None
         return escaped in text.lower()
@@ -65,8 +65,9 @@ class Query(NamedTuple):
         if self.group and record.group != self.group:
             return False
         pattern = _pattern(_folded(self.find))
-        return any(pattern.search(_folded(text))
-                   for text in (record.message, record.task, record.reason))
+        return any(
+            pattern.search(_folded(text)) for text in (record.message, record.task, record.reason)
+        )
 
 
 @functools.lru_cache(maxsize=16)
@@ -94,8 +95,10 @@ class Cursor(NamedTuple):
         """Raises MalformedError."""
         match = _CURSOR.fullmatch(text)
         if match is None:
-            raise MalformedError(f"{shown(text)} is not a cursor of finished jobs: use the one "
-                                 "that came with the previous page")
+            raise MalformedError(
+                f"{shown(text)} is not a cursor of finished jobs: use the one "
+                "that came with the previous page"
+            )
         return cls(int(match[1]), int(match[2]))
 
     def __str__(self) -> str:
@@ -120,12 +123,18 @@ class Found(NamedTuple):
     """The result of a search."""
 
     matches: list[Match]
-    after: Cursor | None    # None if the search has reached the end of the history
-    period: Period | None   # known only at the end; None if the queue has no history
+    after: Cursor | None  # None if the search has reached the end of the history
+    period: Period | None  # known only at the end; None if the queue has no history
 
 
-def search(queue: str, query: Query, limit: int, after: Cursor | None = None,
-           local: str | None = None, requests_max: int | None = None) -> Steps[Found]:
+def search(
+    queue: str,
+    query: Query,
+    limit: int,
+    after: Cursor | None = None,
+    local: str | None = None,
+    requests_max: int | None = None,
+) -> Steps[Found]:
     """Return up to `limit` matches. With `requests_max`, the search may end early with fewer."""
     if len(to_bytes(key_of(queue, 0))) > KEY_BYTES_MAX:
         return Found([], None, None)
@@ -140,10 +149,10 @@ def search(queue: str, query: Query, limit: int, after: Cursor | None = None,
         for batch in page.batches:
             oldest = batch.header or oldest
             for match in _matches_in(batch, query, after):
-                if len(matches) == limit:       # so the next page is not empty
+                if len(matches) == limit:  # so the next page is not empty
                     return Found(matches, matches[-1].cursor, None)
                 matches.append(match)
-                if query.id and len(matches) == limit:      # an id seldom has a further record
+                if query.id and len(matches) == limit:  # an id seldom has a further record
                     return Found(matches, match.cursor, None)
         last_key = page.after
         requests += 1
@@ -174,7 +183,10 @@ def _matches_in(batch: Batch, query: Query, after: Cursor | None) -> list[Match]
         return []
     records = decode_records(text)
     if after is not None and after.offset == batch.offset:
-        del records[after.records_left:]
-    matches = [Match(record, Cursor(batch.offset, index))
-               for index, record in enumerate(records) if query.matches(record)]
+        del records[after.records_left :]
+    matches = [
+        Match(record, Cursor(batch.offset, index))
+        for index, record in enumerate(records)
+        if query.matches(record)
+    ]
     return matches[::-1]

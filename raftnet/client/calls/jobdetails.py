@@ -24,9 +24,9 @@ from raftnet.wire.listings import Listed
 from raftnet.wire.reservedkeys import JobKeys
 
 STEPS_MAX = 500
-_PENDING_MAX = 10           # listed children of one gather that have not failed
-_GATHERS_MAX = 10           # whose children are read
-_SEARCHES_MAX = 40          # requests for the retrying children in one queue
+_PENDING_MAX = 10  # listed children of one gather that have not failed
+_GATHERS_MAX = 10  # whose children are read
+_SEARCHES_MAX = 40  # requests for the retrying children in one queue
 _PARENT = re.compile("(.+)" + reservedkeys.STEPS.folder + "([0-9]{1,20})/[0-9.]+", re.DOTALL)
 _HELD = re.compile(reservedkeys.HELD.pattern)
 
@@ -39,22 +39,23 @@ class Details:
     outcome: JobOutcome = field(default_factory=lambda: JobOutcome.of(b""))
     progress: str | None = None
     parent: JobKeys | None = None
-    is_held: bool = False       # until a database transaction commits
-    unstarted: Unstarted | None = None      # while the job waits for that reason
+    is_held: bool = False  # until a database transaction commits
+    unstarted: Unstarted | None = None  # while the job waits for that reason
     steps: list[dict[str, Any]] = field(default_factory=list)
     omitted: int = 0
     gaps: list[str] = field(default_factory=list)
 
 
-def details(job: JobKeys, message: Listed | None, now: float,
-            local: str | None = None) -> Steps[Details]:
+def details(
+    job: JobKeys, message: Listed | None, now: float, local: str | None = None
+) -> Steps[Details]:
     """Read the details of a job, given its whole message if that still exists."""
     found = Details()
     if message is not None and message.origin:
         job = job._replace(queue=message.origin.decode(errors="surrogateescape"))
     if len(to_bytes(job.queue)) > JOB_QUEUE_BYTES_MAX:
         return found
-    with contextlib.suppress(MalformedError):       # the name leaves no room for some key
+    with contextlib.suppress(MalformedError):  # the name leaves no room for some key
         if item := (yield keys.get(job.result, local)):
             found.outcome = JobOutcome.of(item.value)
         found.progress = (yield from progress_of([job], local)).get(job)
@@ -76,16 +77,25 @@ def _read_steps(job: JobKeys, found: Details, now: float, local: str | None) -> 
         stored = yield from stepreader.read_steps(job, item, local)
         entries = stored.entries()
         rows = timeline(entries, now)
-        found.steps = [row for at, row in enumerate(rows.values())
-                       if row["state"] == "waiting" or at >= len(rows) - STEPS_MAX]
-        found.steps = found.steps[-2 * STEPS_MAX:]
+        found.steps = [
+            row
+            for at, row in enumerate(rows.values())
+            if row["state"] == "waiting" or at >= len(rows) - STEPS_MAX
+        ]
+        found.steps = found.steps[-2 * STEPS_MAX :]
         found.omitted = len(rows) - len(found.steps)
-        for key in [key for key, row in rows.items() if row["kind"] == "gather"
-                    and row["state"] == "waiting" and "ids" in entries[key]][-_GATHERS_MAX:]:
+        for key in [
+            key
+            for key, row in rows.items()
+            if row["kind"] == "gather" and row["state"] == "waiting" and "ids" in entries[key]
+        ][-_GATHERS_MAX:]:
             rows[key] |= yield from _read_children(job, entries[key], found.gaps, local)
             if rows[key]["seconds"] is not None and rows[key]["counts"].keys() <= {
-                    "done", "failed", "unknown"}:
-                rows[key]["state"] = "failed"       # it has raised ChildError
+                "done",
+                "failed",
+                "unknown",
+            }:
+                rows[key]["state"] = "failed"  # it has raised ChildError
     except RefusedError as error:
         found.gaps.append(f"the children cannot be read: {error}")
     except (MalformedError, *UNREADABLE):
@@ -99,8 +109,11 @@ def waits_of(job: JobKeys, now: float) -> Steps[list[dict[str, Any]] | None]:
         entries = yield from stepreader.read_small_steps(job)
         if entries is not None:
             waits = {key: entry for key, entry in entries.items() if not key.startswith("step ")}
-            return [row for row in timeline(waits, now).values()
-                    if row["state"] == "waiting" and row["seconds"] is None]
+            return [
+                row
+                for row in timeline(waits, now).values()
+                if row["state"] == "waiting" and row["seconds"] is None
+            ]
     return None
 
 
@@ -129,8 +142,11 @@ def _read_keys(names: Iterable[str], local: str | None) -> Steps[dict[bytes, byt
     ordered, found, at = sorted(wanted), dict[bytes, bytes](), 0
     while at < len(ordered):
         folder, _, id = ordered[at].rpartition(b"/")
-        end = bisect_right(ordered, b"%b/%d" % (folder, min(
-            int(id) + keys.KEYS_PAGE - 1, 10 ** len(id) - 1)), at + 1)
+        end = bisect_right(
+            ordered,
+            b"%b/%d" % (folder, min(int(id) + keys.KEYS_PAGE - 1, 10 ** len(id) - 1)),
+            at + 1,
+        )
         before = (ordered[at][:-1] + bytes([id[-1] - 1, 0xFF]))[:255]
         more, items = yield keys.page(folder + b"/", before, min(end - at, keys.KEYS_PAGE), local)
         found |= {key: value[:8192] for key, _, value in items if key in wanted}
@@ -138,26 +154,38 @@ def _read_keys(names: Iterable[str], local: str | None) -> Steps[dict[bytes, byt
     return found
 
 
-def _read_children(parent: JobKeys, entry: Entries, gaps: list[str],
-                   local: str | None) -> Steps[dict[str, Any]]:
+def _read_children(
+    parent: JobKeys, entry: Entries, gaps: list[str], local: str | None
+) -> Steps[dict[str, Any]]:
     """Count the children of an open gather. List the failing ones, and a few that are pending."""
-    queues, names = ((str(each) for each, count in entry[runs] for _ in range(count))
-                     for runs in ("queues", "tasks"))
+    queues, names = (
+        (str(each) for each, count in entry[runs] for _ in range(count))
+        for runs in ("queues", "tasks")
+    )
     tasks = dict(zip(map(JobKeys, queues, map(int, entry["ids"])), names))
     values = yield from _read_keys((child.result for child in tasks), local)
     outcomes = {child: JobOutcome.of(values.get(to_bytes(child.result), b"")) for child in tasks}
     pending = [child for child in tasks if outcomes[child].state == "pending"]
     listed: dict[JobKeys, Listed] = {}
     for child in pending[:_PENDING_MAX]:
-        _, page = yield from messages.listing(to_bytes(child.queue), 1, local, None, child.id, None,
-                                              None, 1, 1)
+        _, page = yield from messages.listing(
+            to_bytes(child.queue), 1, local, None, child.id, None, None, 1, 1
+        )
         if page:
             listed[child] = page[0]
-    names_parent = f"{reservedkeys.STEPS.folder}{parent.id}/"       # a part of the marker
+    names_parent = f"{reservedkeys.STEPS.folder}{parent.id}/"  # a part of the marker
     for queue in dict.fromkeys(child.queue for child in pending[_PENDING_MAX:]):
         _, page = yield from messages.listing(
-            to_bytes(queue), len(tasks), local, "retrying", None, names_parent, None, 1,
-            _SEARCHES_MAX)
+            to_bytes(queue),
+            len(tasks),
+            local,
+            "retrying",
+            None,
+            names_parent,
+            None,
+            1,
+            _SEARCHES_MAX,
+        )
         listed |= {JobKeys(queue, each.id): each for each in page}
         if page.after and len(page) < min(page.counts.retrying, len(tasks)):
             gaps.append("there are too many delayed messages to find all retrying children")
@@ -170,6 +198,11 @@ def _read_children(parent: JobKeys, entry: Entries, gaps: list[str],
         elif state in ("failed", "unknown"):
             failing.append((child, state, data.decode(errors="replace")))
         counts[state] += 1
-    return {"counts": counts, "children": [
-        child._asdict() | {"task": excerpt(tasks[child]), "state": state, "reason": excerpt(reason)}
-        for child, state, reason in failing[:FAILING_MAX] + others[:_PENDING_MAX]]}
+    return {
+        "counts": counts,
+        "children": [
+            child._asdict()
+            | {"task": excerpt(tasks[child]), "state": state, "reason": excerpt(reason)}
+            for child, state, reason in failing[:FAILING_MAX] + others[:_PENDING_MAX]
+        ],
+    }

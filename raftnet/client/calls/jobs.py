@@ -34,14 +34,22 @@ from raftnet.wire.frames import Kind
 from raftnet.wire.reservedkeys import JobKeys
 from raftnet.wire.watches import WatchWhat, decode_watch_event, encode_watch
 
-_PROGRESS_S = 1.0           # the most that asking for it adds to a wait
-_FIRST_WATCH_S = 1.0        # after this time without an event, a read checks the cluster
+_PROGRESS_S = 1.0  # the most that asking for it adds to a wait
+_FIRST_WATCH_S = 1.0  # after this time without an event, a read checks the cluster
 _REASON_SHOWN_MAX = 300
 
 
-def submit(job: Callable[[int], Any], queue: bytes, message: str | bytes, priority: int,
-           delay_s: Delay, ttl_s: Time, dedup: Tag | None, group: Tag | None,
-           keep_s: Time) -> Command[Any]:
+def submit(
+    job: Callable[[int], Any],
+    queue: bytes,
+    message: str | bytes,
+    priority: int,
+    delay_s: Delay,
+    ttl_s: Time,
+    dedup: Tag | None,
+    group: Tag | None,
+    keep_s: Time,
+) -> Command[Any]:
     """Enqueue a job, and return `job(id)`."""
     if not milliseconds(keep_s, "keep_s"):
         raise MalformedError("keep_s must be above 0: use enqueue for a message without a result")
@@ -63,8 +71,10 @@ class JobBase:
         return f"{type(self).__name__}(queue={self._queue!r}, id={self.id})"
 
     def __reduce__(self) -> NoReturn:
-        raise TypeError(f"cannot pickle {self!r}, because its client may hold a token: pass "
-                        "job.id instead, and call queue.job(id) in the other process")
+        raise TypeError(
+            f"cannot pickle {self!r}, because its client may hold a token: pass "
+            "job.id instead, and call queue.job(id) in the other process"
+        )
 
     def __copy__(self) -> Self:
         other = object.__new__(type(self))
@@ -72,7 +82,7 @@ class JobBase:
         return other
 
     def __deepcopy__(self, memo: dict[int, Any]) -> Self:
-        return self.__copy__()      # the copy uses the same client
+        return self.__copy__()  # the copy uses the same client
 
     def _state(self) -> Steps[str]:
         return (yield from self._outcome(0)).state
@@ -82,8 +92,11 @@ class JobBase:
 
         A short job needs only the first watch. Unlike a watch, a read follows a move to another
         shard, and raises an error if the cluster is unreachable."""
-        end = (math.inf if timeout_s is None or timeout_s == math.inf
-               else clock() + milliseconds(timeout_s, "timeout_s") / 1000)
+        end = (
+            math.inf
+            if timeout_s is None or timeout_s == math.inf
+            else clock() + milliseconds(timeout_s, "timeout_s") / 1000
+        )
         seen = None
         first_wait_s = min(end - clock(), self._client.timeout_s, _FIRST_WATCH_S)
         if first_wait_s > 0:
@@ -117,7 +130,8 @@ class JobBase:
         query = listings.Query(self._name, messages.STATES["all"], self.id, body_bytes_max=0)
         try:
             page = yield from messages.read_page(
-                query, wait_s=min(_PROGRESS_S - self._client.timeout_s, 0.0))
+                query, wait_s=min(_PROGRESS_S - self._client.timeout_s, 0.0)
+            )
         except (NoAnswerError, RefusedError):
             return JobProgress()
         if not page.messages:
@@ -134,7 +148,7 @@ class JobBase:
     def _progress_with_value(self) -> Steps[JobProgress]:
         end = clock() + _PROGRESS_S
         progress = yield from self._progress()
-        with contextlib.suppress(RaftnetError, LookupError, TypeError):     # or a foreign value
+        with contextlib.suppress(RaftnetError, LookupError, TypeError):  # or a foreign value
             if item := (yield from self._get_before(JobKeys(self._queue, self.id).progress, end)):
                 progress.value = item.json()["value"]
         return progress
@@ -150,9 +164,10 @@ class JobBase:
     def _send(self, name: str, value: object, nonce: str) -> Steps[bool]:
         data = message_data(value if isinstance(value, bytes) else json_data(None, value), "event")
         if data is value:
-            json_data(None, read_json(data, "the event"))       # refuses NaN too
-        return workflows.send_event(self._client._caller, JobKeys(self._queue, self.id), name, data,
-                                    nonce)
+            json_data(None, read_json(data, "the event"))  # refuses NaN too
+        return workflows.send_event(
+            self._client._caller, JobKeys(self._queue, self.id), name, data, nonce
+        )
 
     def _cancel(self, running: bool) -> Steps[bool]:
         caller = self._client._caller
@@ -181,8 +196,14 @@ def _read(key: bytes) -> Question[_Seen]:
 def _watch(key: bytes, from_index: int, wait_s: float) -> Question[_Seen]:
     """Wait for a change after a log index. From index 0, wait while the job is pending."""
     watch = encode_watch(False, WatchWhat.KEY, from_index, key)
-    return Question(Kind.WATCH, watch, Kind.WATCH_EVENT, _read_event, wait_s=wait_s,
-                    while_value=None if from_index else jobs.PENDING)
+    return Question(
+        Kind.WATCH,
+        watch,
+        Kind.WATCH_EVENT,
+        _read_event,
+        wait_s=wait_s,
+        while_value=None if from_index else jobs.PENDING,
+    )
 
 
 def _read_event(_: CallerState, body: bytes) -> _Seen:

@@ -3,7 +3,7 @@
 from raftnet.client.calls import keys
 from raftnet.client.calls.steps import Steps
 
-KeyRow = tuple[bytes, int, bytes]       # key, version and value, as Client.kv_list yields them
+KeyRow = tuple[bytes, int, bytes]  # key, version and value, as Client.kv_list yields them
 
 
 def list_keys(prefix: str | bytes, local: str | None = None) -> Steps[list[KeyRow]]:

@@ -23,7 +23,7 @@ from raftnet.wire.kvcommands import Condition, ConditionKind
 from raftnet.wire.slots import INDEX_BITS, INDEX_MASK
 
 KEYS_PAGE = 1_000
-_LOG_PAGE = 100             # entries; the first one would be enough
+_LOG_PAGE = 100  # entries; the first one would be enough
 
 
 def get(key: str | bytes, local: str | None) -> Question[KeyItem | None]:
@@ -31,14 +31,16 @@ def get(key: str | bytes, local: str | None) -> Question[KeyItem | None]:
     return read(kvcommands.encode_kv_get(key_name(key)), _read_item, local)
 
 
-def put(key: str | bytes, value: str | bytes, ttl_s: Time,
-        condition: Condition | dict) -> Command[int]:
+def put(
+    key: str | bytes, value: str | bytes, ttl_s: Time, condition: Condition | dict
+) -> Command[int]:
     """Set a key and return its new version."""
     name = key_name(key)
     if condition.__class__ is not Condition:
         condition = key_condition(condition, name)
     command = kvcommands.encode_kv_put(
-        name, message_data(value, "value"), milliseconds(ttl_s, "ttl_s"), condition)
+        name, message_data(value, "value"), milliseconds(ttl_s, "ttl_s"), condition
+    )
     return Command(command, _read_version)
 
 
@@ -74,15 +76,22 @@ def pages(prefix: str | bytes, local: str | None) -> ItemSteps:
         after = items[-1][0]
 
 
-def page(prefix: str | bytes, after: str | bytes, limit: int,
-         local: str | None) -> Question[tuple[bool, list[tuple[bytes, int, bytes]]]]:
+def page(
+    prefix: str | bytes, after: str | bytes, limit: int, local: str | None
+) -> Question[tuple[bool, list[tuple[bytes, int, bytes]]]]:
     """Return whether more follow, and up to `limit` items after the key `after`."""
-    return read(kvcommands.encode_kv_list(short_text(prefix, "prefix"), short_text(after, "after"),
-                                          check_count(limit, "limit")), _read_page, local)
+    return read(
+        kvcommands.encode_kv_list(
+            short_text(prefix, "prefix"), short_text(after, "after"), check_count(limit, "limit")
+        ),
+        _read_page,
+        local,
+    )
 
 
-def time_left_ms(key: str | bytes, expires_ms: int, index: int, wait_s: float,
-                 routes: Routes) -> Steps[int | None]:
+def time_left_ms(
+    key: str | bytes, expires_ms: int, index: int, wait_s: float, routes: Routes
+) -> Steps[int | None]:
     """Return the remaining life of a key that was read at `index`. Reads do not advance the time of
     an idle cluster, so this sends a request and takes its timestamp from the log. Returns None for
     a token that may not do both."""
@@ -93,9 +102,14 @@ def time_left_ms(key: str | bytes, expires_ms: int, index: int, wait_s: float,
     try:
         yield Command(kvcommands.encode_kv_get(name), lambda status, _: status, wait_s, nodes=nodes)
         _, _, entries = yield Question(
-            Kind.LOG, requests.encode_log(False, (index & INDEX_MASK) + 1, _LOG_PAGE),
-            Kind.LOG_REPLY, read_log, wait_s=wait_s, nodes=nodes)
-    except RefusedError as error:       # after a local read, the grant may not have been known
+            Kind.LOG,
+            requests.encode_log(False, (index & INDEX_MASK) + 1, _LOG_PAGE),
+            Kind.LOG_REPLY,
+            read_log,
+            wait_s=wait_s,
+            nodes=nodes,
+        )
+    except RefusedError as error:  # after a local read, the grant may not have been known
         if error.code not in (ErrorCode.FORBIDDEN, ErrorCode.MOVED):
             raise
         return None

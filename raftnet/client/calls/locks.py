@@ -28,13 +28,15 @@ class LockClaim:
 
     def __init__(self, key: str | bytes, owner: str, ttl_s: float) -> None:
         if not bounded_milliseconds(ttl_s, "ttl_s", "ttl_ms_max"):
-            raise MalformedError("ttl_s must be greater than 0; otherwise the lock would never be "
-                                 "released if its owner crashed")
+            raise MalformedError(
+                "ttl_s must be greater than 0; otherwise the lock would never be "
+                "released if its owner crashed"
+            )
         self.key = key
         self.owner = owner
         self.number = 0
         self.sure_until = 0.0
-        self._sure_until_wall = 0.0         # the same time, by the wall clock
+        self._sure_until_wall = 0.0  # the same time, by the wall clock
         self._ttl_s = ttl_s
         self._ours = Condition(ConditionKind.EQUALS, owner.encode())
 
@@ -56,10 +58,12 @@ class LockClaim:
                 return False
             if self.is_sure and self.sure_until - clock() > share * self._ttl_s:
                 return True
-        with contextlib.suppress(StateRefusedError):    # it has expired already
+        with contextlib.suppress(StateRefusedError):  # it has expired already
             yield self.release()
-        raise LockError(f"ttl_s {self._ttl_s:g} is too short for the lock {self.key!r}, because "
-                        "the cluster takes more than half that time to reply: increase ttl_s")
+        raise LockError(
+            f"ttl_s {self._ttl_s:g} is too short for the lock {self.key!r}, because "
+            "the cluster takes more than half that time to reply: increase ttl_s"
+        )
 
     def _create(self) -> Steps[bool]:
         sent = clock()

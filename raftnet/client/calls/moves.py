@@ -33,11 +33,11 @@ from raftnet.wire.shards import ALL_SLOTS, View, set_of
 from raftnet.wire.slots import FIRST_SHARD, slot_of
 from raftnet.wire.text.describevalues import describe_name
 
-MAX_SIZE = 16 * 1024 * 1024     # of one move, unless --max-size says otherwise
-RETRY_S = 1.0                   # between two attempts, each of which scans all names
-SETTLE_S = 2.0                  # after a move, until all voters have reported its effect
+MAX_SIZE = 16 * 1024 * 1024  # of one move, unless --max-size says otherwise
+RETRY_S = 1.0  # between two attempts, each of which scans all names
+SETTLE_S = 2.0  # after a move, until all voters have reported its effect
 _POLL_S = 0.02
-_GROWTH_DIVISOR = 4             # a parcel of several groups leaves room for this much growth
+_GROWTH_DIVISOR = 4  # a parcel of several groups leaves room for this much growth
 _LINKED = "a subscription or a dead-letter setting"
 
 
@@ -50,14 +50,22 @@ def deliver(router: Router) -> Steps[bool]:
         return False
     target, number = router.routes.nodes_of(label.target), 0
     while number != INSTALLED:
-        data = yield from store.ask(home, read(
-            moves.encode_parcel(label.entry, number),
-            lambda status, payload: payload if status == Status.OK else None))
-        if data is None:        # another mover has finished
+        data = yield from store.ask(
+            home,
+            read(
+                moves.encode_parcel(label.entry, number),
+                lambda status, payload: payload if status == Status.OK else None,
+            ),
+        )
+        if data is None:  # another mover has finished
             return True
-        number = yield from store.ask(target, Command(
-            moves.encode_chunk(label, number, data),
-            lambda _, payload: moves.decode_chunk_result(payload)))
+        number = yield from store.ask(
+            target,
+            Command(
+                moves.encode_chunk(label, number, data),
+                lambda _, payload: moves.decode_chunk_result(payload),
+            ),
+        )
     yield from store.ask(home, Command(moves.encode_drop(label), lambda *_: None))
     return True
 
@@ -67,9 +75,9 @@ class Move(NamedTuple):
 
     source: int
     target: int
-    slots: int          # the set
-    size: int           # of the parcel
-    seconds: float      # from PACK until the parcel was dropped
+    slots: int  # the set
+    size: int  # of the parcel
+    seconds: float  # from PACK until the parcel was dropped
 
 
 class Moves:
@@ -80,17 +88,17 @@ class Moves:
         self._router = store.router
         self._max_size = max_size
         self._on_move = on_move
-        self._gives_up = clock() + self._router.timeout_s   # unless something moves until then
-        self._settled = 0.0                     # SETTLE_S after the last move
-        self._disk_left: dict[int, int] = {}    # by target, as expected until then
-        self._stuck: dict[tuple[int, int], Problem] = {}    # by a group's slots and its target
-        self._full: set[int] = set()            # targets that had no room for several groups
+        self._gives_up = clock() + self._router.timeout_s  # unless something moves until then
+        self._settled = 0.0  # SETTLE_S after the last move
+        self._disk_left: dict[int, int] = {}  # by target, as expected until then
+        self._stuck: dict[tuple[int, int], Problem] = {}  # by a group's slots and its target
+        self._full: set[int] = set()  # targets that had no room for several groups
 
     def move(self, names: list[bytes], target: int) -> Steps[None]:
         """Move the slots of these names. That needs only their owners and the target."""
         store, router = self._store, self._router
         yield from needing_version_4(router.find_map(), "sharding requires")
-        if target > len(store.map.shards):      # it may be newer than the map
+        if target > len(store.map.shards):  # it may be newer than the map
             yield from store.view(router.routes.home)
         if router.routes.map is None:
             raise refusal(NOT_SHARDED)
@@ -106,8 +114,9 @@ class Moves:
                 slots = yield from self._move_together(view.number, target, slots, names)
             left &= ~slots
 
-    def _move_together(self, source: int, target: int, slots: int,
-                       names: list[bytes]) -> Steps[int]:
+    def _move_together(
+        self, source: int, target: int, slots: int, names: list[bytes]
+    ) -> Steps[int]:
         """Try to move the slots in one parcel, and return those that have moved."""
         space = yield from self._space(source, target)
         group = moveplans.group_of(slots, source, (yield from self._sizes(source, slots)).slots)
@@ -117,8 +126,10 @@ class Moves:
         packed = yield from self._pack(space, group, 0)
         for obstacle in packed.obstacles:
             if obstacle.reason == Reason.LINK:
-                raise refusal(f"{_link_text(obstacle)}: raftnet shards move "
-                              + name_words([*names, obstacle.other], f"--to {target}"))
+                raise refusal(
+                    f"{_link_text(obstacle)}: raftnet shards move "
+                    + name_words([*names, obstacle.other], f"--to {target}")
+                )
             if obstacle.reason == Reason.SIZE and not self._is_measured(source):
                 raise refusal(moveroom.text_of([_problem_of(obstacle, space)]))
         if packed.obstacles:
@@ -137,19 +148,23 @@ class Moves:
         store = self._store
         yield from store.look()
         if number == store.map.owner_of(FIRST_SHARD):
-            raise refusal(f"shard {number} cannot be removed, because it has the master copy of "
-                          "the list of shards and of the tokens")
+            raise refusal(
+                f"shard {number} cannot be removed, because it has the master copy of "
+                "the list of shards and of the tokens"
+            )
         if not 1 <= number <= len(store.map.shards):
             raise refusal(f"there is no shard {number}: `raftnet shards` lists the shards")
-        store.need(each for each in store.map.in_use()
-                   if each != number or each in store.map.owners)
+        store.need(
+            each for each in store.map.in_use() if each != number or each in store.map.owners
+        )
         yield from self._deal(number)
-        yield from store.change_list({number: store.map.shards[number - 1]._replace(
-            is_removed=True)})
+        yield from store.change_list(
+            {number: store.map.shards[number - 1]._replace(is_removed=True)}
+        )
         if number in store.shards and not store.shards[number].view.number:
-            del store.shards[number]        # it never joined, and need not
+            del store.shards[number]  # it never joined, and need not
         yield from store.sync()
-        yield from self._deal(number)       # another command may have packed for it meanwhile
+        yield from self._deal(number)  # another command may have packed for it meanwhile
 
     # --- many moves
 
@@ -160,18 +175,26 @@ class Moves:
         parcels: dict[int, int] = {}
 
         def may_move(group: Group, target: int) -> bool:
-            return (target not in self._full and (group.slots, target) not in self._stuck
-                    and not group.old_lease and group.load.data_size <= self._max_size
-                    and group.load.size <= parcels[group.owner])
+            return (
+                target not in self._full
+                and (group.slots, target) not in self._stuck
+                and not group.old_lease
+                and group.load.data_size <= self._max_size
+                and group.load.size <= parcels[group.owner]
+            )
 
         while True:
             groups = yield from self._groups(leaving, parcels)
-            staying = [number for number in store.map.in_use()
-                       if number != leaving and not store.map.shards[number - 1].is_removed]
+            staying = [
+                number
+                for number in store.map.in_use()
+                if number != leaving and not store.map.shards[number - 1].is_removed
+            ]
             shares_data = leaving is None and all(map(self._is_measured, parcels))
             # The data keeps changing, so it is evened out only once.
-            planned = moveplans.plan(groups, staying, leaving, may_move,
-                                     shares_data and not is_done)
+            planned = moveplans.plan(
+                groups, staying, leaving, may_move, shares_data and not is_done
+            )
             if planned:
                 is_done = yield from self._carry_out(planned)
                 continue
@@ -182,11 +205,22 @@ class Moves:
                 is_done = False
                 continue
             surplus = moveplans.surplus_of(groups, staying)
-            if leaving is None and (linked := [group for group in groups
-                                               if surplus[group.owner] > 0]):
-                raise refusal(moveroom.text_of([
-                    Problem(Rank.LINK, group, "more slots are linked than another shard lacks",
-                            f"remove {_LINKED} between them") for group in linked]))
+            if leaving is None and (
+                linked := [group for group in groups if surplus[group.owner] > 0]
+            ):
+                raise refusal(
+                    moveroom.text_of(
+                        [
+                            Problem(
+                                Rank.LINK,
+                                group,
+                                "more slots are linked than another shard lacks",
+                                f"remove {_LINKED} between them",
+                            )
+                            for group in linked
+                        ]
+                    )
+                )
             return
 
     def _groups(self, leaving: int | None, parcels: dict[int, int]) -> Steps[list[Group]]:
@@ -210,11 +244,13 @@ class Moves:
         for group, target in planned.items():
             routes.setdefault((group.owner, target), []).append(group)
         for (source, target), groups in sorted(
-                routes.items(), key=lambda route: -sum(group.load.size for group in route[1])):
+            routes.items(), key=lambda route: -sum(group.load.size for group in route[1])
+        ):
             stuck_before = len(self._stuck)
             while groups and target not in self._full:
-                space = yield from self._settled_for(groups[0],
-                                                     (yield from self._space(source, target)))
+                space = yield from self._settled_for(
+                    groups[0], (yield from self._space(source, target))
+                )
                 if problem := space.problem(groups[0]):
                     self._note(problem, target)
                     del groups[0]
@@ -240,8 +276,10 @@ class Moves:
         """Leave a group out of the next plans. A target without room for several groups gets
         nothing more, or else it would get all the empty slots."""
         self._stuck[problem.group.slots, target] = problem
-        if sum(to == target and each.rank == Rank.TARGET
-               for (_, to), each in self._stuck.items()) >= moveroom.NAMED_MAX:
+        if (
+            sum(to == target and each.rank == Rank.TARGET for (_, to), each in self._stuck.items())
+            >= moveroom.NAMED_MAX
+        ):
             self._full.add(target)
 
     def _refuse_or_wait(self, blocked: Plan) -> Steps[None]:
@@ -252,15 +290,18 @@ class Moves:
                 spaces[route] = yield from self._space(*route)
             problem = self._stuck.get((group.slots, target)) or spaces[route].problem(group)
             if problem or group.old_lease:
-                problems.append(problem or _problem_of(
-                    Obstacle(Reason.OLD_LEASE, group.old_lease), spaces[route]))
+                problems.append(
+                    problem
+                    or _problem_of(Obstacle(Reason.OLD_LEASE, group.old_lease), spaces[route])
+                )
         problems = problems or list(self._stuck.values())
         leases = [each.group.name for each in problems if each.rank == Rank.LEASE]
         if len(problems) > len(leases):
             raise refusal(moveroom.text_of(problems))
         self._stuck = {key: each for key, each in self._stuck.items() if each.rank != Rank.LEASE}
-        yield from self._wait_for(Obstacle(Reason.OLD_LEASE, leases[0]) if leases
-                                  else Obstacle(Reason.SIZE))
+        yield from self._wait_for(
+            Obstacle(Reason.OLD_LEASE, leases[0]) if leases else Obstacle(Reason.SIZE)
+        )
 
     # --- one move
 
@@ -270,11 +311,17 @@ class Moves:
     def _sizes(self, number: int, slots: int = 0) -> Steps[Sizes]:
         self._store.need([number])
         shard = self._store.shards[number]
-        return self._store.ask(shard.nodes, read(
-            moves.encode_sizes(slots), lambda _, payload: moves.decode_sizes_result(payload)
-        ) if self._is_measured(number) else Question(
-            Kind.MEMORY, b"", Kind.MEMORY_REPLY,
-            lambda _, body: moveroom.sizes_from_memory(body, shard.leader.disk_full)))
+        return self._store.ask(
+            shard.nodes,
+            read(moves.encode_sizes(slots), lambda _, payload: moves.decode_sizes_result(payload))
+            if self._is_measured(number)
+            else Question(
+                Kind.MEMORY,
+                b"",
+                Kind.MEMORY_REPLY,
+                lambda _, body: moveroom.sizes_from_memory(body, shard.leader.disk_full),
+            ),
+        )
 
     def _space(self, source: int, target: int) -> Steps[Space]:
         """Wait for an earlier parcel, and return the limits for the next one. Raises an error
@@ -289,9 +336,11 @@ class Moves:
             store.need([number])
         ours, theirs = store.shards[source], store.shards[target]
         if ours.leader.state_version > theirs.leader.state_version:
-            raise refusal(f"shards {source} and {target} have different state versions: finish the "
-                          "upgrade of all nodes first")
-        if ours.view.map.version < store.map.version:       # it may not know the target
+            raise refusal(
+                f"shards {source} and {target} have different state versions: finish the "
+                "upgrade of all nodes first"
+            )
+        if ours.view.map.version < store.map.version:  # it may not know the target
             yield from store.send_map(source)
         parcel = (yield from self._sizes(source)).room.parcel
         room, left, _ = yield from self._sizes(target)
@@ -311,9 +360,13 @@ class Moves:
         """Send a PACK, and wait until the target has the slots."""
         store, (source, target, *_), began = self._store, space, clock()
         nodes = self._router.routes.nodes_of(source)
-        packed: Packed = yield from store.ask(nodes, Command(
-            moves.encode_pack(group.slots, target, count, space.limit(group.load)),
-            lambda _, payload: moves.decode_packed(payload)))
+        packed: Packed = yield from store.ask(
+            nodes,
+            Command(
+                moves.encode_pack(group.slots, target, count, space.limit(group.load)),
+                lambda _, payload: moves.decode_packed(payload),
+            ),
+        )
         if packed.slots:
             yield from self._wait_until_delivered(source, "the move continues", packed.slots)
             self._on_move(Move(source, target, packed.slots, packed.size, clock() - began))
@@ -325,18 +378,24 @@ class Moves:
 
     def _wait_for(self, obstacle: Obstacle) -> Steps[None]:
         """Pause before another attempt. Raises NoAnswerError if nothing has moved for too long."""
-        text = ("another move from the same shard is in progress"
-                if obstacle.reason == Reason.PARCEL else
-                f"{describe_name(obstacle.name)} has a lease from before the cluster was sharded"
-                if obstacle.reason == Reason.OLD_LEASE else
-                _link_text(obstacle) if obstacle.reason == Reason.LINK else
-                "the slots grow, or the free memory shrinks, too fast for a move")
+        text = (
+            "another move from the same shard is in progress"
+            if obstacle.reason == Reason.PARCEL
+            else f"{describe_name(obstacle.name)} has a lease from before the cluster was sharded"
+            if obstacle.reason == Reason.OLD_LEASE
+            else _link_text(obstacle)
+            if obstacle.reason == Reason.LINK
+            else "the slots grow, or the free memory shrinks, too fast for a move"
+        )
         self._router.restart(self._gives_up - clock())
-        return self._router.wait(f"{text}; run this again later",
-                                 _POLL_S if obstacle.reason == Reason.PARCEL else RETRY_S)
+        return self._router.wait(
+            f"{text}; run this again later",
+            _POLL_S if obstacle.reason == Reason.PARCEL else RETRY_S,
+        )
 
-    def _wait_until_delivered(self, number: int, outcome: str,
-                              slots: int = ALL_SLOTS) -> Steps[View]:
+    def _wait_until_delivered(
+        self, number: int, outcome: str, slots: int = ALL_SLOTS
+    ) -> Steps[View]:
         """Wait until the shard has no parcel with any of these slots."""
         router = self._router
         router.restart(router.timeout_s)
@@ -345,11 +404,14 @@ class Moves:
                 view = yield from router.view(router.routes.nodes_of(number))
                 if view.parcel is None or not view.parcel.slots & slots:
                     return view
-                yield from router.wait(f"its parcel has not reached shard {view.parcel.target}",
-                                       _POLL_S)
+                yield from router.wait(
+                    f"its parcel has not reached shard {view.parcel.target}", _POLL_S
+                )
         except NoAnswerError as error:
-            raise NoAnswerError(f"timed out while waiting for shard {number} "
-                                f"({error.problem or error}); {outcome}", True) from None
+            raise NoAnswerError(
+                f"timed out while waiting for shard {number} ({error.problem or error}); {outcome}",
+                True,
+            ) from None
 
 
 def _take_parcel(groups: list[Group], space: Space) -> Group:
@@ -357,16 +419,23 @@ def _take_parcel(groups: list[Group], space: Space) -> Group:
     taken = groups.pop(0)
     while groups:
         size, objects, totals = load = taken.load.plus(groups[0].load)
-        if load != taken.load and space.problem(taken._replace(load=Load(
-                size + size // _GROWTH_DIVISOR, objects + objects // _GROWTH_DIVISOR, totals))):
+        if load != taken.load and space.problem(
+            taken._replace(
+                load=Load(
+                    size + size // _GROWTH_DIVISOR, objects + objects // _GROWTH_DIVISOR, totals
+                )
+            )
+        ):
             break
         taken = taken._replace(slots=taken.slots | groups.pop(0).slots, load=load)
     return taken
 
 
 def _link_text(obstacle: Obstacle) -> str:
-    return (f"{describe_name(obstacle.name)} is linked with {describe_name(obstacle.other)} by "
-            + _LINKED)
+    return (
+        f"{describe_name(obstacle.name)} is linked with {describe_name(obstacle.other)} by "
+        + _LINKED
+    )
 
 
 def _problem_of(obstacle: Obstacle, space: Space) -> Problem:
@@ -374,6 +443,10 @@ def _problem_of(obstacle: Obstacle, space: Space) -> Problem:
     reason, name, other, size = obstacle
     group = Group(1 << slot_of(name), space.source, moveroom.unmeasured(size), name)
     if reason == Reason.LINK:
-        return Problem(Rank.LINK, group, _link_text(obstacle), "raftnet shards move "
-                       + name_words([name, other], f"--to {space.target}"))
+        return Problem(
+            Rank.LINK,
+            group,
+            _link_text(obstacle),
+            "raftnet shards move " + name_words([name, other], f"--to {space.target}"),
+        )
     return space.problem(group) or Problem(Rank.LEASE, group, "of an old lease", "wait")

@@ -36,9 +36,9 @@ from raftnet.wire.queueresults import (
 )
 
 QUEUES_PAGE = 1_000
-Names = list[tuple[bytes, int]]     # (name, ready messages)
+Names = list[tuple[bytes, int]]  # (name, ready messages)
 _LIMITS = MachineConfig()
-_LOOKED_AT_PER_MOVED = 10   # for a REDRIVE (protocol.md); at most purge_count_max in total
+_LOOKED_AT_PER_MOVED = 10  # for a REDRIVE (protocol.md); at most purge_count_max in total
 
 
 class Moved(int):
@@ -69,13 +69,14 @@ def names(caller: CallerState, local: str | None) -> Steps[list[tuple[str, int]]
         found += some
 
 
-def page(caller: CallerState, after: str | bytes, limit: int,
-         local: str | None) -> Steps[tuple[Names, bytes]]:
+def page(
+    caller: CallerState, after: str | bytes, limit: int, local: str | None
+) -> Steps[tuple[Names, bytes]]:
     """Return up to `limit` queues after the name `after`, possibly none, and the `after` of the
     next page, which is empty at the end."""
     command = commands.encode_queues(short_text(after, "after"), check_count(limit, "limit"))
     _, found = yield read(command, _read_names, local)
-    if not found:               # a page may end early, so only an empty one is the last
+    if not found:  # a page may end early, so only an empty one is the last
         return [], b""
     last = found[-1][0]
     # A single queue without ready messages may only be a marker for where to continue.
@@ -91,8 +92,9 @@ def _read_names(status: int, payload: bytes) -> tuple[bool, Names]:
 
 
 def _is_listed(found: Description) -> bool:
-    return bool(found.configured or found.ready or found.leased or found.delayed
-                or found.subscribers)
+    return bool(
+        found.configured or found.ready or found.leased or found.delayed or found.subscribers
+    )
 
 
 # --- inspection
@@ -119,8 +121,11 @@ def describe(caller: CallerState, queue: bytes, local: str | None) -> Steps[Desc
     command = queuecommands.encode_describe(queue)
 
     def ask(form: bytes) -> Question[Description]:
-        decode = (queueresults.decode_describe_result if form == command
-                  else queueresults.decode_describe_with_result)
+        decode = (
+            queueresults.decode_describe_result
+            if form == command
+            else queueresults.decode_describe_with_result
+        )
         return read(form, lambda _, payload: _with_names(decode(payload)), local)
 
     return in_newest_form(caller, command, ask)
@@ -133,22 +138,29 @@ def _with_names(found: Description) -> Description:
     return named
 
 
-def leases(caller: CallerState, queue: bytes, limit: int,
-           local: str | None) -> Steps[tuple[int, list[LeaseUnderWay]]]:
+def leases(
+    caller: CallerState, queue: bytes, limit: int, local: str | None
+) -> Steps[tuple[int, list[LeaseUnderWay]]]:
     """Return the replicated time in ms and the oldest active leases."""
-    return _read_with_time(caller, queuecommands.encode_leases(queue, check_count(limit, "limit")),
-                           _read_leases, local)
+    return _read_with_time(
+        caller, queuecommands.encode_leases(queue, check_count(limit, "limit")), _read_leases, local
+    )
 
 
 def _read_leases(status: int, payload: bytes) -> tuple[int, list[LeaseUnderWay]]:
     return queueresults.decode_leases_result(payload) if status == Status.OK else (0, [])
 
 
-def inspect(caller: CallerState, queue: bytes, limit: int,
-            local: str | None) -> Steps[tuple[int, list[Inspected]]]:
+def inspect(
+    caller: CallerState, queue: bytes, limit: int, local: str | None
+) -> Steps[tuple[int, list[Inspected]]]:
     """Return the replicated time in ms and the first messages with their details."""
-    return _read_with_time(caller, queuecommands.encode_inspect(queue, check_count(limit, "limit")),
-                           _read_inspected, local)
+    return _read_with_time(
+        caller,
+        queuecommands.encode_inspect(queue, check_count(limit, "limit")),
+        _read_inspected,
+        local,
+    )
 
 
 def _read_inspected(status: int, payload: bytes) -> tuple[int, Sequence[Inspected]]:
@@ -156,12 +168,13 @@ def _read_inspected(status: int, payload: bytes) -> tuple[int, Sequence[Inspecte
         return 0, []
     try:
         return queueresults.decode_inspect_with_result(payload)
-    except MalformedError:          # the older form
+    except MalformedError:  # the older form
         return queueresults.decode_inspect_result(payload)
 
 
-def _read_with_time(caller: CallerState, command: bytes, result: Callable[[int, bytes], tuple],
-                    local: str | None) -> Steps[tuple]:
+def _read_with_time(
+    caller: CallerState, command: bytes, result: Callable[[int, bytes], tuple], local: str | None
+) -> Steps[tuple]:
     """Run a read command whose result includes the time. Unless `local` is given it is sent as a
     log entry, because a READ only sees the time of the last entry. A read token may send only the
     READ."""
@@ -169,11 +182,12 @@ def _read_with_time(caller: CallerState, command: bytes, result: Callable[[int, 
     if local is None and nodes.grant.role != Role.READ:
         try:
             return (yield from in_newest_form(caller, command, lambda form: Command(form, result)))
-        except NoAnswerError as error:      # executed or not, it changed nothing
+        except NoAnswerError as error:  # executed or not, it changed nothing
             caller.newest = None
-            raise NoAnswerError(f"{error}; this request only reads, so it is safe to retry",
-                                True) from error
-        except RefusedError as error:       # the role is not known before the first connection
+            raise NoAnswerError(
+                f"{error}; this request only reads, so it is safe to retry", True
+            ) from error
+        except RefusedError as error:  # the role is not known before the first connection
             if error.code != ErrorCode.FORBIDDEN or nodes.grant.role != Role.READ:
                 raise
     return (yield from in_newest_form(caller, command, lambda form: read(form, result, local)))
@@ -186,11 +200,13 @@ def configure(queue: bytes, settings: dict[str, int | float | str]) -> Steps[Non
     """Change the given settings."""
     values = setting_values(settings)
     yield from naming_newer_settings(
-        Command(queuecommands.encode_configure(queue, values), read_changed), settings)
+        Command(queuecommands.encode_configure(queue, values), read_changed), settings
+    )
 
 
-def naming_newer_settings(operation: Command[Result] | Steps[Result],
-                          settings: Mapping[str, object]) -> Steps[Result]:
+def naming_newer_settings(
+    operation: Command[Result] | Steps[Result], settings: Mapping[str, object]
+) -> Steps[Result]:
     """Run an operation that changes these settings. If a node is too old for some of them, the
     error names them."""
     try:
@@ -201,13 +217,17 @@ def naming_newer_settings(operation: Command[Result] | Steps[Result],
     except StateRefusedError:
         raise
     except RefusedError as error:
-        newer = [name for name in settings
-                 if queuecommands.SETTING_SINCE.get(setting_value(name, settings[name])[0])]
+        newer = [
+            name
+            for name in settings
+            if queuecommands.SETTING_SINCE.get(setting_value(name, settings[name])[0])
+        ]
         if error.code != ErrorCode.BAD_REQUEST or not newer:
             raise
         # a node reports an unknown setting as malformed
-        raise RefusedError(ErrorCode.UNKNOWN_KIND, f"{', '.join(newer)}: "
-                           f"{TOO_OLD_MEANING}") from error
+        raise RefusedError(
+            ErrorCode.UNKNOWN_KIND, f"{', '.join(newer)}: {TOO_OLD_MEANING}"
+        ) from error
 
 
 def delete(queue: bytes) -> Command[bool]:
@@ -227,22 +247,31 @@ def read_changed(status: int, payload: bytes) -> bool:
 
 def purge(caller: CallerState, queue: bytes, leased: bool) -> Steps[Moved]:
     """Remove all messages that are not leased, and with `leased` the leased ones too."""
+
     def encode(limit: int) -> bytes:
-        return (queuecommands.encode_purge_with(queue, limit, True) if leased
-                else queuecommands.encode_purge(queue, limit))
+        return (
+            queuecommands.encode_purge_with(queue, limit, True)
+            if leased
+            else queuecommands.encode_purge(queue, limit)
+        )
 
     return _in_pieces(caller, encode, _LIMITS.purge_count_max, None)
 
 
-def redrive(caller: CallerState, queue: bytes, to: str, limit: int | None,
-            ids: Iterable[int] | None) -> Steps[Moved]:
+def redrive(
+    caller: CallerState, queue: bytes, to: str, limit: int | None, ids: Iterable[int] | None
+) -> Steps[Moved]:
     """Move dead letters to the queue `to`, or each back to its original queue."""
     target = queue_name(to) if to else b""
     if ids is not None:
         return (yield from _redrive_chosen(caller, queue, target, check_ids(ids)))
     moved = yield from _in_pieces(
-        caller, lambda limit: queuecommands.encode_redrive(queue, target, limit),
-        _LIMITS.redrive_count_max, limit, queue if to else b"")
+        caller,
+        lambda limit: queuecommands.encode_redrive(queue, target, limit),
+        _LIMITS.redrive_count_max,
+        limit,
+        queue if to else b"",
+    )
     if not moved.in_vain or moved.in_vain == moved.left:
         return moved
     # Too many other messages are in front of those that are left.
@@ -252,35 +281,42 @@ def redrive(caller: CallerState, queue: bytes, to: str, limit: int | None,
     except RefusedError as error:
         if error.code != ErrorCode.UNKNOWN_KIND:
             raise
-        return moved            # some node is too old
+        return moved  # some node is too old
 
 
 def _redrive_chosen(caller: CallerState, queue: bytes, to: bytes, ids: list[int]) -> Steps[Moved]:
     moved = Moved(0)
     for at in range(0, len(ids), _LIMITS.redrive_count_max):
-        some = ids[at:at + _LIMITS.redrive_count_max]
+        some = ids[at : at + _LIMITS.redrive_count_max]
         moved = yield from _continue_redrive(caller, queue, to, some, moved + len(some), moved)
     return moved
 
 
-def _continue_redrive(caller: CallerState, queue: bytes, to: bytes, ids: Sequence[int], most: int,
-                      before: int) -> Steps[Moved]:
+def _continue_redrive(
+    caller: CallerState, queue: bytes, to: bytes, ids: Sequence[int], most: int, before: int
+) -> Steps[Moved]:
     """Redrive the messages in `ids`, or all dead letters, until `most` are moved or all were
     examined."""
     done, left, after = int(before), 0, b""
     while done < most:
         rest = len(ids) or min(most - done, _LIMITS.redrive_count_max)
         command = queuecommands.encode_redrive_with(queue, to, rest, after, ids)
-        moved, left, after = yield from send_piece(caller, command, _read_continued, done,
-                                                   bool(done or after))
+        moved, left, after = yield from send_piece(
+            caller, command, _read_continued, done, bool(done or after)
+        )
         done += moved
         if not after:
             break
     return Moved(done, left, left)
 
 
-def _in_pieces(caller: CallerState, encode: Callable[[int], bytes], piece: int,
-               limit: int | None, grouped: bytes = b"") -> Steps[Moved]:
+def _in_pieces(
+    caller: CallerState,
+    encode: Callable[[int], bytes],
+    piece: int,
+    limit: int | None,
+    grouped: bytes = b"",
+) -> Steps[Moved]:
     """Repeat a command until `limit` messages, or as many as the queue first held, are handled.
     `grouped` names the queue if the command's result does not count its messages behind.
     Only the first request can be resumed, because later ones depend on its result."""
@@ -288,10 +324,10 @@ def _in_pieces(caller: CallerState, encode: Callable[[int], bytes], piece: int,
     while limit is None or done < limit:
         rest = piece if limit is None else min(piece, limit - done)
         moved, left = yield from send_piece(caller, encode(rest), _read_moved, done, done > 0)
-        if not done:            # messages that arrive meanwhile must not keep the loop running
+        if not done:  # messages that arrive meanwhile must not keep the loop running
             held = moved + left
             if grouped and moved and left and moved != limit:
-                with contextlib.suppress(NoAnswerError):    # `left` then tells of the rest
+                with contextlib.suppress(NoAnswerError):  # `left` then tells of the rest
                     held += (yield from describe(caller, grouped, None)).behind
             limit = held if limit is None else min(limit, held)
         done += moved
@@ -301,8 +337,13 @@ def _in_pieces(caller: CallerState, encode: Callable[[int], bytes], piece: int,
     return Moved(done, left, in_vain)
 
 
-def send_piece(caller: CallerState, command: bytes, result: Callable[[int, bytes], Result],
-               done: int, is_continuation: bool) -> Steps[Result]:
+def send_piece(
+    caller: CallerState,
+    command: bytes,
+    result: Callable[[int, bytes], Result],
+    done: int,
+    is_continuation: bool,
+) -> Steps[Result]:
     """Send one request of several; `is_continuation` is false for the first."""
     try:
         found = yield Command(command, result)
@@ -320,5 +361,4 @@ def _read_moved(status: int, payload: bytes) -> tuple[int, int]:
 
 
 def _read_continued(status: int, payload: bytes) -> tuple[int, int, bytes]:
-    return (queueresults.decode_redrive_with_result(payload) if status == Status.OK
-            else (0, 0, b""))
+    return queueresults.decode_redrive_with_result(payload) if status == Status.OK else (0, 0, b"")

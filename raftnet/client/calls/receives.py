@@ -15,26 +15,34 @@ from raftnet.wire import queueresults, receives
 from raftnet.wire.queueresults import Outcome
 from raftnet.wire.receives import BATCH, LATE, Past, Settle
 
-_PAUSE_S = 0.2      # a RECEIVE does not wait while messages are ready that it may not take
+_PAUSE_S = 0.2  # a RECEIVE does not wait while messages are ready that it may not take
 
 
 class Received(NamedTuple):
     """A message from a lease with options."""
 
-    message: Any                        # a LeasedMessage, or an AsyncLeasedMessage
-    past: Past | None = None            # None without the option LATE, and on an older cluster
-    now_ms: int = 0                     # the cluster time of the lease, if there is a past
+    message: Any  # a LeasedMessage, or an AsyncLeasedMessage
+    past: Past | None = None  # None without the option LATE, and on an older cluster
+    now_ms: int = 0  # the cluster time of the lease, if there is a past
 
 
-def lease_batches(caller: CallerState, queue: bytes, lease_s: Time, count: int, wait_s: Time,
-                  consumer: str | None) -> Steps[list[LeasedMessage]]:
+def lease_batches(
+    caller: CallerState, queue: bytes, lease_s: Time, count: int, wait_s: Time, consumer: str | None
+) -> Steps[list[LeasedMessage]]:
     """Lease up to `count` messages, of which several may be of one group."""
     found = yield from receive(caller, queue, lease_s, count, wait_s, consumer, BATCH)
     return [each.message for each in found]
 
 
-def receive(caller: CallerState, queue: bytes, lease_s: Time, count: int, wait_s: Time,
-            consumer: str | None, options: int) -> Steps[list[Received]]:
+def receive(
+    caller: CallerState,
+    queue: bytes,
+    lease_s: Time,
+    count: int,
+    wait_s: Time,
+    consumer: str | None,
+    options: int,
+) -> Steps[list[Received]]:
     """Lease up to `count` messages with these options."""
     lease_s = to_seconds(lease_s, "lease_s")
     lease_ms, name = milliseconds(lease_s, "lease_s"), leases.consumer_name(consumer)
@@ -52,20 +60,31 @@ def receive(caller: CallerState, queue: bytes, lease_s: Time, count: int, wait_s
 
     check_count(count)
     try:
-        return (yield from dequeues.take(encode, encode(0, b"" if consumer is None else name), read,
-                                         count, wait_s, pause_s=_PAUSE_S))
+        return (
+            yield from dequeues.take(
+                encode,
+                encode(0, b"" if consumer is None else name),
+                read,
+                count,
+                wait_s,
+                pause_s=_PAUSE_S,
+            )
+        )
     except RefusedError as error:
         if not _may_be_too_old(error):
             raise
-    return list(map(Received, (yield from leases.lease(caller, queue, lease_s, count, wait_s,
-                                                       consumer))))
+    return list(
+        map(Received, (yield from leases.lease(caller, queue, lease_s, count, wait_s, consumer)))
+    )
 
 
 def settle(command: Settle) -> Steps[list[Outcome]]:
     """Return the outcome for each receipt. On an older cluster, all are STALE."""
     try:
-        found = yield Command(receives.encode_settle(command),
-                              lambda _, payload: queueresults.decode_outcomes_result(payload))
+        found = yield Command(
+            receives.encode_settle(command),
+            lambda _, payload: queueresults.decode_outcomes_result(payload),
+        )
     except RefusedError as error:
         if not _may_be_too_old(error):
             raise

@@ -17,9 +17,11 @@ from raftnet.wire.commands import Status
 from raftnet.wire.frames import Kind
 from raftnet.wire.shards import LOST_ID, ShardMap, Takeover, View
 
-_PAUSE_S = 0.2          # before another round
-_CLOCK_BEHIND = ("ids and fencing tokens may repeat: the shards' counters are ahead of this "
-                 "machine's clock, so they have risen only by the numbers of one day")
+_PAUSE_S = 0.2  # before another round
+_CLOCK_BEHIND = (
+    "ids and fencing tokens may repeat: the shards' counters are ahead of this "
+    "machine's clock, so they have risen only by the numbers of one day"
+)
 
 
 class _Overtaken(Exception):
@@ -51,16 +53,22 @@ class Recovery:
                 raise refusal(f"there is no shard {number}: `raftnet shards` lists the shards")
             yield from self._check_is_gone(number)
         yield from self._check_survivors(numbers)
-        master = min((number for number in store.shards
-                      if not store.map.shards[number - 1].is_removed), default=0)
+        master = min(
+            (number for number in store.shards if not store.map.shards[number - 1].is_removed),
+            default=0,
+        )
         if not master:
             raise refusal("no shard would be left: restore one from a backup instead")
         if not store.shards[master].view.number:
             yield from store.send_map(master)
-        yield from store.gather_tokens(master)      # before it can create a token
+        yield from store.gather_tokens(master)  # before it can create a token
         store.need_answers(list(store.problems.keys() - {*numbers}))
-        yield from store.change_list({number: store.map.shards[number - 1]._replace(
-            cluster_id=LOST_ID, is_removed=True) for number in numbers})
+        yield from store.change_list(
+            {
+                number: store.map.shards[number - 1]._replace(cluster_id=LOST_ID, is_removed=True)
+                for number in numbers
+            }
+        )
         yield from self._settle(True)
 
     # --- checks
@@ -72,26 +80,32 @@ class Recovery:
         for address in store.map.shards[number - 1].addresses:
             found = found or (yield from self._answer_of(address, number))
         if found:
-            raise refusal(f"shard {number} still answers at {found}: if it works, remove it "
-                          "without --accept-loss; if not, restore it from that node's data "
-                          "directory, or stop all of its nodes for good")
+            raise refusal(
+                f"shard {number} still answers at {found}: if it works, remove it "
+                "without --accept-loss; if not, restore it from that node's data "
+                "directory, or stop all of its nodes for good"
+            )
 
     def _answer_of(self, address: str, number: int) -> Steps[str]:
         """Return the address if a node of the shard runs there, or else ""."""
         store = self._store
         nodes = store.router.routes.home.of_other_cluster([address])
         nodes.nobody = None
-        question = read(shards.encode_shards(), lambda _, payload: shards.decode_view(payload),
-                        address)
+        question = read(
+            shards.encode_shards(), lambda _, payload: shards.decode_view(payload), address
+        )
         try:
             view = yield from store.ask(nodes, question, LOOK_S / 2)
         except RaftnetError as error:
             endpoint = nodes.endpoint
             is_refused = isinstance(error.__cause__, TokenTooNewError) or (
-                getattr(error, "code", None) == ErrorCode.UNAUTHENTICATED)
+                getattr(error, "code", None) == ErrorCode.UNAUTHENTICATED
+            )
             if is_refused and endpoint.credentials and not endpoint.secret_key:
-                raise refusal(f"a node at {address} refuses this token, and may belong to shard "
-                              f"{number}: use the secret file (--secret FILE)") from error
+                raise refusal(
+                    f"a node at {address} refuses this token, and may belong to shard "
+                    f"{number}: use the secret file (--secret FILE)"
+                ) from error
             return address if getattr(error, "code", None) == ErrorCode.NOT_READY else ""
         return address if (view.number, view.map.store_id) == (number, store.map.store_id) else ""
 
@@ -103,14 +117,18 @@ class Recovery:
             raise NoAnswerError(
                 f"this needs shard {silent[0]}, which does not answer: {store.problems[silent[0]]}"
                 "; if it was restored, add its new address to the command; if it is lost for good, "
-                f"see `raftnet shards remove {both} --accept-loss`", True)
+                f"see `raftnet shards remove {both} --accept-loss`",
+                True,
+            )
         store.need_answers(store.refusing - {*numbers})
         for number, shard in store.shards.items():
             if shard.view.is_restored:
                 yield from self._check_original_is_gone(number)
             if (numbers or store.map.lost) and not shard.knows_losses:
-                raise refusal(f"shard {number} has an older state version than this needs: upgrade "
-                              "raftnet on all of its nodes (`status` shows their versions)")
+                raise refusal(
+                    f"shard {number} has an older state version than this needs: upgrade "
+                    "raftnet on all of its nodes (`status` shows their versions)"
+                )
         if numbers or store.map.lost:
             self._number_by_clock()
 
@@ -124,20 +142,31 @@ class Recovery:
         nodes.pin(listed.cluster_id)
         nodes.nobody = None
         try:
-            status = yield from store.ask(nodes, Question(
-                Kind.STATUS, b"", Kind.STATUS_REPLY, lambda _, body: requests.decode_status(body)),
-                LOOK_S / 2)
+            status = yield from store.ask(
+                nodes,
+                Question(
+                    Kind.STATUS,
+                    b"",
+                    Kind.STATUS_REPLY,
+                    lambda _, body: requests.decode_status(body),
+                ),
+                LOOK_S / 2,
+            )
         except RaftnetError:
             return
-        raise refusal(f"the original shard {number} is still running at {status.address}: stop all "
-                      "of its nodes before its backup takes its place")
+        raise refusal(
+            f"the original shard {number} is still running at {status.address}: stop all "
+            "of its nodes before its backup takes its place"
+        )
 
     def _number_by_clock(self) -> int:
         """Return the number to which the counters jump, as they do in a restore."""
         number = counters.number_at(self._now())
         if number is None:
-            raise refusal(f"this machine's clock must show {counters.DATES}, to choose unused ids "
-                          "and fencing tokens: set the clock")
+            raise refusal(
+                f"this machine's clock must show {counters.DATES}, to choose unused ids "
+                "and fencing tokens: set the clock"
+            )
         return number
 
     # --- new owners
@@ -151,8 +180,10 @@ class Recovery:
             with suppress(_Overtaken):
                 return (yield from self._decide(accepts_loss))
             yield pause(_PAUSE_S)
-        raise refusal("slots are moving between other shards: run this again when `raftnet shards` "
-                      "shows no move")
+        raise refusal(
+            "slots are moving between other shards: run this again when `raftnet shards` "
+            "shows no move"
+        )
 
     def _look_at_removed(self) -> Steps[None]:
         """A removed shard that is still running could install a parcel of a lost one."""
@@ -176,21 +207,26 @@ class Recovery:
     def _decide(self, accepts_loss: bool) -> Steps[None]:
         store = self._store
         if store.map.lost:
-            for number in list(store.shards):       # from now on they refuse the lost shards
+            for number in list(store.shards):  # from now on they refuse the lost shards
                 yield from store.send_map(number)
         first = yield from self._views()
         views = yield from self._views()
         newest = store.map
-        if restoring.differ(first, views) or newest.lost and any(
-                view.map.shards != newest.shards for view in views.values()):
+        if (
+            restoring.differ(first, views)
+            or newest.lost
+            and any(view.map.shards != newest.shards for view in views.values())
+        ):
             raise _Overtaken
         restored = [number for number, view in views.items() if view.is_restored]
-        if not restored and not newest.lost:        # another command has resumed them
+        if not restored and not newest.lost:  # another command has resumed them
             return
         maps, losses = restoring.plan(views, newest)
         if losses and not accepts_loss:
-            raise refusal(f"slots have moved since the backup: {'; '.join(losses)}. Restore a "
-                          "newer backup, or run this again with --accept-loss")
+            raise refusal(
+                f"slots have moved since the backup: {'; '.join(losses)}. Restore a "
+                "newer backup, or run this again with --accept-loss"
+            )
         self.losses += [line for line in losses if line not in self.losses]
         if newest.lost:
             yield from self._take_over(views, maps)
@@ -209,17 +245,33 @@ class Recovery:
         for number, view in views.items():
             new, label = maps[number], view.parcel
             entry = label.entry if label and label.target in new.lost else 0
-            yield from self._send(number, Takeover(counter, entry, view.map, tuple(
-                (slot, new.epochs[slot]) for slot, owner in enumerate(view.map.owners)
-                if owner != number == new.owners[slot])))
+            yield from self._send(
+                number,
+                Takeover(
+                    counter,
+                    entry,
+                    view.map,
+                    tuple(
+                        (slot, new.epochs[slot])
+                        for slot, owner in enumerate(view.map.owners)
+                        if owner != number == new.owners[slot]
+                    ),
+                ),
+            )
         yield from self._views()
 
     def _send(self, number: int, takeover: Takeover) -> Steps[int]:
         """Send a TAKE_OVER, and return the highest of the shard's counters."""
         store = self._store
-        highest = yield from store.ask(store.shards[number].nodes, Command(
-            shards.encode_take_over(takeover), lambda status, payload:
-            shards.decode_take_over_result(payload) if status == Status.OK else None))
+        highest = yield from store.ask(
+            store.shards[number].nodes,
+            Command(
+                shards.encode_take_over(takeover),
+                lambda status, payload: (
+                    shards.decode_take_over_result(payload) if status == Status.OK else None
+                ),
+            ),
+        )
         if highest is None:
             raise _Overtaken
         return highest

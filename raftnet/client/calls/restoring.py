@@ -14,7 +14,7 @@ from raftnet.wire.text.shards import describe_slots
 
 # The lost cluster may have packed a slot once more, and a client may have seen that row.
 _EPOCH_STEP = 2
-_LISTED_MAX = 60        # characters; a longer list of slots is only counted
+_LISTED_MAX = 60  # characters; a longer list of slots is only counted
 
 
 class _Copy(NamedTuple):
@@ -29,9 +29,12 @@ class _Copy(NamedTuple):
 def differ(first: dict[int, View], second: dict[int, View]) -> bool:
     """Return whether a move went on between two looks. The views of one look are not of one moment,
     so a slot that moves meanwhile could seem to have no owner."""
+
     def rows(views: dict[int, View]) -> dict[int, tuple]:
-        return {number: (view.map.version, view.map.epochs, view.parcel, view.is_restored)
-                for number, view in views.items()}
+        return {
+            number: (view.map.version, view.map.epochs, view.parcel, view.is_restored)
+            for number, view in views.items()
+        }
 
     return rows(first) != rows(second)
 
@@ -40,8 +43,11 @@ def plan(views: dict[int, View], newest: ShardMap) -> tuple[dict[int, ShardMap],
     """Return the new map of each shard, and a text for each kind of loss. `newest` is the merge of
     all maps."""
     restored = [number for number, view in sorted(views.items()) if view.is_restored]
-    heirs = restored[:1] if not newest.lost else [
-        number for number in sorted(views) if not newest.shards[number - 1].is_removed]
+    heirs = (
+        restored[:1]
+        if not newest.lost
+        else [number for number in sorted(views) if not newest.shards[number - 1].is_removed]
+    )
     on_their_way, copies = _on_their_way(views, newest), _copies(views, newest.lost)
     rows: dict[int, list[tuple[int, int, int]]] = {number: [] for number in views}
     losses: defaultdict[str, list[int]] = defaultdict(list)
@@ -56,29 +62,40 @@ def plan(views: dict[int, View], newest: ShardMap) -> tuple[dict[int, ShardMap],
             if not best:
                 losses[f"shard {owner} starts empty in {{}}"].append(slot)
             elif best.is_in_parcel:
-                losses[f"shard {owner} takes back {{}} from an unfinished move: if the lost shard "
-                       "served them, messages may be delivered again"].append(slot)
+                losses[
+                    f"shard {owner} takes back {{}} from an unfinished move: if the lost shard "
+                    "served them, messages may be delivered again"
+                ].append(slot)
             elif best.epoch < epoch:
                 losses[f"shard {owner} has only the backup's data in {{}}"].append(slot)
             epoch += _EPOCH_STEP
         for number, view in views.items():
             is_awaited = slot in on_their_way and number == owner
-            rows[number].append((slot, on_their_way[slot], epoch - 1) if is_awaited
-                                else (slot, owner, epoch))
+            rows[number].append(
+                (slot, on_their_way[slot], epoch - 1) if is_awaited else (slot, owner, epoch)
+            )
             had_it = view.is_restored and view.map.owners[slot] == number
             if had_it and (owner != number or is_awaited):
                 losses[f"shard {number} deletes its outdated copy of {{}}"].append(slot)
-    return ({number: newest.with_rows(its) for number, its in rows.items()},
-            [text.format(_counted(slots)) for text, slots in losses.items()])
+    return (
+        {number: newest.with_rows(its) for number, its in rows.items()},
+        [text.format(_counted(slots)) for text, slots in losses.items()],
+    )
 
 
 def _on_their_way(views: dict[int, View], newest: ShardMap) -> dict[int, int]:
     """Return the source of each slot that is in a parcel that can still be installed."""
-    return {slot: label.source for view in views.values()
-            if (label := view.parcel) and label.target in views and all(
-                newest.epochs[slot] == epoch > views[label.target].map.epochs[slot]
-                for slot, epoch in label.rows)
-            for slot, _ in label.rows}
+    return {
+        slot: label.source
+        for view in views.values()
+        if (label := view.parcel)
+        and label.target in views
+        and all(
+            newest.epochs[slot] == epoch > views[label.target].map.epochs[slot]
+            for slot, epoch in label.rows
+        )
+        for slot, _ in label.rows
+    }
 
 
 def _copies(views: dict[int, View], lost: set[int]) -> list[list[_Copy]]:
@@ -96,5 +113,6 @@ def _copies(views: dict[int, View], lost: set[int]) -> list[list[_Copy]]:
 
 def _counted(slots: list[int]) -> str:
     listed = describe_slots(set_of(slots))
-    return (f"{len(slots)} slot{'s' * (len(slots) > 1)}"
-            + (f" ({listed})" if len(listed) <= _LISTED_MAX else ""))
+    return f"{len(slots)} slot{'s' * (len(slots) > 1)}" + (
+        f" ({listed})" if len(listed) <= _LISTED_MAX else ""
+    )

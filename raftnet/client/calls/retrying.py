@@ -15,25 +15,37 @@ from raftnet.client.core.routes import Routes
 from raftnet.errors import ErrorCode, NoAnswerError, RefusedError
 from raftnet.wire.slots import slot_of, subjects_of
 
-PAUSE_S_MIN = 0.5           # back-off after a refusal; it doubles
+PAUSE_S_MIN = 0.5  # back-off after a refusal; it doubles
 PAUSE_S_MAX = 30.0
-_REPEAT_S = 10.0            # requests that fail together are reported once
-_TRANSIENT_CODES = {ErrorCode.DISK_FULL, ErrorCode.FULL, ErrorCode.SESSION_LIMIT,
-                    ErrorCode.SESSION_EXPIRED, ErrorCode.BUSY, ErrorCode.NOT_READY,
-                    ErrorCode.NOT_LEADER, ErrorCode.LEADERSHIP_LOST, ErrorCode.OUT_OF_ORDER}
+_REPEAT_S = 10.0  # requests that fail together are reported once
+_TRANSIENT_CODES = {
+    ErrorCode.DISK_FULL,
+    ErrorCode.FULL,
+    ErrorCode.SESSION_LIMIT,
+    ErrorCode.SESSION_EXPIRED,
+    ErrorCode.BUSY,
+    ErrorCode.NOT_READY,
+    ErrorCode.NOT_LEADER,
+    ErrorCode.LEADERSHIP_LOST,
+    ErrorCode.OUT_OF_ORDER,
+}
 _TRANSIENT_LIMITS = {"leases_max", "waiters_max"}
 
 
 def is_transient(error: NoAnswerError | RefusedError) -> bool:
     """Return whether the error ends by itself or by a repair, without a change to the consumer."""
-    return (isinstance(error, NoAnswerError) or error.code in _TRANSIENT_CODES
-            or error.limit in _TRANSIENT_LIMITS)
+    return (
+        isinstance(error, NoAnswerError)
+        or error.code in _TRANSIENT_CODES
+        or error.limit in _TRANSIENT_LIMITS
+    )
 
 
 def may_heal(error: Exception) -> bool:
     """Return whether a failed request may succeed later."""
-    return isinstance(error, NoAnswerError) or (isinstance(error, RefusedError)
-                                                and is_transient(error))
+    return isinstance(error, NoAnswerError) or (
+        isinstance(error, RefusedError) and is_transient(error)
+    )
 
 
 class RetryRule:
@@ -42,14 +54,19 @@ class RetryRule:
     def __init__(self, routes: Routes, say: Callable[[str], None]) -> None:
         self._routes = routes
         self._say = say
-        self._reported = ("", 0.0)      # the last problem, and when
+        self._reported = ("", 0.0)  # the last problem, and when
 
     def resumes(self, command: bytes, error: NoAnswerError, shard: Nodes) -> bool:
         """Return whether to keep asking this shard for the outcome of a command. Not if its queue
         now has another shard, because the old one may never answer again."""
-        if error.known or not error.problem or any(
+        if (
+            error.known
+            or not error.problem
+            or any(
                 self._routes.owner_of(slot_of(subject)) is not shard
-                for subject in subjects_of(command[OPERATION_AT:])):
+                for subject in subjects_of(command[OPERATION_AT:])
+            )
+        ):
             return False
         self.pause_after(error, 0.0)
         return True
@@ -59,7 +76,7 @@ class RetryRule:
         if isinstance(error, RefusedError):
             self.report(f"{error}; retrying")
             return min(max(2 * last_pause_s, PAUSE_S_MIN), PAUSE_S_MAX)
-        if not is_shut_out(error.__cause__):        # else the next request raises that
+        if not is_shut_out(error.__cause__):  # else the next request raises that
             problem = f"cluster unavailable ({error.problem})" if error.problem else error
             self.report(f"{problem}; retrying")
         return 0.0

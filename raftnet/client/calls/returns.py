@@ -21,7 +21,7 @@ from raftnet.wire.requests import Reply
 
 _TAKING = select(lambda row: row.takes)
 _FIRST = MachineConfig().priorities - 1
-_PIECE_BYTES = WireConfig().message_bytes_max       # a request has room for twice this
+_PIECE_BYTES = WireConfig().message_bytes_max  # a request has room for twice this
 _PIECE_COUNT = MachineConfig().redrive_count_max
 _REASON = "the call that leased it was cancelled"
 
@@ -34,7 +34,7 @@ def takes(command: bytes) -> bool:
 def queue_of(command: bytes) -> str:
     """Return the name of the queue that the command takes from, for display."""
     at = OPERATION_AT + 1
-    return command[at + 1:at + 1 + command[at]].decode("utf-8", "backslashreplace")
+    return command[at + 1 : at + 1 + command[at]].decode("utf-8", "backslashreplace")
 
 
 def can_adopt(request: Command, taken: Command) -> bool:
@@ -80,8 +80,10 @@ def give_back_reply(taken: Command, reply: Reply) -> Steps[None]:
 
 def _is_topic(queue: bytes) -> Steps[bool]:
     try:
-        found = yield Command(queuecommands.newest_form(queuecommands.encode_describe(queue)),
-                              lambda _, payload: queueresults.decode_describe_with_result(payload))
+        found = yield Command(
+            queuecommands.newest_form(queuecommands.encode_describe(queue)),
+            lambda _, payload: queueresults.decode_describe_with_result(payload),
+        )
     except RefusedError as error:
         if not is_too_old(error):
             raise
@@ -96,7 +98,13 @@ def _put_first(queue: bytes, messages: list[str | bytes]) -> Command:
 def _move_in(first_id: int, topic: bytes, messages: list[str | bytes]) -> Command:
     """Return messages to a topic's own queue. An enqueue would publish them again, so one
     transaction puts them into a temporary queue and redrives them from there."""
-    temporary = b"%b/returned-%d" % (topic[:200], first_id)     # within a token's prefix
-    return Command(commands.encode_execute([
-        enqueues.encode_enqueue(temporary, messages, _FIRST),
-        queuecommands.encode_redrive(temporary, topic, len(messages))]), lambda status, _: status)
+    temporary = b"%b/returned-%d" % (topic[:200], first_id)  # within a token's prefix
+    return Command(
+        commands.encode_execute(
+            [
+                enqueues.encode_enqueue(temporary, messages, _FIRST),
+                queuecommands.encode_redrive(temporary, topic, len(messages)),
+            ]
+        ),
+        lambda status, _: status,
+    )

@@ -49,14 +49,16 @@ from raftnet.wire.slots import (
 )
 from raftnet.wire.text.describevalues import describe_name
 
-PAUSE_S_MIN, PAUSE_S_MAX = 0.02, 0.2        # between two reads of a map
-OTHER_SHARD_S = 1.0         # for asking another shard about one that did not answer
-LISTING_S = 5.0             # for each shard of a listing; enough for a failover
-_LISTING_PART = 6           # of a time limit that is longer than the default
-_NOT_RESUMED = ("the request was not executed, because its name had moved to another shard: run it "
-                "again without --resume")
+PAUSE_S_MIN, PAUSE_S_MAX = 0.02, 0.2  # between two reads of a map
+OTHER_SHARD_S = 1.0  # for asking another shard about one that did not answer
+LISTING_S = 5.0  # for each shard of a listing; enough for a failover
+_LISTING_PART = 6  # of a time limit that is longer than the default
+_NOT_RESUMED = (
+    "the request was not executed, because its name had moved to another shard: run it "
+    "again without --resume"
+)
 
-Page = tuple[bool, list[Any]]       # the result of a listing: whether more follow, and sorted rows
+Page = tuple[bool, list[Any]]  # the result of a listing: whether more follow, and sorted rows
 
 
 class Part(NamedTuple):
@@ -74,8 +76,13 @@ class Router:
     """The routing of one call, within `limit_s`. `timeout_s` is the client's time limit, to which
     each request adds its `wait_s`."""
 
-    def __init__(self, caller: CallerState, timeout_s: float, limit_s: float,
-                 is_stopped: Callable[[], bool] = bool) -> None:
+    def __init__(
+        self,
+        caller: CallerState,
+        timeout_s: float,
+        limit_s: float,
+        is_stopped: Callable[[], bool] = bool,
+    ) -> None:
         self.caller = caller
         self.routes = caller.client_state.routes
         self.timeout_s = timeout_s
@@ -102,20 +109,30 @@ class Router:
         pause_s = max(self._pause_s, at_least_s)
         self._pause_s = min(max(1.5 * self._pause_s, PAUSE_S_MIN), PAUSE_S_MAX)
         if clock() + pause_s + PAUSE_S_MAX >= self._end and pause_s:
-            raise NoAnswerError(f"the request timed out and was not executed: {problem}", True,
-                                problem=problem)
+            raise NoAnswerError(
+                f"the request timed out and was not executed: {problem}", True, problem=problem
+            )
         if pause_s:
             yield pause(pause_s)
 
     # --- finding the owner
 
-    def view(self, nodes: Nodes, limit_s: float | None = None, learns: bool = True,
-             about: Subject = b"") -> Steps[View]:
+    def view(
+        self, nodes: Nodes, limit_s: float | None = None, learns: bool = True, about: Subject = b""
+    ) -> Steps[View]:
         """Read a shard's map, and merge it into the client's if `learns`. With `about`, this raises
         MOVED if the shard does not answer, and another one turns out to own that subject."""
-        view = yield self.at(nodes, Question(
-            Kind.READ, requests.encode_read(False, shards.encode_shards()), Kind.READ_REPLY,
-            lambda _, body: read_view(body), about=about), limit_s)
+        view = yield self.at(
+            nodes,
+            Question(
+                Kind.READ,
+                requests.encode_read(False, shards.encode_shards()),
+                Kind.READ_REPLY,
+                lambda _, body: read_view(body),
+                about=about,
+            ),
+            limit_s,
+        )
         if learns:
             self.routes.learn(view)
         return view
@@ -142,8 +159,11 @@ class Router:
         nodes.is_suspect = False
         if clock() < nodes.asked_at + ASK_EVERY_S_MAX:
             return nodes
-        others = [routes.nodes_of(number) for number, shard in enumerate(routes.map.shards, 1)
-                  if not shard.is_removed]
+        others = [
+            routes.nodes_of(number)
+            for number, shard in enumerate(routes.map.shards, 1)
+            if not shard.is_removed
+        ]
         for other in sorted(others, key=lambda each: each.is_suspect)[:3]:
             if other is not nodes:
                 with contextlib.suppress(RaftnetError):
@@ -168,8 +188,11 @@ class Router:
                     return nodes, view
                 yield from self.wait(
                     f"shard {view.number} was restored, and waits for `raftnet shards sync`"
-                    if view.is_restored else f"the name is still moving to shard {view.number}; "
-                    "`raftnet why` may show the reason", PAUSE_S_MIN)
+                    if view.is_restored
+                    else f"the name is still moving to shard {view.number}; "
+                    "`raftnet why` may show the reason",
+                    PAUSE_S_MIN,
+                )
 
     def follow(self, subjects: list[Subject], nodes: Nodes) -> Steps[Nodes]:
         """Return the shard that has all subjects, after MOVED from `nodes`. Raises RefusedError if
@@ -189,13 +212,18 @@ class Router:
             if exchange.known:
                 raise
             problem = getattr(error, "problem", "")
-            raise NoAnswerError("the request may have been executed (outcome unknown): "
-                                f"{problem or error}", False, exchange.resume, problem) from None
+            raise NoAnswerError(
+                f"the request may have been executed (outcome unknown): {problem or error}",
+                False,
+                exchange.resume,
+                problem,
+            ) from None
 
     # --- commands
 
-    def command(self, request: Command[Any], refusal: RefusedError | None = None,
-                was_resumed: bool = False) -> Steps[Any]:
+    def command(
+        self, request: Command[Any], refusal: RefusedError | None = None, was_resumed: bool = False
+    ) -> Steps[Any]:
         """Execute a command at its shard. `refusal` is the MOVED of the client's home, if the
         command was sent there already."""
         state, nodes = self.caller.client_state, self.routes.home
@@ -211,8 +239,12 @@ class Router:
             raise RefusedError(ErrorCode.MOVED, _NOT_RESUMED, status=Status.MOVED)
         return (yield from self.send(request, nodes, refusal))
 
-    def send(self, request: Command[Any], refuser: Nodes | None = None,
-             refusal: RefusedError | None = None) -> Steps[Any]:
+    def send(
+        self,
+        request: Command[Any],
+        refuser: Nodes | None = None,
+        refusal: RefusedError | None = None,
+    ) -> Steps[Any]:
         """Execute a command as a new one, possibly after `refuser` has answered MOVED."""
         nodes, subjects = refuser or self.routes.home, subjects_of(request.command[OPERATION_AT:])
         if len(subjects) > 1 and receipts_at(request.command[OPERATION_AT:]):
@@ -234,8 +266,9 @@ class Router:
             return self.routes.nodes_of(number)
         return (yield from self.locate(slot, self.routes.owner_of(slot)))[0]
 
-    def _send(self, request: Any, subjects: list[Subject], nodes: Nodes,
-              refusal: RefusedError | None) -> Steps[Any]:
+    def _send(
+        self, request: Any, subjects: list[Subject], nodes: Nodes, refusal: RefusedError | None
+    ) -> Steps[Any]:
         if refusal is None and subjects:
             nodes = yield from self.owner(slot_of(subjects[0]))
         while True:
@@ -268,7 +301,8 @@ class Router:
                 if self.routes.should_follow(error):
                     continue
                 if len(left) == len(receipts) and (
-                        len(part) == len(left) or getattr(error, "known", True)):
+                    len(part) == len(left) or getattr(error, "known", True)
+                ):
                     raise
                 self.caller.newest = None
                 raise _partly_settled(error) from error
@@ -290,8 +324,11 @@ class Router:
         for place, slot in enumerate(slots):
             owner = self.routes.owner_of(first if slot is None else slot)
             places.setdefault(owner, []).append(place)
-        return [Part(some, _only(request, receipts, some))
-                for some in places.values() if len(places) > 1]
+        return [
+            Part(some, _only(request, receipts, some))
+            for some in places.values()
+            if len(places) > 1
+        ]
 
     def join(self, request: Command[Any], parts: list[Part], results: list[Any]) -> Any:
         """Return the result of a split command, given the outcomes or the error of each part."""
@@ -304,13 +341,18 @@ class Router:
             raise errors[0]
         if errors:
             raise _partly_settled(errors[0]) from errors[0]
-        found = sorted(pair for part, outcomes in zip(parts, results, strict=True)
-                       for pair in zip(part.places, outcomes, strict=True))
-        return request.read(Status.OK, queueresults.encode_outcomes_result(
-            [outcome for _, outcome in found]))
+        found = sorted(
+            pair
+            for part, outcomes in zip(parts, results, strict=True)
+            for pair in zip(part.places, outcomes, strict=True)
+        )
+        return request.read(
+            Status.OK, queueresults.encode_outcomes_result([outcome for _, outcome in found])
+        )
 
-    def _next_part(self, left: dict[int, int | None],
-                   refuser: Nodes | None) -> Steps[tuple[Nodes, list[int]]]:
+    def _next_part(
+        self, left: dict[int, int | None], refuser: Nodes | None
+    ) -> Steps[tuple[Nodes, list[int]]]:
         """Return the owner of the first receipt, and the places of all receipts that it has."""
         slots = {slot for slot in left.values() if slot is not None}
         first = next((slot for slot in left.values() if slot is not None), FIRST_SHARD)
@@ -335,20 +377,23 @@ class Router:
 
     def _listing(self, question: Question[Page], slots: int) -> Steps[Page]:
         """Ask for pages until each of the slots was counted once, and merge them."""
+
         def read(caller: CallerState, body: bytes) -> Any:
             owned, rest = split_part(body)
             return owned, question.read(caller, rest), caller.read_index
 
         partial: Any = question._replace(
-            body=requests.encode_read(requests.READ_PARTIAL, question.body[1:]), read=read)
+            body=requests.encode_read(requests.READ_PARTIAL, question.body[1:]), read=read
+        )
         while True:
             pages, indexes, left = [], [], slots
             while left:
                 slot = left.bit_length() - 1
                 nodes = yield from self.owner(slot)
                 try:
-                    owned, page, index = yield from self._page(nodes, partial._replace(about=slot),
-                                                               slots == ALL_SLOTS)
+                    owned, page, index = yield from self._page(
+                        nodes, partial._replace(about=slot), slots == ALL_SLOTS
+                    )
                 except RefusedError as error:
                     if not _is_rerouted(error):
                         raise
@@ -371,40 +416,55 @@ class Router:
             return (yield self.at(nodes, question))
         try:
             try:
-                return (yield self.at(nodes, question,
-                                      max(LISTING_S, self.timeout_s / _LISTING_PART)))
+                return (
+                    yield self.at(nodes, question, max(LISTING_S, self.timeout_s / _LISTING_PART))
+                )
             except NoAnswerError as error:
                 if error.problem != NO_ANSWER or clock() >= self._end:
                     raise
             return (yield self.at(nodes, question))
         except NoAnswerError as error:
             problem = f"shard {nodes.shard} does not answer ({error.problem or error})"
-            raise NoAnswerError(f"the listing needs every shard, but {problem}: retry later, or "
-                                "use a prefix that includes a slash", True,
-                                problem=problem) from None
+            raise NoAnswerError(
+                f"the listing needs every shard, but {problem}: retry later, or "
+                "use a prefix that includes a slash",
+                True,
+                problem=problem,
+            ) from None
 
 
 def _receipts_of(request: Command[Any]) -> list[tuple[int, int]]:
     """Return the receipts of a command. One that no shard accepts becomes a stale one."""
     command = request.command[OPERATION_AT:]
-    return [(message_id, 0 if slot_of_delivery(delivery) == NO_SHARD else delivery)
-            for message_id, delivery in queuecommands.take_receipts(command, receipts_at(command))]
+    return [
+        (message_id, 0 if slot_of_delivery(delivery) == NO_SHARD else delivery)
+        for message_id, delivery in queuecommands.take_receipts(command, receipts_at(command))
+    ]
 
 
-def _only(request: Command[Any], receipts: list[tuple[int, int]],
-          places: list[int]) -> Command[Any]:
+def _only(
+    request: Command[Any], receipts: list[tuple[int, int]], places: list[int]
+) -> Command[Any]:
     """Return the command with only some of its receipts. Its result is their outcomes."""
     command = request.command[OPERATION_AT:]
-    return Command(encode_counted(command[:receipts_at(command)] + queuecommands.encode_receipts(
-        [receipts[place] for place in places])),
-        lambda _, payload: queueresults.decode_outcomes_result(payload), request.wait_s,
-        resumes=request.resumes)
+    return Command(
+        encode_counted(
+            command[: receipts_at(command)]
+            + queuecommands.encode_receipts([receipts[place] for place in places])
+        ),
+        lambda _, payload: queueresults.decode_outcomes_result(payload),
+        request.wait_s,
+        resumes=request.resumes,
+    )
 
 
 def _partly_settled(error: BaseException) -> NoAnswerError:
-    return NoAnswerError("some of the receipts, which are on several shards, may have been "
-                         f"settled: repeat the call ({error})", False,
-                         problem=getattr(error, "problem", ""))
+    return NoAnswerError(
+        "some of the receipts, which are on several shards, may have been "
+        f"settled: repeat the call ({error})",
+        False,
+        problem=getattr(error, "problem", ""),
+    )
 
 
 def _is_rerouted(error: RefusedError) -> bool:
@@ -415,14 +475,18 @@ def _is_rerouted(error: RefusedError) -> bool:
 def merge(pages: list[tuple[Page, int | None]], limit: int) -> Page:
     """Return the rows up to the first place at which some page was cut. A page may come with the
     set of slots that count, if its other slots were counted before."""
-    rows = sorted(row for (_, some), slots in pages for row in some
-                  if slots is None or slots >> slot_of(row[0]) & 1)
+    rows = sorted(
+        row
+        for (_, some), slots in pages
+        for row in some
+        if slots is None or slots >> slot_of(row[0]) & 1
+    )
     ends = [(some[-1], len(some)) for (more, some), _ in pages if more and some]
     if ends:
         last, count = min(ends)
         rows = [row for row in rows if row <= last]
         if count == 1 and len(rows) > 1 and rows[-1] is last:
-            rows.pop()      # alone on its page, it may only mark where to continue
+            rows.pop()  # alone on its page, it may only mark where to continue
     return bool(ends) or len(rows) > limit, rows[:limit]
 
 
@@ -434,6 +498,7 @@ def _shortest(subject: Subject) -> Subject:
 
 def _spanning(view: View, first: Subject, other: Subject) -> RefusedError:
     """Return the error for a command whose subjects are on two shards."""
+
     def shown(subject: Subject) -> str:
         return describe_name(subject) if isinstance(subject, bytes) else "the queue of a receipt"
 
@@ -441,7 +506,13 @@ def _spanning(view: View, first: Subject, other: Subject) -> RefusedError:
     owner = view.map.owner_of(slot_of(other))
     names = [subject for subject in (first, other) if isinstance(subject, bytes)]
     target = view.number if isinstance(other, bytes) else owner
-    advice = (f"raftnet shards move {name_words(names, f'--to {target}')}" if names
-              else "use one request for each")
-    return RefusedError(ErrorCode.MOVED, f"{shown(first)} is on shard {view.number} and "
-                        f"{shown(other)} on shard {owner}: {advice}", status=Status.MOVED)
+    advice = (
+        f"raftnet shards move {name_words(names, f'--to {target}')}"
+        if names
+        else "use one request for each"
+    )
+    return RefusedError(
+        ErrorCode.MOVED,
+        f"{shown(first)} is on shard {view.number} and {shown(other)} on shard {owner}: {advice}",
+        status=Status.MOVED,
+    )

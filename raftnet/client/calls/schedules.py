@@ -39,17 +39,38 @@ class Schedule(_Fields):
     ttl_s = 0.0
 
 
-def schedule(queue: bytes, name: str, message: str | bytes, every_s: Time | None, cron: str | None,
-             zone: "Zone | None", group: Tag | None, priority: int,
-             ttl_s: Time) -> Command[bool]:
+def schedule(
+    queue: bytes,
+    name: str,
+    message: str | bytes,
+    every_s: Time | None,
+    cron: str | None,
+    zone: "Zone | None",
+    group: Tag | None,
+    priority: int,
+    ttl_s: Time,
+) -> Command[bool]:
     """Add or replace a schedule, and return whether that changed anything."""
     from raftnet.input.timetable import checked_rule  # slow to load, seldom needed
-    rule, zone = checked_rule(None if every_s is None else to_seconds(every_s, "every_s"), cron,
-                              zone)
-    return Command(schedules.encode_schedule(schedules.Schedule(
-        queue, short_name(name, "a schedule's name"), rule.encode(), zone.encode(),
-        group_name(group), check_priority(priority),
-        bounded_milliseconds(ttl_s, "ttl_s", "ttl_ms_max"), message_data(message))), read_changed)
+
+    rule, zone = checked_rule(
+        None if every_s is None else to_seconds(every_s, "every_s"), cron, zone
+    )
+    return Command(
+        schedules.encode_schedule(
+            schedules.Schedule(
+                queue,
+                short_name(name, "a schedule's name"),
+                rule.encode(),
+                zone.encode(),
+                group_name(group),
+                check_priority(priority),
+                bounded_milliseconds(ttl_s, "ttl_s", "ttl_ms_max"),
+                message_data(message),
+            )
+        ),
+        read_changed,
+    )
 
 
 def unschedule(queue: bytes, name: str) -> Command[bool]:
@@ -62,7 +83,8 @@ def get(queue: bytes, name: str) -> Steps[schedules.Schedule | None]:
     """Return a schedule with its message, if it exists."""
     _, found = yield read(
         schedules.encode_schedule_get(queue, short_name(name, "a schedule's name")),
-        lambda _, payload: schedules.decode_schedules_result(payload))
+        lambda _, payload: schedules.decode_schedules_result(payload),
+    )
     return found[0] if found else None
 
 
@@ -71,21 +93,35 @@ def run(queue: bytes, name: str, now_s: int) -> Steps[int | None]:
     is no such schedule."""
     if (found := (yield from get(queue, name))) is None:
         return None
-    return (yield Command(jobs.encode_send(schedules.send_of(found, now_s)),
-                          lambda _, payload: queueresults.decode_enqueue_with_result(payload)[0][0],
-                          marked=jobs.encode_send(schedules.send_of(found, 0))))
+    return (
+        yield Command(
+            jobs.encode_send(schedules.send_of(found, now_s)),
+            lambda _, payload: queueresults.decode_enqueue_with_result(payload)[0][0],
+            marked=jobs.encode_send(schedules.send_of(found, 0)),
+        )
+    )
 
 
 def listing(queue: str | None, local: str | None) -> Steps[list[Schedule]]:
     """Return all schedules, or those of one queue."""
-    rows = yield from read_pages(lambda after, limit: schedules.encode_schedules(b"", after, limit),
-                                 schedules.decode_schedules_result, queue, local)
+    rows = yield from read_pages(
+        lambda after, limit: schedules.encode_schedules(b"", after, limit),
+        schedules.decode_schedules_result,
+        queue,
+        local,
+    )
     return list(map(_listed, rows))
 
 
 def _listed(row: schedules.Schedule) -> Schedule:
-    found = Schedule(as_text(row.queue), as_text(row.name), as_text(row.rule), as_text(row.zone),
-                     row.next_s or None, row.last_s or None)
+    found = Schedule(
+        as_text(row.queue),
+        as_text(row.name),
+        as_text(row.rule),
+        as_text(row.zone),
+        row.next_s or None,
+        row.last_s or None,
+    )
     found.group, found.priority = as_text(row.group) or None, row.priority
     found.ttl_s = row.ttl_ms / 1000
     return found

@@ -17,7 +17,7 @@ from raftnet.client.values.receipts import LeasedMessage
 from raftnet.errors import MalformedError
 from raftnet.wire.slots import SESSION_MARK
 
-NEWEST_AGAIN_S = 30.0       # how long older forms are used after the newest was refused
+NEWEST_AGAIN_S = 30.0  # how long older forms are used after the newest was refused
 
 
 class ClientState:
@@ -26,15 +26,18 @@ class ClientState:
     def __init__(self, nodes: Nodes, resumed: Resumed | None = None) -> None:
         self.nodes = nodes
         self.routes = Routes(nodes)
-        self.routes.is_needed = (resumed is not None and nodes.endpoint.redirect
-                                 and resumed.session_id.startswith(SESSION_MARK))
+        self.routes.is_needed = (
+            resumed is not None
+            and nodes.endpoint.redirect
+            and resumed.session_id.startswith(SESSION_MARK)
+        )
         self.resumed = [] if resumed is None else [resumed]
         # The client whose ack, nack and extend its leased messages call. The reference is weak, so
         # that no cycle keeps the connections open.
         self.client: Callable[[], object | None] = lambda: None
         # From loops with auto_ack=False, by id and delivery, so that a receipt can settle them.
         self.handed_over = weakref.WeakValueDictionary[tuple[int, int], LeasedMessage]()
-        self._newest_from = 0.0     # older forms are used until this time of `clock`
+        self._newest_from = 0.0  # older forms are used until this time of `clock`
 
     # --- the forms of commands
 
@@ -50,8 +53,9 @@ class ClientState:
 
     # --- the earlier request
 
-    def take_resumed(self, marked: bytes,
-                     request_ids: Iterator[int]) -> tuple[Resumed, ClientSession] | None:
+    def take_resumed(
+        self, marked: bytes, request_ids: Iterator[int]
+    ) -> tuple[Resumed, ClientSession] | None:
         """Return the earlier request and its session, or None if another call took it. Raises
         MalformedError if `marked` belongs to a different request."""
         try:
@@ -68,8 +72,10 @@ class ClientState:
         """Keep the earlier request for another call, because its reply does not fit the command
         that was sent. Returns the error to raise."""
         self.resumed.append(resumed)
-        return MalformedError("the resume token belongs to a different request: its stored reply "
-                              f"does not match this command and is still available ({error})")
+        return MalformedError(
+            "the resume token belongs to a different request: its stored reply "
+            f"does not match this command and is still available ({error})"
+        )
 
 
 class CallerState:
@@ -77,8 +83,8 @@ class CallerState:
 
     def __init__(self, client_state: ClientState) -> None:
         self.client_state = client_state
-        self.read_index: int | None = None      # the newest read saw the log up to this entry
-        self.known_members: list[str] = []      # addresses, as last reported by the leader
+        self.read_index: int | None = None  # the newest read saw the log up to this entry
+        self.known_members: list[str] = []  # addresses, as last reported by the leader
         # A message was settled by its receipt, of which its consume() loop knows nothing.
         self.used_receipt = False
         # The newest request that can be resumed, as the fields of a Token.

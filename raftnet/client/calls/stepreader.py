@@ -27,8 +27,9 @@ class StoredSteps(NamedTuple):
         return self.head.entries(self.parts)
 
 
-def read_steps(job: JobKeys, head_item: KeyItem | None,
-               local: str | None = None) -> Steps[StoredSteps]:
+def read_steps(
+    job: JobKeys, head_item: KeyItem | None, local: str | None = None
+) -> Steps[StoredSteps]:
     """Return a job's steps, given its key `job.steps` as the caller has read it. Small steps need
     no request. Raises ValueError if the head is damaged."""
     while head_item is not None:
@@ -40,7 +41,7 @@ def read_steps(job: JobKeys, head_item: KeyItem | None,
             return stored
         newest_item = yield keys.get(job.steps, local)
         if newest_item is not None and newest_item.version == head_item.version:
-            return stored       # the parts were only renewed, or one of them is lost
+            return stored  # the parts were only renewed, or one of them is lost
         head_item = newest_item
     return StoredSteps(Head(), [])
 

@@ -21,9 +21,9 @@ from raftnet.wire.requests import READ_LOCAL, READ_PARTIAL, Reply
 from raftnet.wire.shards import SET_BYTES
 from raftnet.wire.slots import Subject
 
-OPERATION_AT = 4            # offset in a command, after its length
-READ_AT = 1 + OPERATION_AT          # the same in the body of a READ
-PAUSE = 0                   # the kind of a Question that sends nothing
+OPERATION_AT = 4  # offset in a command, after its length
+READ_AT = 1 + OPERATION_AT  # the same in the body of a READ
+PAUSE = 0  # the kind of a Question that sends nothing
 
 Result = TypeVar("Result")
 # Decides whether a request to this shard continues after an error, with a new time limit.
@@ -34,10 +34,10 @@ class Command(NamedTuple, Generic[Result]):
     """A command that is sent in a session, and executed exactly once."""
 
     command: bytes
-    read: Callable[[int, bytes], Result]    # (status, payload); the first id for an ENQUEUE
-    wait_s: float = 0.0             # how long it may wait at the node, added to the time limit
-    marked: bytes | None = None     # the part that is the same on resumption; None: all of it
-    nodes: Nodes | None = None      # of the shard to send it to; None: routing.py decides
+    read: Callable[[int, bytes], Result]  # (status, payload); the first id for an ENQUEUE
+    wait_s: float = 0.0  # how long it may wait at the node, added to the time limit
+    marked: bytes | None = None  # the part that is the same on resumption; None: all of it
+    nodes: Nodes | None = None  # of the shard to send it to; None: routing.py decides
     resumes: Resumes | None = None  # only for commands that are harmless if executed twice
 
 
@@ -53,11 +53,11 @@ class Question(NamedTuple, Generic[Result]):
     reply_kind: int
     read: Callable[[CallerState, bytes], Result]  # takes the reply's body
     address: str | None = None
-    of_leader: bool = False         # a STATUS that only the leader's answer satisfies
-    wait_s: float = 0.0             # added to the time limit
-    nodes: Nodes | None = None      # as for a Command
-    about: Subject = b""            # a read without a name needs only the shard of this subject
-    while_value: bytes | None = None        # a WATCH continues while its key has this value
+    of_leader: bool = False  # a STATUS that only the leader's answer satisfies
+    wait_s: float = 0.0  # added to the time limit
+    nodes: Nodes | None = None  # as for a Command
+    about: Subject = b""  # a read without a name needs only the shard of this subject
+    while_value: bytes | None = None  # a WATCH continues while its key has this value
 
 
 class Items(NamedTuple):
@@ -76,22 +76,30 @@ Operation = Command[Result] | Question[Result] | Steps[Result]
 ItemSteps = Generator[Request | Items, Any, None]
 
 
-def read(command: bytes, result: Callable[[int, bytes], Result],
-         local: str | None = None) -> Question[Result]:
+def read(
+    command: bytes, result: Callable[[int, bytes], Result], local: str | None = None
+) -> Question[Result]:
     """Return the Question for a read command: linearizable, or from the node at the address
     `local`. `result` decodes the status and payload."""
     if local is not None and type(checked_address(local, "local")) is OwnPart:
         whole = read(command, result, str(local))
-        return whole._replace(body=requests.encode_read(READ_LOCAL | READ_PARTIAL, command),
-                              read=lambda caller, body: whole.read(caller, split_part(body)[1]))
+        return whole._replace(
+            body=requests.encode_read(READ_LOCAL | READ_PARTIAL, command),
+            read=lambda caller, body: whole.read(caller, split_part(body)[1]),
+        )
 
     def read_reply(caller: CallerState, body: bytes) -> Result:
         caller.read_index, status, payload = requests.decode_read_reply(body)
         check_status(status, payload)
         return result(status, payload)
 
-    return Question(Kind.READ, requests.encode_read(local is not None, command), Kind.READ_REPLY,
-                    read_reply, local)
+    return Question(
+        Kind.READ,
+        requests.encode_read(local is not None, command),
+        Kind.READ_REPLY,
+        read_reply,
+        local,
+    )
 
 
 def split_part(body: bytes) -> tuple[int, bytes]:
@@ -99,8 +107,10 @@ def split_part(body: bytes) -> tuple[int, bytes]:
     index, status, payload = requests.decode_read_reply(body)
     if status != Status.OK:
         return 0, body
-    return (int.from_bytes(payload[:SET_BYTES]),
-            requests.encode_read_reply(index, status, payload[SET_BYTES:]))
+    return (
+        int.from_bytes(payload[:SET_BYTES]),
+        requests.encode_read_reply(index, status, payload[SET_BYTES:]),
+    )
 
 
 def pause(seconds: float) -> Question[None]:
@@ -123,13 +133,13 @@ def result_of(command: Command[Result], reply: Reply) -> Result:
     """Return a command's result from a reply to that command alone. Raises RefusedError, or
     MalformedError if the reply belongs to another command."""
     if command.read is read_id and reply.first_message_id is not None:
-        return reply.first_message_id       # type: ignore[return-value]  # read_id's result
+        return reply.first_message_id  # type: ignore[return-value]  # read_id's result
     operation = command.command[OPERATION_AT]
     if reply.first_message_id is not None:
         if operation != Code.ENQUEUE:
             raise MalformedError("unexpected reply: a message id, but nothing was enqueued")
         return command.read(Status.OK, commands.encode_enqueue_result(reply.first_message_id))
-    assert reply.results is not None        # the session handles refusals
+    assert reply.results is not None  # the session handles refusals
     status, payload = reply.results[0]
     if status:
         check_status(status, payload, operation)
@@ -153,8 +163,12 @@ async def follow(operation: Any, perform: Callable[[Any], Awaitable[Any]]) -> An
         return end.value
 
 
-def in_newest_form(caller: CallerState, command: bytes, ask: Callable[[bytes], Request],
-                   newest: bytes | None = None) -> Steps[Any]:
+def in_newest_form(
+    caller: CallerState,
+    command: bytes,
+    ask: Callable[[bytes], Request],
+    newest: bytes | None = None,
+) -> Steps[Any]:
     """Send `ask(form)` with the newest form of a command, and return the result. Falls back to
     `command` itself while some node does not know the newest form."""
     if newest is None:
@@ -183,6 +197,10 @@ def needing_version(version: int, operation: Operation[Any], subject: str) -> St
     except RefusedError as error:
         if not is_too_old(error):
             raise
-        raise RefusedError(error.code, f"{subject} state version {version}, which at least one "
-                           "node does not support: upgrade raftnet on all nodes (`status` shows "
-                           "their versions)", status=error.status) from error
+        raise RefusedError(
+            error.code,
+            f"{subject} state version {version}, which at least one "
+            "node does not support: upgrade raftnet on all nodes (`status` shows "
+            "their versions)",
+            status=error.status,
+        ) from error

@@ -18,11 +18,11 @@ from raftnet.wire.requests import NodeStatus
 from raftnet.wire.shards import SHARDS_MAX, Shard, ShardMap, View
 from raftnet.wire.tokens import TokenRow
 
-LOOK_S = 4.0                # for each shard that a command can do without; a failover is shorter
+LOOK_S = 4.0  # for each shard that a command can do without; a failover is shorter
 NOT_SHARDED = "this cluster is not sharded: add a second cluster with `raftnet shards add ADDRESS`"
-ROUNDS = 5                  # of a change that another command may overtake
+ROUNDS = 5  # of a change that another command may overtake
 _TOKENS_AT_ONCE = 1_000
-_LAST_OF_MASTER = (1 << 32) - 1     # a new master begins above every version of a lost one
+_LAST_OF_MASTER = (1 << 32) - 1  # a new master begins above every version of a lost one
 _NEW_CLUSTER = "start a new cluster with empty data directories"
 
 
@@ -55,8 +55,10 @@ def refusal(text: str) -> RefusedError:
 
 
 def _unfinished(number: int) -> str:
-    return (f"shard {number} is still being given up: run `raftnet shards remove {number} "
-            "--accept-loss` again")
+    return (
+        f"shard {number} is still being given up: run `raftnet shards remove {number} "
+        "--accept-loss` again"
+    )
 
 
 class Store:
@@ -94,15 +96,24 @@ class Store:
         view = yield from self.view(nodes, limit_s, learns=False)
         if self.router.routes.map is None or view.map.store_id == self.map.store_id:
             self.router.routes.learn(view)
-        leader = yield from self.ask(nodes, Question(
-            Kind.STATUS, b"", Kind.STATUS_REPLY, lambda _, body: requests.decode_status(body),
-            of_leader=True), limit_s)
+        leader = yield from self.ask(
+            nodes,
+            Question(
+                Kind.STATUS,
+                b"",
+                Kind.STATUS_REPLY,
+                lambda _, body: requests.decode_status(body),
+                of_leader=True,
+            ),
+            limit_s,
+        )
         return ShardState(nodes, view, leader)
 
     # --- looking
 
-    def look(self, elsewhere: Iterable[str] = (), needs_shards: bool = True,
-             without: Iterable[int] = ()) -> Steps[None]:
+    def look(
+        self, elsewhere: Iterable[str] = (), needs_shards: bool = True, without: Iterable[int] = ()
+    ) -> Steps[None]:
         """Ask every shard but those in `without`; an unsharded cluster counts as shard 1.
         `elsewhere` are addresses of shards that the list may not have."""
         routes, self.shards, self.problems, self.refusing = self.router.routes, {}, {}, set()
@@ -121,18 +132,24 @@ class Store:
         for address in elsewhere:
             found = yield from self.state(routes.home.of_other_cluster([address]))
             if not found.view.number or found.view.map.store_id != self.map.store_id:
-                raise refusal(f"{address} is not a shard of this store: check the address, or use "
-                              "`raftnet shards add`")
+                raise refusal(
+                    f"{address} is not a shard of this store: check the address, or use "
+                    "`raftnet shards add`"
+                )
             self.shards[found.view.number] = found
-        while left := set(self.map.in_use()).difference(self.shards, self.problems, self.map.lost,
-                                                        without):
+        while left := set(self.map.in_use()).difference(
+            self.shards, self.problems, self.map.lost, without
+        ):
             try:
                 self.shards[min(left)] = yield from self.look_at(min(left))
             except (NoAnswerError, RefusedError) as error:
                 self.leave_out(min(left), error)
         self._refuse_strays()
-        self.problems = {number: problem for number, problem in self.problems.items()
-                         if number in self.map.in_use() and number not in self.map.lost}
+        self.problems = {
+            number: problem
+            for number, problem in self.problems.items()
+            if number in self.map.in_use() and number not in self.map.lost
+        }
 
     def look_at(self, number: int) -> Steps[ShardState]:
         """Ask one shard at its listed addresses."""
@@ -145,25 +162,31 @@ class Store:
             found = yield from self.state(nodes.of_other_cluster(nodes.servers), LOOK_S)
             if (found.view.number, found.view.map.store_id) != (number, self.map.store_id):
                 raise
-            return found        # a restore has given it a new cluster id
+            return found  # a restore has given it a new cluster id
 
     def leave_out(self, number: int, error: NoAnswerError | RefusedError) -> None:
         """Record that a shard has failed, so that the rest of the command does without it."""
         self.problems[number] = getattr(error, "problem", "") or str(error)
         self.shards.pop(number, None)
-        if isinstance(error, RefusedError) and error.code in (ErrorCode.FORBIDDEN,
-                                                              ErrorCode.UNAUTHENTICATED):
+        if isinstance(error, RefusedError) and error.code in (
+            ErrorCode.FORBIDDEN,
+            ErrorCode.UNAUTHENTICATED,
+        ):
             self.refusing.add(number)
 
     def _refuse_strays(self) -> None:
         """Raise an error if a cluster has answered as a shard that the store no longer has."""
         for number, shard in self.shards.items():
             if number in self.map.lost:
-                raise refusal(f"{shard.leader.address} is a node of shard {number}, which was "
-                              "given up as lost: stop its nodes, and use another shard's address")
+                raise refusal(
+                    f"{shard.leader.address} is a node of shard {number}, which was "
+                    "given up as lost: stop its nodes, and use another shard's address"
+                )
             if self.map.lost and number > len(self.map.shards):
-                raise refusal(f"{shard.leader.address} was added by a shard that was then given "
-                              "up, and is not part of this store: stop its nodes")
+                raise refusal(
+                    f"{shard.leader.address} was added by a shard that was then given "
+                    "up, and is not part of this store: stop its nodes"
+                )
 
     def need_answers(self, numbers: Iterable[int]) -> None:
         """Raise an error unless these shards have answered."""
@@ -177,7 +200,9 @@ class Store:
                 raise NoAnswerError(
                     f"this needs shard {number}, which does not answer: {self.problems[number]}; "
                     "if it is lost for good, restore its backup or see `raftnet shards remove "
-                    f"{number} --accept-loss`", True)
+                    f"{number} --accept-loss`",
+                    True,
+                )
 
     def need(self, numbers: Iterable[int]) -> None:
         """Raise an error unless these shards have answered, have joined and serve."""
@@ -190,13 +215,22 @@ class Store:
 
     def unsynced(self) -> list[str]:
         """Return a line about each shard that the last `sync` has left out, with what to do."""
-        lines = {number: (problem, "with the secret file" if number in self.refusing
-                          else "when it is back") for number, problem in self.problems.items()}
-        lines |= {number: ("it was restored from a backup", "with its address")
-                  for number, shard in self.shards.items() if shard.view.is_restored}
-        return [f"shard {number} was not updated ({problem}): run `raftnet shards sync` {how}"
-                for number, (problem, how) in sorted(lines.items())] + [
-            _unfinished(number) for number in sorted(self.map.lost & {*self.map.owners})]
+        lines = {
+            number: (
+                problem,
+                "with the secret file" if number in self.refusing else "when it is back",
+            )
+            for number, problem in self.problems.items()
+        }
+        lines |= {
+            number: ("it was restored from a backup", "with its address")
+            for number, shard in self.shards.items()
+            if shard.view.is_restored
+        }
+        return [
+            f"shard {number} was not updated ({problem}): run `raftnet shards sync` {how}"
+            for number, (problem, how) in sorted(lines.items())
+        ] + [_unfinished(number) for number in sorted(self.map.lost & {*self.map.owners})]
 
     # --- bringing shards up to date
 
@@ -214,14 +248,16 @@ class Store:
         """Give the shards of the last `look` the newest list, rows and tokens."""
         first = self.map.first
         if first in self._serving():
-            yield from self.change_list({number: self.shards[number].entry
-                                         for number in self._serving()})
+            yield from self.change_list(
+                {number: self.shards[number].entry for number in self._serving()}
+            )
         yield from self._for_each(self.send_map)
         if first in self._serving():
             yield from self.gather_tokens(first)
             master = self.shards[first].nodes
             yield from self._for_each(
-                lambda number: self._merge_tokens(master, self.shards[number].nodes), first)
+                lambda number: self._merge_tokens(master, self.shards[number].nodes), first
+            )
 
     def _serving(self) -> list[int]:
         return sorted(number for number, shard in self.shards.items() if not shard.view.is_restored)
@@ -233,9 +269,12 @@ class Store:
                 if number != but:
                     yield from update(number)
             except (NoAnswerError, RefusedError) as error:
-                if getattr(error, "code", None) == ErrorCode.FORBIDDEN:     # as on every shard
-                    raise RefusedError(ErrorCode.FORBIDDEN, "updating the shards needs an admin "
-                                       "token or the secret file (--secret FILE)") from error
+                if getattr(error, "code", None) == ErrorCode.FORBIDDEN:  # as on every shard
+                    raise RefusedError(
+                        ErrorCode.FORBIDDEN,
+                        "updating the shards needs an admin "
+                        "token or the secret file (--secret FILE)",
+                    ) from error
                 self.leave_out(number, error)
 
     def change_list(self, entries: dict[int, Shard]) -> Steps[None]:
@@ -244,8 +283,10 @@ class Store:
         for _ in range(ROUNDS):
             master = self.map._replace(shards=self._with(entries)).first
             if master != self.map.first and not self._with(entries)[self.map.first - 1].is_lost:
-                raise refusal(f"shard {self.map.first} now has the master copy of the list of "
-                              "shards, so it cannot be removed")
+                raise refusal(
+                    f"shard {self.map.first} now has the master copy of the list of "
+                    "shards, so it cannot be removed"
+                )
             self.need_answers([master])
             yield from self.send_map(master)
             if self._with(entries) == self.map.shards:
@@ -264,11 +305,13 @@ class Store:
     def _propose(self, master: int, listed: tuple[Shard, ...]) -> Steps[None]:
         """The master takes a list only if no other has got its version first."""
         old = self.map
-        new = old._replace(shards=listed, version=1 + (
-            old.version if master == old.first else old.version | _LAST_OF_MASTER))
+        new = old._replace(
+            shards=listed,
+            version=1 + (old.version if master == old.first else old.version | _LAST_OF_MASTER),
+        )
         if not old.shards:
             new = new._replace(store_id=self.shards[master].leader.cluster_id)
-        if new.first == master:     # or else the list has just changed
+        if new.first == master:  # or else the list has just changed
             yield from self.give_map(master, new)
 
     def send_map(self, number: int) -> Steps[None]:
@@ -280,8 +323,10 @@ class Store:
     def give_map(self, number: int, shard_map: ShardMap, resumes: bool = False) -> Steps[None]:
         """Send a MAP, and read the shard's view again."""
         shard = self.shards[number]
-        yield from self.ask(shard.nodes, Command(
-            shards.encode_map_command(number, shard_map, resumes), lambda *_: None))
+        yield from self.ask(
+            shard.nodes,
+            Command(shards.encode_map_command(number, shard_map, resumes), lambda *_: None),
+        )
         self.shards[number] = shard._replace(view=(yield from self.view(shard.nodes)))
 
     # --- tokens
@@ -289,14 +334,16 @@ class Store:
     def gather_tokens(self, master: int) -> Steps[None]:
         """Give the master the tokens and revocations that only other shards know. That happens if
         it was restored, was down during a revocation, or takes over from a lost shard."""
+
         def gather(number: int) -> Steps[None]:
-            if self.shards[number].view.number:     # or else its tokens are not the store's
+            if self.shards[number].view.number:  # or else its tokens are not the store's
                 yield from self._merge_tokens(self.shards[number].nodes, self.shards[master].nodes)
 
         return self._for_each(gather, master)
 
     def revoke_elsewhere(self, name: str) -> Steps[None]:
         """Delete a token on all shards of the last `look` but the master."""
+
         def revoke(number: int) -> Steps[None]:
             nodes = self.shards[number].nodes
             if ids := [row.id for row in (yield from self._tokens(nodes)) if row.name == name]:
@@ -307,15 +354,19 @@ class Store:
     def _merge_tokens(self, source: Nodes, target: Nodes) -> Steps[None]:
         """Give the target the source's new tokens and its revocations. A shard has revoked the
         tokens that it lacks although its counter has reached their serial."""
-        for _ in range(ROUNDS):         # an older sync may add a token meanwhile
+        for _ in range(ROUNDS):  # an older sync may add a token meanwhile
             its_serial = (yield from self.view(target)).token_serial
             its_rows = yield from self._tokens(target)
             serial = (yield from self.view(source)).token_serial
             rows = yield from self._tokens(source)
-            revoked = sorted({row.id for row in its_rows if tokens.serial_of(row.id) <= serial}
-                             - {row.id for row in rows})
-            new = sorted((row for row in rows if its_serial < tokens.serial_of(row.id) <= serial),
-                         key=lambda row: row.id)
+            revoked = sorted(
+                {row.id for row in its_rows if tokens.serial_of(row.id) <= serial}
+                - {row.id for row in rows}
+            )
+            new = sorted(
+                (row for row in rows if its_serial < tokens.serial_of(row.id) <= serial),
+                key=lambda row: row.id,
+            )
             if not revoked and its_serial >= serial:
                 return
             while len(new) > _TOKENS_AT_ONCE:
@@ -324,18 +375,24 @@ class Store:
             yield from self._copy(target, serial, revoked, new)
         raise refusal("its tokens keep changing")
 
-    def _copy(self, nodes: Nodes, serial: int, revoked: list[int],
-              rows: list[TokenRow]) -> Steps[None]:
-        return self.ask(nodes, Command(tokens.encode_token_copy(serial, revoked, rows),
-                                       lambda *_: None))
+    def _copy(
+        self, nodes: Nodes, serial: int, revoked: list[int], rows: list[TokenRow]
+    ) -> Steps[None]:
+        return self.ask(
+            nodes, Command(tokens.encode_token_copy(serial, revoked, rows), lambda *_: None)
+        )
 
     def _tokens(self, nodes: Nodes) -> Steps[list[TokenRow]]:
         rows: list[TokenRow] = []
         more = True
         while more:
-            more, page = yield from self.ask(nodes, read(
-                tokens.encode_tokens(rows[-1].name if rows else ""),
-                lambda _, payload: tokens.decode_tokens_result(payload)))
+            more, page = yield from self.ask(
+                nodes,
+                read(
+                    tokens.encode_tokens(rows[-1].name if rows else ""),
+                    lambda _, payload: tokens.decode_tokens_result(payload),
+                ),
+            )
             rows += page
         return rows
 
@@ -372,22 +429,33 @@ class Store:
         nodes = first.nodes.of_other_cluster(addresses)
         view = yield from self.view(nodes, learns=False)
         if view.number and view.map.store_id != self.map.store_id:
-            raise refusal(f"{addresses[0]} is shard {view.number} of another store: "
-                          + _NEW_CLUSTER)
+            raise refusal(
+                f"{addresses[0]} is shard {view.number} of another store: " + _NEW_CLUSTER
+            )
         if view.number in self.map.lost or view.number > len(self.map.shards) > 0 and self.map.lost:
-            raise refusal(f"{addresses[0]} was shard {view.number}, which was given up as lost: "
-                          + _NEW_CLUSTER)
+            raise refusal(
+                f"{addresses[0]} was shard {view.number}, which was given up as lost: "
+                + _NEW_CLUSTER
+            )
         new = yield from self.state(nodes)
         if new.leader.cluster_id == first.leader.cluster_id:
-            raise refusal(f"{addresses[0]} is a node of the original cluster: pass the address of "
-                          "a separate, empty cluster")
+            raise refusal(
+                f"{addresses[0]} is a node of the original cluster: pass the address of "
+                "a separate, empty cluster"
+            )
         if view.number and self.map.shards[view.number - 1].cluster_id != new.leader.cluster_id:
-            raise refusal(f"{addresses[0]} is a restored copy of shard {view.number}: run `raftnet "
-                          f"shards sync {addresses[0]}`")
+            raise refusal(
+                f"{addresses[0]} is a restored copy of shard {view.number}: run `raftnet "
+                f"shards sync {addresses[0]}`"
+            )
         if not (view.number or view.is_empty):
-            raise refusal(f"{addresses[0]} holds queues, keys or schedules, but a new shard must "
-                          f"be empty: {_NEW_CLUSTER}")
+            raise refusal(
+                f"{addresses[0]} holds queues, keys or schedules, but a new shard must "
+                f"be empty: {_NEW_CLUSTER}"
+            )
         if self.map.lost and not new.knows_losses:
-            raise refusal(f"{addresses[0]} has an older state version than this store needs: "
-                          "upgrade raftnet on all of its nodes")
+            raise refusal(
+                f"{addresses[0]} has an older state version than this store needs: "
+                "upgrade raftnet on all of its nodes"
+            )
         return new

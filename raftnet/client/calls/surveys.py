@@ -17,18 +17,28 @@ from raftnet.wire.surveys import Subject, Survey
 
 def _ask(leader: str, survey: Survey) -> Steps[Statistics]:
     try:
-        return (yield Question(Kind.SURVEY, surveys.encode_survey(survey), Kind.STATISTICS_REPLY,
-                               lambda _, body: decode_statistics_reply(body), leader))
+        return (
+            yield Question(
+                Kind.SURVEY,
+                surveys.encode_survey(survey),
+                Kind.STATISTICS_REPLY,
+                lambda _, body: decode_statistics_reply(body),
+                leader,
+            )
+        )
     except RefusedError as error:
         if error.code != ErrorCode.UNKNOWN_KIND and "does not know frame kind" not in str(error):
             raise
-        raise RefusedError(ErrorCode.UNKNOWN_KIND, f"the leader {leader} is too old to report "
-                           "tasks and groups: upgrade raftnet on all nodes") from error
+        raise RefusedError(
+            ErrorCode.UNKNOWN_KIND,
+            f"the leader {leader} is too old to report "
+            "tasks and groups: upgrade raftnet on all nodes",
+        ) from error
 
 
 def leader_of(caller: CallerState, queue: bytes) -> Steps[str]:
     """Return the address of the leader of a queue's shard."""
-    yield queues.size(queue)        # follows a move
+    yield queues.size(queue)  # follows a move
     nodes = caller.client_state.routes.owner_of(slot_of(queue))
     return (yield cluster.leader_status()._replace(nodes=nodes)).address
 
@@ -44,7 +54,7 @@ def figures_at(leader: str, queue: bytes = b"") -> Steps[Figures]:
     told = yield from _ask(leader, Survey(Subject.POOLS, queue))
     found = Figures([], {name.decode(errors="replace") for name in told.rows(surveys.CONSUMERS)})
     rows = told.rows(surveys.POOLS)
-    for folder in dict.fromkeys(key[:key.rindex(b"/") + 1] for key in rows):
+    for folder in dict.fromkeys(key[: key.rindex(b"/") + 1] for key in rows):
         values = []
         for key, version, value in (yield from list_keys(folder)):
             if row := rows.get(key):
@@ -73,7 +83,8 @@ def figures(caller: CallerState, names: list[bytes], timeout_s: float) -> Steps[
     for number in routes.map.in_use():
         try:
             leader = yield cluster.leader_status()._replace(
-                nodes=routes.nodes_of(number), wait_s=min(LISTING_S - timeout_s, 0.0))
+                nodes=routes.nodes_of(number), wait_s=min(LISTING_S - timeout_s, 0.0)
+            )
             found.add((yield from figures_at(leader.address)))
         except RaftnetError as error:
             found.gaps.append(gap(number, error))
@@ -82,5 +93,7 @@ def figures(caller: CallerState, names: list[bytes], timeout_s: float) -> Steps[
 
 def gap(shard: int, problem: object) -> str:
     """Return the sentence for a shard, or with 0 a cluster, whose figures could not be read."""
-    return (f"the figures{f' of shard {shard}' if shard else ''} are missing: "
-            f"{getattr(problem, 'problem', '') or problem}")
+    return (
+        f"the figures{f' of shard {shard}' if shard else ''} are missing: "
+        f"{getattr(problem, 'problem', '') or problem}"
+    )

@@ -38,8 +38,9 @@ if TYPE_CHECKING:
 
 def rights() -> Question[Grant]:
     """Return the rights of a connection on which a node has just answered."""
-    return Question(Kind.STATUS, b"", Kind.STATUS_REPLY,
-                    lambda caller, _: caller.client_state.nodes.grant)
+    return Question(
+        Kind.STATUS, b"", Kind.STATUS_REPLY, lambda caller, _: caller.client_state.nodes.grant
+    )
 
 
 def listing() -> Steps[list[TokenRow]]:
@@ -47,14 +48,25 @@ def listing() -> Steps[list[TokenRow]]:
     rows: list[TokenRow] = []
     more = True
     while more:
-        more, page = yield from _send(read(tokens.encode_tokens(rows[-1].name if rows else ""),
-                                           lambda _, data: tokens.decode_tokens_result(data)))
+        more, page = yield from _send(
+            read(
+                tokens.encode_tokens(rows[-1].name if rows else ""),
+                lambda _, data: tokens.decode_tokens_result(data),
+            )
+        )
         rows += page
     return rows
 
 
-def create(router: Router, name: str, role: str | Role, prefix: str | bytes,
-           expires: Time | None, now_s: float, random: int) -> Steps[str]:
+def create(
+    router: Router,
+    name: str,
+    role: str | Role,
+    prefix: str | bytes,
+    expires: Time | None,
+    now_s: float,
+    random: int,
+) -> Steps[str]:
     """Create a token and return its URL. `now_s` is Unix time, and `random` a u32."""
     secret, its_prefix = _secret_of(router.routes.home.endpoint), short_text(prefix, "prefix")
     its_role = role if isinstance(role, Role) else Role.__members__.get(str(role).upper())
@@ -63,24 +75,34 @@ def create(router: Router, name: str, role: str | Role, prefix: str | bytes,
     _check(name, its_role, its_prefix)
     life_ms = 0 if expires is None else milliseconds(expires, "expires")
     if expires is not None and not life_ms:
-        raise MalformedError(f"expires must be greater than 0, not {expires!r}; omit it for a "
-                             "token that never expires")
+        raise MalformedError(
+            f"expires must be greater than 0, not {expires!r}; omit it for a "
+            "token that never expires"
+        )
     store = yield from _store_if_sharded(router)
     addresses = yield from _addresses(router)
     expires_ms = life_ms and round(now_s * 1000) + life_ms
     try:
-        token_id = yield from _send(Command(
-            tokens.encode_token_put(name, its_role, its_prefix, expires_ms, random),
-            lambda _, payload: tokens.decode_token_put_result(payload),
-            marked=tokens.encode_token_put(name, its_role, its_prefix, life_ms, 0)))
+        token_id = yield from _send(
+            Command(
+                tokens.encode_token_put(name, its_role, its_prefix, expires_ms, random),
+                lambda _, payload: tokens.decode_token_put_result(payload),
+                marked=tokens.encode_token_put(name, its_role, its_prefix, life_ms, 0),
+            )
+        )
     except RefusedError as error:
         if error.status != Status.IN_USE:
             raise
-        raise StateRefusedError(Status.IN_USE, f"a token named {name} already exists: revoke it, "
-                                "choose another name, or print its URL with `token url`") from None
+        raise StateRefusedError(
+            Status.IN_USE,
+            f"a token named {name} already exists: revoke it, "
+            "choose another name, or print its URL with `token url`",
+        ) from None
     if store is not None:
-        _need_all((yield from store.look_and_sync()),
-                  f"the token {name} was created, and `token url {name}` prints its URL")
+        _need_all(
+            (yield from store.look_and_sync()),
+            f"the token {name} was created, and `token url {name}` prints its URL",
+        )
         addresses = yield from _addresses(router)
     return format_url(addresses, secret.credential(name, token_id))
 
@@ -91,8 +113,9 @@ def url(router: Router, name: str) -> Steps[str]:
     _check(name)
     row = next((row for row in (yield from listing()) if row.name == name), None)
     if row is None:
-        raise StateRefusedError(Status.EMPTY, f"there is no token named {name}: `token list` shows "
-                                "all tokens")
+        raise StateRefusedError(
+            Status.EMPTY, f"there is no token named {name}: `token list` shows all tokens"
+        )
     yield from router.find_map()
     return format_url((yield from _addresses(router)), secret.credential(name, row.id))
 
@@ -114,18 +137,21 @@ def revoke(router: Router, name: str) -> Steps[bool]:
         return (yield from _send(delete))
     yield from store.look()
     first = store.map.first
-    is_own = any(read_token(each.token)[0] == name
-                 for each in router.routes.home.endpoint.credentials)
-    if is_own or first in store.problems:       # then the master cannot pass the change on
+    is_own = any(
+        read_token(each.token)[0] == name for each in router.routes.home.endpoint.credentials
+    )
+    if is_own or first in store.problems:  # then the master cannot pass the change on
         yield from store.revoke_elsewhere(name)
     try:
         existed = yield delete
     except NoAnswerError as error:
         if first not in store.problems or not store.shards:
             raise
-        raise NoAnswerError(f"the token {name} is revoked only on the shards that answer, and "
-                            f"shard {first} does not: run this again when it is back",
-                            error.known) from error
+        raise NoAnswerError(
+            f"the token {name} is revoked only on the shards that answer, and "
+            f"shard {first} does not: run this again when it is back",
+            error.known,
+        ) from error
     if is_own or first in store.problems:
         store.problems.pop(first, None)
         unsynced = store.unsynced()
@@ -152,9 +178,12 @@ def _check(name: str, role: Role = Role.WRITE, prefix: bytes = b"") -> None:
 
 def _secret_of(endpoint: Endpoint) -> "Secret":
     if not endpoint.secret_key:
-        raise MalformedError("a token's URL is derived from the cluster's secret file: pass the "
-                             f"file with --secret FILE, secret= in Python, or {SECRET_VARIABLE}")
+        raise MalformedError(
+            "a token's URL is derived from the cluster's secret file: pass the "
+            f"file with --secret FILE, secret= in Python, or {SECRET_VARIABLE}"
+        )
     from raftnet.security.secret import Secret  # importing hashlib is slow
+
     return Secret("", endpoint.credentials[0].pin, endpoint.secret_key)
 
 

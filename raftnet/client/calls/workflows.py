@@ -22,14 +22,15 @@ from raftnet.wire.jobs import JOB_QUEUE_BYTES_MAX
 from raftnet.wire.listings import Query
 from raftnet.wire.reservedkeys import JobKeys
 
-_EMPTY_INBOX_S = 600    # the life of an inbox whose sender has stored no event
+_EMPTY_INBOX_S = 600  # the life of an inbox whose sender has stored no event
 _OPERATIONS_MAX = MachineConfig().execute_operations_max
-_SAMPLE = 1000          # messages whose original queues are checked before a move
-_FEW = 4                # keys; a listing also returns their values
+_SAMPLE = 1000  # messages whose original queues are checked before a move
+_FEW = 4  # keys; a listing also returns their values
 
 
-def send_event(caller: CallerState, job: JobKeys, name: str, data: bytes,
-               nonce: str) -> Steps[bool]:
+def send_event(
+    caller: CallerState, job: JobKeys, name: str, data: bytes, nonce: str
+) -> Steps[bool]:
     """Store an event, and wake the job in the same transaction if it waits for that event.
 
     The transaction requires that the inbox still has the value from before the message was seen.
@@ -42,17 +43,23 @@ def send_event(caller: CallerState, job: JobKeys, name: str, data: bytes,
         if not found or found[0].origin:
             return False
         when: list[dict] = [{"kv": key, "absent": True}]
-        if inbox is None:       # "absent" would also be true after the job's end
+        if inbox is None:  # "absent" would also be true after the job's end
             when.append({"kv": job.inbox, "absent": True})
             operations: list[dict] = [
-                {"put": job.inbox, "json": {"id": nonce}, "ttl": _EMPTY_INBOX_S}]
+                {"put": job.inbox, "json": {"id": nonce}, "ttl": _EMPTY_INBOX_S}
+            ]
         else:
             when.append({"kv": job.inbox, "equals": inbox.value})
-            operations = [{"put": key, "value": data, "ttl": KEPT_S},
-                          {"put": job.inbox, "value": inbox.value, "ttl": KEPT_S}]
+            operations = [
+                {"put": key, "value": data, "ttl": KEPT_S},
+                {"put": job.inbox, "value": inbox.value, "ttl": KEPT_S},
+            ]
             state = inbox.json()
-            if (name in state.get("waits", ()) and found[0].state == "delayed"
-                    and found[0].deliveries == state["attempts"]):      # else it is in a backoff
+            if (
+                name in state.get("waits", ())
+                and found[0].state == "delayed"
+                and found[0].deliveries == state["attempts"]
+            ):  # else it is in a backoff
                 operations.append({"promote": job.queue, "ids": [job.id]})
         try:
             yield from execute(caller, operations, when)
@@ -69,10 +76,13 @@ def wake_parents(caller: CallerState, requests: list[bytes]) -> Steps[None]:
     """Delete the keys `awaited` of children that have ended, and wake their parents."""
     parents: dict[bytes, list[int]] = {}
     for at in range(0, len(requests), count := _OPERATIONS_MAX // 2):
-        found = yield from execute(caller, [
-            {verb: key} for key in requests[at:at + count] for verb in ("get", "delete")], None)
+        found = yield from execute(
+            caller,
+            [{verb: key} for key in requests[at : at + count] for verb in ("get", "delete")],
+            None,
+        )
         for item in filter(None, found[::2]):
-            with contextlib.suppress(MalformedError, ValueError, TypeError):    # not our value
+            with contextlib.suppress(MalformedError, ValueError, TypeError):  # not our value
                 queue, id = item.json()
                 parents.setdefault(queue_name(queue), []).extend(check_ids([id]))
     for queue, ids in parents.items():
@@ -87,7 +97,7 @@ def remove_leftovers(caller: CallerState, queue: str, ids: Sequence[int]) -> Ste
     for job in jobs if found else ():
         if job.steps not in found and job.inbox not in found:
             continue
-        yield from execute(caller, [{"delete": job.inbox}], None)       # first: it stops senders
+        yield from execute(caller, [{"delete": job.inbox}], None)  # first: it stops senders
         head_item = yield keys.get(job.steps, None)
         children = yield from stepreader.read_unread_children(job, head_item)
         parts = yield from list_keys(job.parts_prefix)
@@ -101,34 +111,39 @@ def remove_leftovers(caller: CallerState, queue: str, ids: Sequence[int]) -> Ste
 def execute_all(caller: CallerState, operations: list[Any]) -> Steps[None]:
     """Run any number of small operations, in several transactions if necessary."""
     for at in range(0, len(operations), _OPERATIONS_MAX):
-        yield from execute(caller, operations[at:at + _OPERATIONS_MAX], None)
+        yield from execute(caller, operations[at : at + _OPERATIONS_MAX], None)
 
 
-def redrive(caller: CallerState, queue: bytes, to: str, limit: int | None,
-            ids: Iterable[int] | None) -> Steps[queues.Moved]:
+def redrive(
+    caller: CallerState, queue: bytes, to: str, limit: int | None, ids: Iterable[int] | None
+) -> Steps[queues.Moved]:
     """Redrive messages, with a warning if workflows may move to another queue. Steps and events are
     stored under a job's queue, so they do not move with it."""
     ids = None if ids is None else check_ids(ids)
     limit = checked_limit(limit)
     warns = False
-    if to and not caller.client_state.resumed:      # first, because the move erases the origins
+    if to and not caller.client_state.resumed:  # first, because the move erases the origins
         warns = yield from _may_lose_steps(queue, queue_name(to, "to"))
     if (moved := (yield from queues.redrive(caller, queue, to, limit, ids))) and warns:
-        warn(f"workflows that move to the queue {to!r} run their stored steps again, and lose "
-             "their events: redrive them to their original queue instead")
+        warn(
+            f"workflows that move to the queue {to!r} run their stored steps again, and lose "
+            "their events: redrive them to their original queue instead"
+        )
     return moved
 
 
 def _may_lose_steps(queue: bytes, to: bytes) -> Steps[bool]:
     """Return whether the first messages may come from a queue with workflows, other than `to`."""
     try:
-        page = yield from messages.read_page(Query(
-            queue, messages.STATES["ready"], limit=_SAMPLE, body_bytes_max=0))
-    except RefusedError:            # an older cluster, or the move will be refused too
+        page = yield from messages.read_page(
+            Query(queue, messages.STATES["ready"], limit=_SAMPLE, body_bytes_max=0)
+        )
+    except RefusedError:  # an older cluster, or the move will be refused too
         return False
     except NoAnswerError as error:
-        raise NoAnswerError(f"the redrive was not executed: {error}", True,
-                            problem=error.problem) from None
+        raise NoAnswerError(
+            f"the redrive was not executed: {error}", True, problem=error.problem
+        ) from None
     for origin in {each.origin or queue for each in page.messages} - {to}:
         if len(origin) > JOB_QUEUE_BYTES_MAX:
             continue
@@ -136,9 +151,9 @@ def _may_lose_steps(queue: bytes, to: bytes) -> Steps[bool]:
             try:
                 if (yield keys.page(origin + family.folder_bytes, b"", 1, None))[1]:
                     return True
-            except RefusedError:    # outside the token's prefix
+            except RefusedError:  # outside the token's prefix
                 break
-            except NoAnswerError:   # its shard is down, which must not prevent the move
+            except NoAnswerError:  # its shard is down, which must not prevent the move
                 return True
     return False
 

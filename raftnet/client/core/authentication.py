@@ -10,15 +10,18 @@ from raftnet.wire.frames import Kind
 if TYPE_CHECKING:
     from raftnet.security.tls import Tls
 
-Frame = tuple[int, int, bytes]          # kind, request id, body
-REDIAL_S = 0.1                          # the pause after a TokenTooNewError, with one node to ask
+Frame = tuple[int, int, bytes]  # kind, request id, body
+REDIAL_S = 0.1  # the pause after a TokenTooNewError, with one node to ask
 
 
 class TokenTooNewError(FrameError):
     """A node has not executed the token's creation yet. `leader` is an address, or ""."""
 
-    def __init__(self, leader: str, text: str = "the node does not know the token yet (it is "
-                 "lagging or has no leader)") -> None:
+    def __init__(
+        self,
+        leader: str,
+        text: str = "the node does not know the token yet (it is lagging or has no leader)",
+    ) -> None:
         super().__init__(text)
         self.leader = leader
 
@@ -40,6 +43,7 @@ def start_tls(endpoint: Endpoint) -> "Tls | None":
     if not endpoint.credentials:
         return None
     from raftnet.security.tls import Tls  # importing ssl is slow
+
     return Tls.client(endpoint.credentials)
 
 
@@ -56,8 +60,11 @@ def read_grant(address: str, frame: Frame) -> auth.Grant:
     if kind == Kind.ERROR:
         code, leader, text = requests.decode_error(body)
         if code == ErrorCode.NOT_LEADER:
-            raise (ExpiredHereError(leader, text) if auth.EXPIRED_HERE in text
-                   else TokenTooNewError(leader))
+            raise (
+                ExpiredHereError(leader, text)
+                if auth.EXPIRED_HERE in text
+                else TokenTooNewError(leader)
+            )
         raise RefusedError(code, f"{address}: {text}", leader or None)
     if kind != Kind.AUTH_REPLY:
         raise FrameError(f"{address} replied to AUTH with an unexpected frame of kind {kind}")
@@ -99,19 +106,27 @@ def is_unauthenticated(error: BaseException | None) -> bool:
 def is_shut_out(error: BaseException | None) -> bool:
     """Return whether no later request of this client can succeed, because its credential was
     refused or its cluster was replaced, for example by a restore."""
-    return isinstance(error, RefusedError) and error.code in (ErrorCode.UNAUTHENTICATED,
-                                                              ErrorCode.WRONG_CLUSTER)
+    return isinstance(error, RefusedError) and error.code in (
+        ErrorCode.UNAUTHENTICATED,
+        ErrorCode.WRONG_CLUSTER,
+    )
 
 
 def mismatch(address: str, error: PinError) -> RefusedError:
     """Return the error for a node whose secret, or lack of one, does not match the client's."""
     if isinstance(error, TokenNeededError):
-        advice = (f"set {URL_VARIABLE} to the URL from `raftnet token create`, or pass the secret "
-                  "file (--secret FILE, or secret= in Python)")
+        advice = (
+            f"set {URL_VARIABLE} to the URL from `raftnet token create`, or pass the secret "
+            "file (--secret FILE, or secret= in Python)"
+        )
     elif error.is_plain:
-        advice = (f"connect without a URL or secret file (check {URL_VARIABLE} and "
-                  f"{SECRET_VARIABLE}), or start the node with --secret")
+        advice = (
+            f"connect without a URL or secret file (check {URL_VARIABLE} and "
+            f"{SECRET_VARIABLE}), or start the node with --secret"
+        )
     else:
-        advice = ("check the address, and use the node's secret file or a URL created with that "
-                  "file (`raftnet token url NAME --secret FILE`)")
+        advice = (
+            "check the address, and use the node's secret file or a URL created with that "
+            "file (`raftnet token url NAME --secret FILE`)"
+        )
     return RefusedError(ErrorCode.UNAUTHENTICATED, f"{address}: {error}: {advice}")

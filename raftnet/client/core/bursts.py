@@ -21,5 +21,8 @@ def no_turn_error(last_problem: str = "") -> NoAnswerError:
     text = "the request timed out behind earlier calls of this client, and was not executed"
     if last_problem:
         return NoAnswerError(f"{text}; last error: {last_problem}", True, problem=last_problem)
-    return NoAnswerError(f"{text}: if the cluster is healthy, make fewer calls at once or increase "
-                         "timeout_s", True, problem="too many calls at once")
+    return NoAnswerError(
+        f"{text}: if the cluster is healthy, make fewer calls at once or increase timeout_s",
+        True,
+        problem="too many calls at once",
+    )

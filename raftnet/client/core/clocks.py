@@ -20,6 +20,6 @@ def session_clock() -> float:
     shows (of a virtual machine, or of a laptop without CLOCK_BOOTTIME)."""
     now = clock()
     by_wall_clock = time.time() - _WALL_CLOCK_AHEAD
-    if by_wall_clock > now:     # every call gets here, and max() is slower
+    if by_wall_clock > now:  # every call gets here, and max() is slower
         return by_wall_clock
     return now

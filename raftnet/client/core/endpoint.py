@@ -65,8 +65,11 @@ class Endpoint:
         return greeting.FRAME
 
 
-def endpoint_of(servers: Iterable[str] | str | Endpoint | None, redirect: bool = True,
-                secret: SecretFiles = None) -> Endpoint:
+def endpoint_of(
+    servers: Iterable[str] | str | Endpoint | None,
+    redirect: bool = True,
+    secret: SecretFiles = None,
+) -> Endpoint:
     """Return the Endpoint for the arguments of a client. Raises MalformedError.
 
     The addresses come from the first of: `servers`, RAFTNET_URL, RAFTNET_SERVERS, the default. The
@@ -99,15 +102,19 @@ def secret_paths(secret: SecretFiles) -> list[str]:
 def with_secrets(endpoint: Endpoint, paths: list[str]) -> Endpoint:
     """Return the endpoint with root's credentials from these files. Raises MalformedError."""
     from raftnet.security.secret import read_secret  # importing hashlib is slow
+
     try:
         secrets = [read_secret(path) for path in paths]
-    except MalformedError as error:     # the path may be a URL by mistake
+    except MalformedError as error:  # the path may be a URL by mistake
         raise MalformedError(hide_tokens(str(error))) from None
     for each in secrets:
         if each.warning:
             logs.warn(each.warning)
-    return replace(endpoint, credentials=tuple(each.credential() for each in secrets),
-                   secret_keys=tuple(each.key for each in secrets))
+    return replace(
+        endpoint,
+        credentials=tuple(each.credential() for each in secrets),
+        secret_keys=tuple(each.key for each in secrets),
+    )
 
 
 def _from_argument(servers: Iterable[str] | str) -> Endpoint:
@@ -116,7 +123,7 @@ def _from_argument(servers: Iterable[str] | str) -> Endpoint:
     if "@" in text or is_url(text):
         return _from_url(text)
     if hide_tokens(text) != text:
-        read_addresses(text)            # unlike later errors, its error hides the token
+        read_addresses(text)  # unlike later errors, its error hides the token
     return Endpoint(addresses)
 
 

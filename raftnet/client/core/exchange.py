@@ -8,7 +8,7 @@ from raftnet.wire import frames, requests, slots, watches
 from raftnet.wire.commands import Status
 from raftnet.wire.frames import Kind
 
-_READ_COMMAND_AT = frames.HEADER_BYTES + 5      # after the mode and the command's length
+_READ_COMMAND_AT = frames.HEADER_BYTES + 5  # after the mode and the command's length
 
 
 class Exchange(Protocol):
@@ -52,17 +52,18 @@ class Read:
     known = True
     resume = None
     overdue = False
-    about: slots.Subject = b""      # as in a Question
+    about: slots.Subject = b""  # as in a Question
 
-    def __init__(self, kind: int, body: bytes, reply_kind: int, request_id: int,
-                 of_leader: bool = False):
-        self._of_leader = of_leader         # a STATUS that only the leader's answer satisfies
+    def __init__(
+        self, kind: int, body: bytes, reply_kind: int, request_id: int, of_leader: bool = False
+    ):
+        self._of_leader = of_leader  # a STATUS that only the leader's answer satisfies
         self._frame = frames.encode_frame(kind, request_id, body)
         self._reply_kind = reply_kind
         self._request_id = request_id
         self._send = True
-        self.answer: bytes | None = None    # the reply's body
-        self.refused = 0                    # the code of the newest refusal
+        self.answer: bytes | None = None  # the reply's body
+        self.refused = 0  # the code of the newest refusal
 
     @property
     def unanswered(self) -> bool:
@@ -101,8 +102,9 @@ class Read:
         """Return the slot that a READ is about."""
         if self._reply_kind != Kind.READ_REPLY:
             return None
-        subjects = ([self.about] if self.about != b"" else
-                    slots.subjects_of(self._frame[_READ_COMMAND_AT:]))
+        subjects = (
+            [self.about] if self.about != b"" else slots.subjects_of(self._frame[_READ_COMMAND_AT:])
+        )
         return next(map(slots.slot_of, subjects), None)
 
     def leave(self, shard: int) -> Refusal | None:
@@ -153,7 +155,7 @@ class NextChange(Read):
 
     def movable_slot(self, prefix: bytes) -> int | None:
         """Return the slot of the key."""
-        return slots.slot_of(watches.decode_watch(self._frame[frames.HEADER_BYTES:]).name)
+        return slots.slot_of(watches.decode_watch(self._frame[frames.HEADER_BYTES :]).name)
 
     def leave(self, shard: int) -> Refusal | None:
         """End without a change."""
@@ -162,8 +164,9 @@ class NextChange(Read):
 
     def unwatch(self, request_id: int) -> bytes:
         """Return the frame that ends the watch at the node. Its reply can be ignored."""
-        return frames.encode_frame(Kind.UNWATCH, request_id,
-                                   watches.encode_unwatch(self._request_id))
+        return frames.encode_frame(
+            Kind.UNWATCH, request_id, watches.encode_unwatch(self._request_id)
+        )
 
 
 class EarlierRequest(Read):
@@ -174,11 +177,13 @@ class EarlierRequest(Read):
 
     known = False
 
-    def __init__(self, session: bytes, sequence: int, late: bool, commands: list[bytes],
-                 request_id: int) -> None:
+    def __init__(
+        self, session: bytes, sequence: int, late: bool, commands: list[bytes], request_id: int
+    ) -> None:
         # a session that has ended refuses a request that acknowledges anything
-        body = requests.encode_request(session, sequence, sequence if late else sequence - 1,
-                                       commands)
+        body = requests.encode_request(
+            session, sequence, sequence if late else sequence - 1, commands
+        )
         super().__init__(Kind.REQUEST, body, Kind.REPLY, request_id)
         self._sequence, self._slot = sequence, slots.slot_of_session(session)
 

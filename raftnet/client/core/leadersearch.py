@@ -36,14 +36,18 @@ from raftnet.errors import (
 from raftnet.wire import requests
 from raftnet.wire.requests import NO_CLUSTER
 
-PAUSE_S_MIN = 0.002         # between two tries
+PAUSE_S_MIN = 0.002  # between two tries
 PAUSE_S_MAX = 0.5
-_PAUSE_PART = 4             # a pause is the length of the outage so far, divided by this
-STAY_S = 0.25               # a node without a leader for this long may itself be cut off
-DIALS_MAX = 10              # in DIAL_SPAN_S
+_PAUSE_PART = 4  # a pause is the length of the outage so far, divided by this
+STAY_S = 0.25  # a node without a leader for this long may itself be cut off
+DIALS_MAX = 10  # in DIAL_SPAN_S
 DIAL_SPAN_S = 1.0
-_ADVISING = (ErrorCode.UNAUTHENTICATED, ErrorCode.FORBIDDEN, ErrorCode.MOVED,   # in their texts
-             ErrorCode.BAD_REQUEST)
+_ADVISING = (
+    ErrorCode.UNAUTHENTICATED,
+    ErrorCode.FORBIDDEN,
+    ErrorCode.MOVED,  # in their texts
+    ErrorCode.BAD_REQUEST,
+)
 _MEANING = {int(code): text for code, text in ERROR_MEANING.items()}
 
 
@@ -54,7 +58,7 @@ class _OtherShardError(FrameError):
 class Step(NamedTuple):
     """The reaction to a refusal."""
 
-    leaves: bool            # whether to close the connection
+    leaves: bool  # whether to close the connection
     pause_s: float
 
 
@@ -64,12 +68,12 @@ class FailureState:
     __slots__ = ("disk_full", "expiry", "leaderless", "mismatch", "problem", "since")
 
     def __init__(self) -> None:
-        self.since: float | None = None     # when the first one happened
-        self.problem = ""                   # the newest, for the text of a NoAnswerError
+        self.since: float | None = None  # when the first one happened
+        self.problem = ""  # the newest, for the text of a NoAnswerError
         self.disk_full = False
-        self.leaderless = ""                # the address of a running node that has no leader
-        self.mismatch = ""                  # about a node with another secret; it may be the leader
-        self.expiry = ""                    # about a follower by whose clock the token has expired
+        self.leaderless = ""  # the address of a running node that has no leader
+        self.mismatch = ""  # about a node with another secret; it may be the leader
+        self.expiry = ""  # about a follower by whose clock the token has expired
 
     def note(self, address: str, refusal: Refusal) -> None:
         """Record that the node at `address` refused a request."""
@@ -110,8 +114,12 @@ class FailureState:
             # "not executed" means nothing for a read
             surely = "" if exchange.resume is None else " and was not executed"
             return NoAnswerError(f"the request timed out{surely}{last}", True, problem=problem)
-        return NoAnswerError("the request timed out and may have been executed (outcome "
-                             f"unknown){last}", False, exchange.resume, problem)
+        return NoAnswerError(
+            f"the request timed out and may have been executed (outcome unknown){last}",
+            False,
+            exchange.resume,
+            problem,
+        )
 
 
 def permanent_error(exchange: Exchange, code: int, text: str, leader: str | None) -> RaftnetError:
@@ -120,10 +128,13 @@ def permanent_error(exchange: Exchange, code: int, text: str, leader: str | None
         return RefusedError(code, text, leader)
     if code in (ErrorCode.SESSION_EXPIRED, ErrorCode.ALREADY_ACKNOWLEDGED):
         # the cluster has kept no reply, so resuming is pointless
-        return NoAnswerError("the request may have been executed, but its outcome is no longer "
-                             f"available: {text}", False)
-    error = NoAnswerError(f"the request may have been executed (outcome unknown): {text}", False,
-                          exchange.resume)
+        return NoAnswerError(
+            f"the request may have been executed, but its outcome is no longer available: {text}",
+            False,
+        )
+    error = NoAnswerError(
+        f"the request may have been executed (outcome unknown): {text}", False, exchange.resume
+    )
     error.__cause__ = RefusedError(code, text, leader)
     return error
 
@@ -136,13 +147,13 @@ class LeaderSearch:
         self.shards = ShardSearch(nodes)
         self.redirect = nodes.endpoint.redirect
         self.trouble = FailureState()
-        self.is_healthy = True                 # nothing went wrong since the last answer
-        self.target: str | None = None      # the address from the last redirect
-        self._dials: deque[float] = deque(maxlen=DIALS_MAX)     # times of the latest dials
-        self._steps = 0                     # failures and redirects since the last pause
-        self._told = False                  # `nobody` was called since the last answer
-        self._arrived = 0.0                 # when the connection was made
-        self._failed_dials: dict[str, type[Exception]] = {}     # since a node last let us in
+        self.is_healthy = True  # nothing went wrong since the last answer
+        self.target: str | None = None  # the address from the last redirect
+        self._dials: deque[float] = deque(maxlen=DIALS_MAX)  # times of the latest dials
+        self._steps = 0  # failures and redirects since the last pause
+        self._told = False  # `nobody` was called since the last answer
+        self._arrived = 0.0  # when the connection was made
+        self._failed_dials: dict[str, type[Exception]] = {}  # since a node last let us in
 
     def answered(self) -> None:
         """Reset the failure state after an answer."""
@@ -190,19 +201,24 @@ class LeaderSearch:
                 failed.clear()
                 return error.refusal(address)
         mismatched = {each for each, kind in failed.items() if issubclass(kind, PinError)}
-        if not mismatched or not known <= failed.keys() or any(
-                issubclass(kind, TokenTooNewError) for kind in failed.values()):
+        if (
+            not mismatched
+            or not known <= failed.keys()
+            or any(issubclass(kind, TokenTooNewError) for kind in failed.values())
+        ):
             return None
         if 2 * len(mismatched & known) <= len(known):
-            may_be_slow = (TimeoutError in failed.values()
-                           and not self.nodes.timeouts.is_long(dial_s))
-            if may_be_slow or self.nodes.was_reached:   # then the others are only down for now
+            may_be_slow = TimeoutError in failed.values() and not self.nodes.timeouts.is_long(
+                dial_s
+            )
+            if may_be_slow or self.nodes.was_reached:  # then the others are only down for now
                 return None
         failed.clear()
         return RefusedError(ErrorCode.UNAUTHENTICATED, self.trouble.mismatch)
 
-    def not_reached(self, address: str, error: Exception, dial_s: float, now: float,
-                    deadline: float) -> float:
+    def not_reached(
+        self, address: str, error: Exception, dial_s: float, now: float, deadline: float
+    ) -> float:
         """Record a failed dial, which had `dial_s` or until `deadline`. Returns the pause."""
         if isinstance(error, TokenTooNewError):
             way = self.nodes.way_to(error.leader) if self.redirect else ""
@@ -218,8 +234,10 @@ class LeaderSearch:
     def _report_unreachable(self, now: float, deadline: float) -> None:
         if self.nodes.nobody is not None and not self._told:
             self._told, self.is_healthy = True, False
-            self.nodes.nobody(f"no node is reachable ({self.nodes.why_unreached()}); retrying for "
-                              f"up to {max(0.0, deadline - now):.0f} s")
+            self.nodes.nobody(
+                f"no node is reachable ({self.nodes.why_unreached()}); retrying for "
+                f"up to {max(0.0, deadline - now):.0f} s"
+            )
 
     def stranger(self, met: Greeted) -> FrameError | None:
         """Return an error if the node belongs to another cluster, else None. Raises RefusedError
@@ -232,10 +250,12 @@ class LeaderSearch:
             return None
         if excuse := self.shards.excuse(met):
             return _OtherShardError(excuse)
-        problem = (f"{met.address} belongs to cluster {theirs.hex()}, but this client was "
-                   f"connected to cluster {pinned.hex()}")
+        problem = (
+            f"{met.address} belongs to cluster {theirs.hex()}, but this client was "
+            f"connected to cluster {pinned.hex()}"
+        )
         nodes.is_suspect = True
-        if met.address not in nodes.servers:        # a former member's address
+        if met.address not in nodes.servers:  # a former member's address
             return FrameError(problem)
         raise RefusedError(ErrorCode.WRONG_CLUSTER, f"{problem}: check the list of servers")
 
@@ -255,12 +275,18 @@ class LeaderSearch:
         self.trouble.note(address, refusal)
         self.is_healthy = False
 
-    def failed(self, address: str, error: Exception, now: float, deadline: float = math.inf,
-               dialled: bool = True) -> float:
+    def failed(
+        self,
+        address: str,
+        error: Exception,
+        now: float,
+        deadline: float = math.inf,
+        dialled: bool = True,
+    ) -> float:
         """Record a failed dial, or (if not `dialled`) a connection that closed, sent damaged data
         or timed out. Returns the pause, which is 0.0 until all nodes have been tried."""
         text = describe_os_error(error)
-        in_time = now < deadline            # otherwise the call's own time limit ended
+        in_time = now < deadline  # otherwise the call's own time limit ended
         if in_time and not isinstance(error, _OtherShardError) or not self.trouble.problem:
             self.trouble.problem = text if address in text else f"{address}: {text}"
         if in_time and address == self.trouble.leaderless:
@@ -268,10 +294,10 @@ class LeaderSearch:
         nodes = self.nodes
         nodes.left(address, now)
         if isinstance(error, TimeoutError):
-            if in_time:                     # otherwise the node did not get its full time
+            if in_time:  # otherwise the node did not get its full time
                 nodes.timeouts.too_late(address)
             nodes.avoid(address, now + AVOID_S)
-        elif dialled:                       # other nodes may still name it as the leader
+        elif dialled:  # other nodes may still name it as the leader
             nodes.avoid(address, now + self.trouble.usual_pause_s(now))
         return self._step(now)
 
@@ -282,7 +308,7 @@ class LeaderSearch:
         if leader and self.redirect:
             way = nodes.way_to(leader)
             if way != address and nodes.is_avoided(way, now):
-                if nodes.has_unidentified_server(now):      # the leader, behind a mapped port?
+                if nodes.has_unidentified_server(now):  # the leader, behind a mapped port?
                     nodes.left(address, now)
                     return Step(True, self._step(now))
             elif way != address:
@@ -290,7 +316,7 @@ class LeaderSearch:
                 if nodes.redirected is not None:
                     nodes.redirected(f"{address} is not the leader; redirecting to {way}")
                 self.target = way
-                return Step(True, self._step(now))      # two nodes may name each other
+                return Step(True, self._step(now))  # two nodes may name each other
         pause_s = self.pause_s(now)
         if now - self._arrived > max(STAY_S, 2 * nodes.timeouts.round_trip_s(address)):
             nodes.left(address, now)
@@ -303,7 +329,7 @@ class LeaderSearch:
             self.trouble.since = now
         self._steps += 1
         nodes = self.nodes
-        return (self.pause_s(now) if self._steps > len(nodes.servers) + len(nodes.learned) else 0.0)
+        return self.pause_s(now) if self._steps > len(nodes.servers) + len(nodes.learned) else 0.0
 
     def pause_s(self, now: float) -> float:
         """Return the pause before the next attempt."""

@@ -13,12 +13,12 @@ from raftnet.wire import frames, greeting, requests
 from raftnet.wire.frames import Kind
 
 REFRESH_S = 10.0
-REFRESH_S_FIRST = 1.0       # a client with a shorter life never probes for the members
-HALF_CLOSED_S = 10.0        # for the last answers after a half-close; a node takes half of it
-PROBE_ID = 0                # exchanges number their requests from 1
+REFRESH_S_FIRST = 1.0  # a client with a shorter life never probes for the members
+HALF_CLOSED_S = 10.0  # for the last answers after a half-close; a node takes half of it
+PROBE_ID = 0  # exchanges number their requests from 1
 PROBE = frames.encode_frame(Kind.STATUS, PROBE_ID, b"")
-_PROBE_WITH_HELLO = greeting.FRAME + PROBE      # the greeting's request id is PROBE_ID too
-IDLE_S = 30.0               # a shard may have been removed and switched off after this time
+_PROBE_WITH_HELLO = greeting.FRAME + PROBE  # the greeting's request id is PROBE_ID too
+IDLE_S = 30.0  # a shard may have been removed and switched off after this time
 
 
 class Liveness:
@@ -27,15 +27,15 @@ class Liveness:
 
     def __init__(self, nodes: Nodes, now: float, half_closes: bool = False) -> None:
         self.refresh_at = now + REFRESH_S_FIRST
-        self.is_probing = False         # a probe is in flight
-        self.backoff = 1.0              # factor on the quiet period
-        self.received_until = 0.0       # the node has all sent before this; by session_clock
-        self.heard_at = now             # silence is counted from this time
+        self.is_probing = False  # a probe is in flight
+        self.backoff = 1.0  # factor on the quiet period
+        self.received_until = 0.0  # the node has all sent before this; by session_clock
+        self.heard_at = now  # silence is counted from this time
         self._nodes = nodes
         self._half_closes = half_closes
         self._address = ""
-        self._doubted_at: float | None = None       # since when only the probe's time is left
-        self._probed_at: float | None = None        # None: the reply is no round-trip sample
+        self._doubted_at: float | None = None  # since when only the probe's time is left
+        self._probed_at: float | None = None  # None: the reply is no round-trip sample
         self._probe_covers = 0.0
 
     def connected(self, address: str, now: float) -> None:
@@ -68,7 +68,7 @@ class Liveness:
             if self._doubted_at is None:
                 if now < (quiet_until := self._quiet_until()) or not self.is_probing:
                     return quiet_until
-                self._doubted_at = now      # not quiet_until: this process may have been paused
+                self._doubted_at = now  # not quiet_until: this process may have been paused
             limit = self._doubted_at + self._nodes.timeouts.answer_s(self._address)
         if now >= limit:
             raise TimeoutError(NO_ANSWER)
@@ -76,7 +76,7 @@ class Liveness:
 
     def _quiet_until(self) -> float:
         usual_s = self._nodes.timeouts.quiet_s(self._address)
-        if self.backoff == 1.0:         # nearly always
+        if self.backoff == 1.0:  # nearly always
             return self.heard_at + usual_s
         return self.heard_at + max(usual_s, min(QUIET_S_MAX, usual_s * self.backoff))
 
@@ -103,9 +103,12 @@ class Liveness:
     def replied(self, kind: int, body: bytes, now: float) -> None:
         """Take a frame with PROBE_ID, which may also be an ERROR about no particular request."""
         routes = self._nodes.routes
-        if (kind == Kind.HELLO_REPLY and routes is not None
-                and greeting.sharding_of(body) == greeting.Sharding.SHARD):
-            routes.is_needed = True         # so the next call reads the map
+        if (
+            kind == Kind.HELLO_REPLY
+            and routes is not None
+            and greeting.sharding_of(body) == greeting.Sharding.SHARD
+        ):
+            routes.is_needed = True  # so the next call reads the map
         if kind != Kind.STATUS_REPLY or not self.is_probing:
             return
         self.is_probing, self.received_until = False, self._probe_covers

@@ -7,4 +7,5 @@ NAME = "raftnet"
 def warn(text: str) -> None:
     """Log a problem that does not end the loop. Without a handler it appears on stderr."""
     import logging
+
     logging.getLogger(NAME).warning("%s", text)

@@ -8,15 +8,14 @@ import signal
 
 from raftnet.errors import os_error_text
 
-NO_ANSWER = "timed out"         # also the text of a socket's TimeoutError
+NO_ANSWER = "timed out"  # also the text of a socket's TimeoutError
 
 
 def is_foreign(error: BaseException) -> bool:
     """Return whether the program raised the error, as job queues do to limit a job's time."""
     if not error.args or _is_from_signal_handler(error):
         return True
-    return (isinstance(error, TimeoutError) and error.errno is None
-            and error.args != (NO_ANSWER,))
+    return isinstance(error, TimeoutError) and error.errno is None and error.args != (NO_ANSWER,)
 
 
 def _is_from_signal_handler(error: BaseException) -> bool:

@@ -20,17 +20,21 @@ from raftnet.wire.auth import ROOT_GRANT
 from raftnet.wire.requests import NO_CLUSTER, NodeStatus
 
 NO_SERVER = "the list of servers is empty: pass at least one host:port"
-AVOID_S = 1.0               # how long a node is avoided after a timeout
-_ONE_CLUSTER = 3            # the usual number of nodes
-_LEARNED_MAX = 64           # members that are not among the given servers
+AVOID_S = 1.0  # how long a node is avoided after a timeout
+_ONE_CLUSTER = 3  # the usual number of nodes
+_LEARNED_MAX = 64  # members that are not among the given servers
 
 
 class Nodes:
     """The nodes of one cluster. `nobody` receives a line when no node can be reached, and
     `redirected` when a follower names the leader."""
 
-    def __init__(self, endpoint: Endpoint, nobody: Callable[[str], None] | None = None,
-                 redirected: Callable[[str], None] | None = None):
+    def __init__(
+        self,
+        endpoint: Endpoint,
+        nobody: Callable[[str], None] | None = None,
+        redirected: Callable[[str], None] | None = None,
+    ):
         self.endpoint = endpoint
         self.servers = list(endpoint.servers if endpoint.redirect else endpoint.servers[:1])
         for server in self.servers:
@@ -38,19 +42,19 @@ class Nodes:
         self.nobody = nobody
         self.redirected = redirected
         self.timeouts = Timeouts()
-        self.awaited: Callable[[], str] | None = None       # see Client.awaited
-        self.grant = ROOT_GRANT                 # the rights of the newest connection
-        self.shard = 0                          # its number, if the client's map lists it
-        self.routes: Any = None                 # the client's Routes, which its links update
-        self.asked_at = -math.inf               # when another shard was asked about this one
-        self.is_suspect = False                 # a call found no leader, or another cluster
-        self.learned: list[str] = []            # members that are not among the servers
-        self.first_resolved: list[str] = []     # the IP addresses of the first server, with port
-        self._pinned: dict[str, bytes] = {}     # "cluster" -> the id that was seen first
-        self._left: dict[str, float] = {}       # address -> when it last failed or was left
-        self._avoided: dict[str, float] = {}    # address -> until when redirects to it are ignored
-        self._names: dict[str, str] = {}        # address -> the name of the node there
-        self._unreached: dict[str, str] = {}    # address -> why the last dial failed
+        self.awaited: Callable[[], str] | None = None  # see Client.awaited
+        self.grant = ROOT_GRANT  # the rights of the newest connection
+        self.shard = 0  # its number, if the client's map lists it
+        self.routes: Any = None  # the client's Routes, which its links update
+        self.asked_at = -math.inf  # when another shard was asked about this one
+        self.is_suspect = False  # a call found no leader, or another cluster
+        self.learned: list[str] = []  # members that are not among the servers
+        self.first_resolved: list[str] = []  # the IP addresses of the first server, with port
+        self._pinned: dict[str, bytes] = {}  # "cluster" -> the id that was seen first
+        self._left: dict[str, float] = {}  # address -> when it last failed or was left
+        self._avoided: dict[str, float] = {}  # address -> until when redirects to it are ignored
+        self._names: dict[str, str] = {}  # address -> the name of the node there
+        self._unreached: dict[str, str] = {}  # address -> why the last dial failed
 
     def only(self, address: str) -> "Nodes":
         """Return the node with that name alone, with the same cluster id and round trips."""
@@ -77,14 +81,16 @@ class Nodes:
 
     def learn(self, members: list[str]) -> None:
         """Record the current members, given by their names."""
-        self.learned = [member for member in members
-                        if self.way_to(member) not in self.servers][:_LEARNED_MAX]
+        self.learned = [member for member in members if self.way_to(member) not in self.servers][
+            :_LEARNED_MAX
+        ]
 
     def forget(self, addresses: Iterable[str]) -> None:
         """Stop dialling these addresses, which belong to other shards, unless none would remain."""
         others = set(addresses)
-        servers, learned = ([each for each in some if each not in others]
-                            for some in (self.servers, self.learned))
+        servers, learned = (
+            [each for each in some if each not in others] for some in (self.servers, self.learned)
+        )
         if servers or learned:
             self.learned, self.servers = learned, servers or learned
 
@@ -130,8 +136,10 @@ class Nodes:
 
     def has_unidentified_server(self, now: float) -> bool:
         """Return whether a given server has never greeted, and so may be any node."""
-        return any(address not in self._names and not self.is_avoided(address, now)
-                   for address in self.servers)
+        return any(
+            address not in self._names and not self.is_avoided(address, now)
+            for address in self.servers
+        )
 
     def is_avoided(self, address: str, now: float) -> bool:
         """Return whether the node failed just now. Others may still name it as the leader."""

@@ -14,7 +14,8 @@ _methods: dict[type, SimpleNamespace] = {}
 def keep_originals(kind: Class) -> Class:
     """Record the public attributes of the decorated class."""
     _methods[kind] = SimpleNamespace(
-        **{name: getattr(kind, name) for name in dir(kind) if not name.startswith("_")})
+        **{name: getattr(kind, name) for name in dir(kind) if not name.startswith("_")}
+    )
     return kind
 
 

@@ -9,8 +9,10 @@ A restored image of a process has the identity of the original. replacement.py h
 import os
 import time
 
-FORKED = ("this operation started before the fork and belongs to the parent process: start it "
-          "again in this process")
+FORKED = (
+    "this operation started before the fork and belongs to the parent process: start it "
+    "again in this process"
+)
 
 Process = tuple[int, int]
 

@@ -23,12 +23,12 @@ from raftnet.client.core.timeouts import ROUND_TRIPS, greeting_s
 from raftnet.wire.address import format_address
 
 HEAD_START_S_MIN = 0.05
-RIVALS_MAX = 6              # further nodes in one race
-RUNNING_MAX = 8             # attempts at once; a host name may have many IP addresses
-REDIAL_S = 1.0              # the pause before a rival that has failed is dialled again
-_OUTAGE_PART = 4            # a head start is at least the length of the outage, divided by this
+RIVALS_MAX = 6  # further nodes in one race
+RUNNING_MAX = 8  # attempts at once; a host name may have many IP addresses
+REDIAL_S = 1.0  # the pause before a rival that has failed is dialled again
+_OUTAGE_PART = 4  # a head start is at least the length of the outage, divided by this
 
-AddressInfo = tuple[Any, ...]       # one result of socket.getaddrinfo
+AddressInfo = tuple[Any, ...]  # one result of socket.getaddrinfo
 
 
 @dataclass(eq=False)
@@ -40,7 +40,7 @@ class Attempt:
     not_before: float = -math.inf
     began: float = 0.0
     connecting_s: float = 0.0
-    deadline: float = math.inf      # a look-up has only the limit of the system and of the call
+    deadline: float = math.inf  # a look-up has only the limit of the system and of the call
 
 
 class Race:
@@ -48,14 +48,19 @@ class Race:
 
     A dial has `dial_s` to connect, and as long again for the node's first byte."""
 
-    def __init__(self, first: str, dial_s: float, rivals: Sequence[str] = (),
-                 head_start_s: float = HEAD_START_S_MIN) -> None:
+    def __init__(
+        self,
+        first: str,
+        dial_s: float,
+        rivals: Sequence[str] = (),
+        head_start_s: float = HEAD_START_S_MIN,
+    ) -> None:
         self.first = first
-        self.address = first        # the winner's, once there is one
+        self.address = first  # the winner's, once there is one
         self.has_winner = False
         self.dial_s = dial_s
-        self.greeting_s = dial_s    # the limit for each further step of the winner's greeting
-        self.overtaken: list[str] = []      # the nodes that were still silent when another won
+        self.greeting_s = dial_s  # the limit for each further step of the winner's greeting
+        self.overtaken: list[str] = []  # the nodes that were still silent when another won
         self._head_start_s = head_start_s
         self._waiting = [Attempt(address) for address in (first, *rivals)]
         self._running: list[Attempt] = []
@@ -120,14 +125,14 @@ class Race:
             return
         if address == self.first:
             raise error
-        self._waiting.append(Attempt(address, not_before=now + REDIAL_S))   # it may be restarting
+        self._waiting.append(Attempt(address, not_before=now + REDIAL_S))  # it may be restarting
 
     def won(self, winner: Attempt) -> None:
         """Note the first dial that a node has answered."""
         self.address = winner.address
         self.has_winner = True
         self.greeting_s = greeting_s(self.dial_s, winner.connecting_s)
-        earlier = self._running[:self._running.index(winner)]
+        earlier = self._running[: self._running.index(winner)]
         self.overtaken = [each.address for each in earlier if each.address != winner.address]
         for attempt in earlier:
             if attempt.info is not None:
@@ -152,8 +157,11 @@ class LeaderRace(Race):
         rivals = []
         if not is_redirect:
             rivals = [each for each in others if each != search.trouble.leaderless][:RIVALS_MAX]
-        head_start_s = max(HEAD_START_S_MIN, ROUND_TRIPS * nodes.timeouts.round_trip_s(first),
-                           min(PAUSE_S_MAX, search.outage_s(now) / _OUTAGE_PART))
+        head_start_s = max(
+            HEAD_START_S_MIN,
+            ROUND_TRIPS * nodes.timeouts.round_trip_s(first),
+            min(PAUSE_S_MAX, search.outage_s(now) / _OUTAGE_PART),
+        )
         # If all nodes are in the race, ending it early gains nothing, and they may be far away.
         # But the link of a shard has the other shards to ask.
         is_patient = nodes.only_one or rivals == others and not nodes.shard

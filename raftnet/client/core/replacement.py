@@ -22,15 +22,16 @@ from raftnet.errors import ErrorCode
 from raftnet.wire import commands, requests
 from raftnet.wire.frames import Kind
 
-PAUSE_S = 20.0              # from the start of one write to the start of the next
-SESSION_IDLE_S = 300.0      # a session that is idle for longer is left to expire, after 600 s
+PAUSE_S = 20.0  # from the start of one write to the start of the next
+SESSION_IDLE_S = 300.0  # a session that is idle for longer is left to expire, after 600 s
 
 _CLOSE_RESULTS = [(commands.Status.OK, b"")]
 _SEND_AGAIN = Refusal(ErrorCode.BUSY, "the request is being sent again", "")
 
 
-def session_after(old: ClientSession, idle_s: float, shard: int,
-                  request_ids: Iterator[int]) -> ClientSession:
+def session_after(
+    old: ClientSession, idle_s: float, shard: int, request_ids: Iterator[int]
+) -> ClientSession:
     """Return a new session for single calls, which closes `old` if the cluster still has it."""
     session = new_session(shard, request_ids)
     if not old.acknowledged or idle_s >= SESSION_IDLE_S:
@@ -52,8 +53,9 @@ class ReplacingSession(ClientSession):
     request does not depend on the CLOSE, which fails if another copy of the process was faster.
     """
 
-    def __init__(self, session: bytes, request_ids: Iterator[int],
-                 old: ClientSession | None) -> None:
+    def __init__(
+        self, session: bytes, request_ids: Iterator[int], old: ClientSession | None
+    ) -> None:
         super().__init__(session, request_ids=request_ids)
         # Set if the cluster has no room for this session, but `old` can continue. Nodes below state
         # version 3 count closed sessions, so a CLOSE makes no room there.
@@ -64,10 +66,10 @@ class ReplacingSession(ClientSession):
             self._old_id = old.session
             self._close_sequence = old.next_sequence
         self._is_close_due = old is not None
-        self._close_request_id: int | None = None       # of the CLOSE in flight
-        self._has_closed_old = False        # the cluster executed this copy's CLOSE
-        self._is_past_window = False        # the first request is retried beyond the retry window
-        self._is_waiting = False            # the first request waits for messages
+        self._close_request_id: int | None = None  # of the CLOSE in flight
+        self._has_closed_old = False  # the cluster executed this copy's CLOSE
+        self._is_past_window = False  # the first request is retried beyond the retry window
+        self._is_waiting = False  # the first request waits for messages
 
     @property
     def _may_have_expired(self) -> bool:
@@ -81,7 +83,7 @@ class ReplacingSession(ClientSession):
     def output(self, now: float) -> bytes:
         """Return the frames to send now."""
         if not self._is_close_due or self.acknowledged:
-            return ClientSession.output(self, now)      # hot path: super() is slower
+            return ClientSession.output(self, now)  # hot path: super() is slower
         if self._may_have_expired:
             if self._close_request_id is not None:
                 return b""
@@ -95,8 +97,12 @@ class ReplacingSession(ClientSession):
     def _close_frame(self) -> bytes:
         self._close_request_id = next(self._request_ids) & 0xFFFFFFFF
         return requests.encode_single_request(
-            self._close_request_id, self._old_id, self._close_sequence, self._close_sequence - 1,
-            commands.encode_close())
+            self._close_request_id,
+            self._old_id,
+            self._close_sequence,
+            self._close_sequence - 1,
+            commands.encode_close(),
+        )
 
     def connection_lost(self) -> None:
         """Have the CLOSE sent again together with the unanswered frames."""
@@ -117,7 +123,7 @@ class ReplacingSession(ClientSession):
     def receive(self, kind: int, request_id: int, body: bytes) -> Refusal | None:
         """Take one frame from the node."""
         if self.acknowledged:
-            return ClientSession.receive(self, kind, request_id, body)      # hot path
+            return ClientSession.receive(self, kind, request_id, body)  # hot path
         if request_id == self._close_request_id:
             return self._receive_for_close(kind, body)
         refusal = super().receive(kind, request_id, body)

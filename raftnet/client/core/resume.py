@@ -16,11 +16,11 @@ from raftnet.client.core.session import ClientSession, request_checksum
 from raftnet.errors import MalformedError
 
 CHECKSUM_DIGITS = 8
-LATE_S = 300.0              # sessions expire after 600 s, and retries last for 60 s
+LATE_S = 300.0  # sessions expire after 600 s, and retries last for 60 s
 _CHECKSUM = (1 << 4 * CHECKSUM_DIGITS) - 1
 _MINUTE_S = 60
 
-Resume = tuple[bytes, int] | tuple[bytes, int, int | None]      # session, sequence, number
+Resume = tuple[bytes, int] | tuple[bytes, int, int | None]  # session, sequence, number
 
 
 class Token(NamedTuple):
@@ -28,8 +28,8 @@ class Token(NamedTuple):
 
     session: bytes
     sequence: int
-    marked: bytes           # the part of the command that is the same on resumption
-    sent: float             # wall-clock time of the first send; 0.0 if unknown
+    marked: bytes  # the part of the command that is the same on resumption
+    sent: float  # wall-clock time of the first send; 0.0 if unknown
 
     def __str__(self) -> str:
         number = request_checksum(self.marked)
@@ -54,7 +54,7 @@ class Resumed:
         self._number = number
         self._process = this_process()
         minutes = (number or 0) >> 4 * CHECKSUM_DIGITS
-        self.sent = float(minutes * _MINUTE_S)      # as in a Token
+        self.sent = float(minutes * _MINUTE_S)  # as in a Token
 
     @classmethod
     def from_token(cls, token: str) -> "Resumed":
@@ -65,10 +65,19 @@ class Resumed:
     def session(self, marked: bytes, request_ids: Iterator[int]) -> ClientSession:
         """Return the session as before the request. Raises MalformedError for another request."""
         if self._process != this_process():
-            raise MalformedError("only the parent process can resume that request: to resume it "
-                                 "here, create a Client with `resume` in this process")
+            raise MalformedError(
+                "only the parent process can resume that request: to resume it "
+                "here, create a Client with `resume` in this process"
+            )
         if not is_of(self._number, marked):
-            raise MalformedError("the resume token belongs to a different request, so nothing was "
-                                 "sent: repeat the original command with the same arguments")
-        return ClientSession(self.session_id, self._sequence, request_ids, resumed=True,
-                             late=self.sent > 0 and time.time() - self.sent > LATE_S)
+            raise MalformedError(
+                "the resume token belongs to a different request, so nothing was "
+                "sent: repeat the original command with the same arguments"
+            )
+        return ClientSession(
+            self.session_id,
+            self._sequence,
+            request_ids,
+            resumed=True,
+            late=self.sent > 0 and time.time() - self.sent > LATE_S,
+        )

@@ -15,7 +15,7 @@ from raftnet.wire.requests import NO_CLUSTER
 from raftnet.wire.shards import ShardMap, View
 from raftnet.wire.slots import FIRST_SHARD, single_slot
 
-URL_SHARDS = 3          # a URL names the nodes of at most so many shards
+URL_SHARDS = 3  # a URL names the nodes of at most so many shards
 
 
 class Routes:
@@ -24,13 +24,13 @@ class Routes:
     def __init__(self, home: Nodes) -> None:
         self.home = home
         self.map: ShardMap | None = None
-        self.is_needed = False          # whether a call may have to go elsewhere than home
-        self.sharded_at = math.inf      # by `clock`: the store was sharded at this time or before
-        self.unsharded_until = 0.0      # by `clock`: see aio/idempotent.py
-        self.greeted: dict[str, bytes] = {}         # address -> the cluster id of the node there
-        self._others: dict[bytes, Nodes] = {}       # by cluster id, which a restore changes
-        self._owners: list[Nodes] = []              # by slot, up to FIRST_SHARD
-        self._before_restore: set[bytes] = set()    # the cluster ids in a restored home's map
+        self.is_needed = False  # whether a call may have to go elsewhere than home
+        self.sharded_at = math.inf  # by `clock`: the store was sharded at this time or before
+        self.unsharded_until = 0.0  # by `clock`: see aio/idempotent.py
+        self.greeted: dict[str, bytes] = {}  # address -> the cluster id of the node there
+        self._others: dict[bytes, Nodes] = {}  # by cluster id, which a restore changes
+        self._owners: list[Nodes] = []  # by slot, up to FIRST_SHARD
+        self._before_restore: set[bytes] = set()  # the cluster ids in a restored home's map
         self._turns = itertools.count()
 
     def attach(self) -> None:
@@ -56,8 +56,10 @@ class Routes:
     def learn(self, view: View) -> None:
         """Merge a shard's map into this one."""
         if view.number:
-            self._use(view.map if self.map is None else self.map.learned(view),
-                      (view.now_ms - view.since_ms) / 1000)
+            self._use(
+                view.map if self.map is None else self.map.learned(view),
+                (view.now_ms - view.since_ms) / 1000,
+            )
 
     def _use(self, shard_map: ShardMap, age_s: float) -> None:
         self.sharded_at = min(self.sharded_at, clock() - age_s)
@@ -138,32 +140,55 @@ class Routes:
 
     def number_of(self, cluster_id: bytes) -> int:
         """Return the number of the shard with this cluster id, or 0."""
-        return next((number for number, shard in enumerate(self.map.shards if self.map else (), 1)
-                     if shard.cluster_id == cluster_id), 0)
+        return next(
+            (
+                number
+                for number, shard in enumerate(self.map.shards if self.map else (), 1)
+                if shard.cluster_id == cluster_id
+            ),
+            0,
+        )
 
     def number_at(self, address: str) -> int:
         """Return the number of the shard that is listed with this address, or 0."""
-        return next((number for number, shard in enumerate(self.map.shards if self.map else (), 1)
-                     if address in shard.addresses and not shard.is_removed), 0)
+        return next(
+            (
+                number
+                for number, shard in enumerate(self.map.shards if self.map else (), 1)
+                if address in shard.addresses and not shard.is_removed
+            ),
+            0,
+        )
 
     def next_informant(self, nodes: Nodes) -> str:
         """Return the address of another shard's node, a different one each time; "" if none."""
-        addresses = _alternating(shard.addresses for shard in (self.map.shards if self.map else ())
-                                 if not shard.is_removed and shard.cluster_id != nodes.cluster_id)
+        addresses = _alternating(
+            shard.addresses
+            for shard in (self.map.shards if self.map else ())
+            if not shard.is_removed and shard.cluster_id != nodes.cluster_id
+        )
         return addresses[next(self._turns) % len(addresses)] if addresses else ""
 
     def url_addresses(self, members: list[str]) -> list[str]:
         """Return a URL's addresses: the `members` of one cluster, and nodes of other shards."""
-        others = [shard.addresses for shard in (self.map.shards if self.map else ())
-                  if not shard.is_removed and set(members).isdisjoint(shard.addresses)]
+        others = [
+            shard.addresses
+            for shard in (self.map.shards if self.map else ())
+            if not shard.is_removed and set(members).isdisjoint(shard.addresses)
+        ]
         return url_order([members, *others])
 
     def should_follow(self, error: BaseException) -> bool:
         """Return whether the error is MOVED, and this client follows moves. For a slot session it
         may be the cause of an unknown outcome."""
-        return self.home.endpoint.redirect and isinstance(error, RaftnetError) and any(
-            isinstance(each, RefusedError) and each.code == ErrorCode.MOVED
-            for each in (error, error.__cause__))
+        return (
+            self.home.endpoint.redirect
+            and isinstance(error, RaftnetError)
+            and any(
+                isinstance(each, RefusedError) and each.code == ErrorCode.MOVED
+                for each in (error, error.__cause__)
+            )
+        )
 
 
 def url_order(shards: Sequence[Iterable[str]]) -> list[str]:
@@ -172,14 +197,19 @@ def url_order(shards: Sequence[Iterable[str]]) -> list[str]:
 
 
 def _cluster_ids(shard_map: ShardMap | None) -> set[bytes]:
-    return {shard.cluster_id for shard in (shard_map.shards if shard_map else ())
-            if not shard.is_lost}
+    return {
+        shard.cluster_id for shard in (shard_map.shards if shard_map else ()) if not shard.is_lost
+    }
 
 
 def _first_cluster(servers: list[str], shard_map: ShardMap, greeted: dict[str, bytes]) -> bytes:
     """Return the cluster id of the first server whose shard is known, or b""."""
-    known = {address: shard.cluster_id for shard in shard_map.shards if not shard.is_removed
-             for address in shard.addresses} | greeted
+    known = {
+        address: shard.cluster_id
+        for shard in shard_map.shards
+        if not shard.is_removed
+        for address in shard.addresses
+    } | greeted
     return next((known[address] for address in servers if address in known), b"")
 
 

@@ -16,8 +16,8 @@ from raftnet.wire.greeting import Sharding
 from raftnet.wire.shards import View
 from raftnet.wire.slots import FIRST_SHARD
 
-LOCAL_MAP = requests.encode_read(True, shards.encode_shards())      # needs no leader
-ASK_AFTER_S = 0.5                   # of an outage
+LOCAL_MAP = requests.encode_read(True, shards.encode_shards())  # needs no leader
+ASK_AFTER_S = 0.5  # of an outage
 ASK_EVERY_S_MIN, ASK_EVERY_S_MAX = 1.0, 4.0
 
 
@@ -114,9 +114,12 @@ class ShardSearch:
         if routes is None or routes.map is None:
             return []
         had_map, self._had_map = self._had_map, True
-        return [each for each in exchanges
-                if (slot := each.movable_slot(routes.home.grant.prefix)) is not None and (
-                    not had_map or slot <= FIRST_SHARD and routes.owner_of(slot) is not nodes)]
+        return [
+            each
+            for each in exchanges
+            if (slot := each.movable_slot(routes.home.grant.prefix)) is not None
+            and (not had_map or slot <= FIRST_SHARD and routes.owner_of(slot) is not nodes)
+        ]
 
     def why_gone(self) -> str:
         """Return why no answer can come from this shard any more, or ""."""

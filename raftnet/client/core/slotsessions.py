@@ -26,7 +26,7 @@ class StreamSession(ReplacingSession):
 
     def __init__(self, slot: int, request_ids: Iterator[int]) -> None:
         self._slot = slot
-        self._written = -math.inf       # when new commands were last sent, by `session_clock`
+        self._written = -math.inf  # when new commands were last sent, by `session_clock`
         super().__init__(self._new_id(), request_ids, old=None)
 
     def output(self, now: float) -> bytes:
@@ -63,8 +63,11 @@ class StreamSession(ReplacingSession):
 
     def _continue_in(self, other: ClientSession, old: ClientSession | None = None) -> None:
         """Take the id and the position of `other`, and send the unanswered commands from there."""
-        packed = [encode_counted(command) for frame in self._frames
-                  for command in commands.split_commands(frame.body, REQUEST_HEAD_BYTES)]
+        packed = [
+            encode_counted(command)
+            for frame in self._frames
+            for command in commands.split_commands(frame.body, REQUEST_HEAD_BYTES)
+        ]
         unanswered, answers = packed + self._waiting, self._answers
         ReplacingSession.__init__(self, other.session, self._request_ids, old)
         self.next_sequence = other.next_sequence
@@ -98,8 +101,12 @@ class SlotSessions:
     def closing(self, idle_s: float) -> list[ClientSession]:
         """Forget all sessions. Returns those that the cluster still has, with a CLOSE submitted."""
         idle, self._idle, now = self._idle, {}, session_clock()
-        sessions = [session.plain_copy() for some in list(idle.values()) for session, used in some
-                    if now - used < idle_s]
+        sessions = [
+            session.plain_copy()
+            for some in list(idle.values())
+            for session, used in some
+            if now - used < idle_s
+        ]
         for session in sessions:
             session.submit(commands.encode_close())
         return sessions

@@ -10,8 +10,8 @@ from raftnet.client.values.checks import to_bytes
 from raftnet.client.values.figureupdates import encode_update, header_of
 from raftnet.wire.surveys import POOL_FOLDER
 
-TOTALS_S = 60           # large totals are replaced by the first write after this time
-SMALL_BYTES = 1024      # totals up to this size are written each time, and need no update
+TOTALS_S = 60  # large totals are replaced by the first write after this time
+SMALL_BYTES = 1024  # totals up to this size are written each time, and need no update
 
 
 class KeyIds(NamedTuple):
@@ -32,17 +32,17 @@ class FigureKeys:
     """The two keys of one queue."""
 
     def __init__(self, queue: str, ids: KeyIds) -> None:
-        self.totals_bytes = 0       # the size of the last totals
+        self.totals_bytes = 0  # the size of the last totals
         folder = to_bytes(queue) + POOL_FOLDER
         self._totals_key = folder + ids.totals
         self._update_key = folder + ids.update
         self._totals_due_at = -math.inf
-        self._header = b""      # of the updates of the last totals
-        self._since_totals: dict[str, Tally] = {}       # by task
+        self._header = b""  # of the updates of the last totals
+        self._since_totals: dict[str, Tally] = {}  # by task
 
     def add(self, task: str, outcome: str, durations_s: list[float], now: float) -> None:
         """Count attempts for the next updates."""
-        if now >= self._totals_due_at:      # the next totals have them
+        if now >= self._totals_due_at:  # the next totals have them
             return
         if task not in self._since_totals:
             self._since_totals[task] = Tally(now)
@@ -52,8 +52,9 @@ class FigureKeys:
         """Write the totals next time, because the cluster may not have the last ones."""
         self._totals_due_at = -math.inf
 
-    def values(self, pool_fields: dict[str, Any], tallies: dict[str, Tally],
-               now: float) -> dict[bytes, bytes]:
+    def values(
+        self, pool_fields: dict[str, Any], tallies: dict[str, Tally], now: float
+    ) -> dict[bytes, bytes]:
         """Return the values to write now in one transaction, by key."""
         is_last = pool_fields["next_s"] is None
         if now < self._totals_due_at and not is_last:
@@ -74,8 +75,10 @@ class FigureKeys:
 
     def _update(self, pool_fields: dict[str, Any], tallies: dict[str, Tally], now: float) -> bytes:
         totals_at = self._totals_due_at - TOTALS_S
-        tasks = {task: tally.document(now) | tallies[task].replaced_fields(totals_at, now)
-                 for task, tally in self._since_totals.items()}
+        tasks = {
+            task: tally.document(now) | tallies[task].replaced_fields(totals_at, now)
+            for task, tally in self._since_totals.items()
+        }
         return encode_update(self._header, _encode(pool_fields, tasks))
 
 

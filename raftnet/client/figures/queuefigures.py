@@ -14,17 +14,17 @@ from raftnet.wire.surveys import POOL_KEPT_MS
 
 # The time between two writes of a queue. A queue is written when the pool's age is a multiple of
 # its interval. Each interval divides IDLE_S, so that the queues share their requests.
-CHANGED_S = 2               # its figures have changed
-BUSY_S = 6                  # it has running jobs, or its totals are very large
-RETRY_S = 10                # its last write has failed
+CHANGED_S = 2  # its figures have changed
+BUSY_S = 6  # it has running jobs, or its totals are very large
+RETRY_S = 10  # its last write has failed
 IDLE_S = 30
 
-LAST_WRITE_S = 2.0          # how long a pool waits for its last write when it exits
-TASKS_MAX = 500             # further tasks of a queue are counted together under one name
-RUNNING_MAX = 1_000         # the running jobs that are listed for each queue
-_LARGE_BYTES = 64 * 1024    # a queue with larger totals is written only every BUSY_S
-_REQUEST_BYTES = 512 * 1024     # a request of this size takes no further queue
-_REQUEST_QUEUES = 250           # each has up to two keys
+LAST_WRITE_S = 2.0  # how long a pool waits for its last write when it exits
+TASKS_MAX = 500  # further tasks of a queue are counted together under one name
+RUNNING_MAX = 1_000  # the running jobs that are listed for each queue
+_LARGE_BYTES = 64 * 1024  # a queue with larger totals is written only every BUSY_S
+_REQUEST_BYTES = 512 * 1024  # a request of this size takes no further queue
+_REQUEST_QUEUES = 250  # each has up to two keys
 
 
 class RunningJob(NamedTuple):
@@ -35,7 +35,7 @@ class RunningJob(NamedTuple):
     attempt: int
     started: float
     state: str
-    task_id: str = ""       # Celery's
+    task_id: str = ""  # Celery's
 
 
 def can_have_figures(queue: str) -> bool:
@@ -49,10 +49,10 @@ class QueueFigures:
     def __init__(self, queue: str, ids: KeyIds, fallback_name: str) -> None:
         self._keys = FigureKeys(queue, ids)
         self._fallback_name = fallback_name
-        self._tallies: dict[str, Tally] = {}        # by task
+        self._tallies: dict[str, Tally] = {}  # by task
         self._running: list[RunningJob] = []
-        self._has_changed = True                    # since the last write
-        self._changed_interval_s = CHANGED_S        # the interval while `_has_changed`
+        self._has_changed = True  # since the last write
+        self._changed_interval_s = CHANGED_S  # the interval while `_has_changed`
 
     def add(self, task: str, outcome: str, durations_s: list[float], now: float) -> None:
         """Count one attempt with this outcome for each of the durations."""
@@ -87,8 +87,9 @@ class QueueFigures:
             return second % BUSY_S == 0
         return second % IDLE_S == 0
 
-    def take_values(self, pool_fields: dict[str, Any], is_last: bool,
-                    now: float) -> dict[bytes, bytes]:
+    def take_values(
+        self, pool_fields: dict[str, Any], is_last: bool, now: float
+    ) -> dict[bytes, bytes]:
         """Return the values to write, by key. They count as written from now on."""
         # `next_s` tells readers the longest time until the next write.
         if is_last:
@@ -145,8 +146,9 @@ class Write(NamedTuple):
             queue.note_failed_write()
 
 
-def take_write(due: list[QueueFigures], pool_fields: dict[str, Any], is_last: bool,
-               now: float) -> Write:
+def take_write(
+    due: list[QueueFigures], pool_fields: dict[str, Any], is_last: bool, now: float
+) -> Write:
     """Remove as many queues from `due` as fit into one request. All must be on one shard."""
     write = Write([], [])
     size = 0

@@ -13,14 +13,14 @@ from typing import Any, NamedTuple
 
 from raftnet.client.values.poolfigures import EDGES_S, WINDOW_S, Period, kind_of
 
-RETRY_AFTER_ERROR = "retry after error"     # an outcome that is published as "retry"
-FAILURES = ("failed", RETRY_AFTER_ERROR)    # the outcomes that a period counts as failed
+RETRY_AFTER_ERROR = "retry after error"  # an outcome that is published as "retry"
+FAILURES = ("failed", RETRY_AFTER_ERROR)  # the outcomes that a period counts as failed
 REASON_CHARACTERS_MAX = 255
 
-_PERIOD_S = 5               # the shortest length of a period
+_PERIOD_S = 5  # the shortest length of a period
 _PERIODS_MAX = 14
 _HALF_HOUR_S = 1800
-_KINDS_MAX = 100            # the kinds of reason that are remembered
+_KINDS_MAX = 100  # the kinds of reason that are remembered
 _KINDS_PUBLISHED = 3
 _FAILED_IDS_MAX = 5
 
@@ -47,7 +47,7 @@ class _Reason(NamedTuple):
     """The failures of one kind of reason."""
 
     last_time: float
-    weight: float       # the number of failures, faded until `last_time`
+    weight: float  # the number of failures, faded until `last_time`
     example: str
 
     def weight_at(self, time: float) -> float:
@@ -62,14 +62,14 @@ class Tally:
     def __init__(self, now: float) -> None:
         self._outcomes: Counter[str] = Counter()
         self._total_s = 0.0
-        self._durations: Counter[int] = Counter()       # all attempts, by their bucket in EDGES_S
-        self._older_copy: Counter[int] = Counter()      # see `_copy_durations_if_due`
+        self._durations: Counter[int] = Counter()  # all attempts, by their bucket in EDGES_S
+        self._older_copy: Counter[int] = Counter()  # see `_copy_durations_if_due`
         self._newer_copy: Counter[int] = Counter()
         self._copied_at = now
         self._periods: deque[_PeriodCounts] = deque(maxlen=_PERIODS_MAX)
-        self._reasons: dict[bytes, _Reason] = {}        # by kind; the latest is last
-        self._failed_ids: deque[int] = deque(maxlen=_FAILED_IDS_MAX)    # of the latest failures
-        self._blocks_ticks = False      # of the last failure
+        self._reasons: dict[bytes, _Reason] = {}  # by kind; the latest is last
+        self._failed_ids: deque[int] = deque(maxlen=_FAILED_IDS_MAX)  # of the latest failures
+        self._blocks_ticks = False  # of the last failure
 
     def add(self, outcome: str, durations_s: list[float], now: float) -> None:
         """Count one attempt with this outcome for each of the durations: in the totals, in the
@@ -80,7 +80,7 @@ class Tally:
         else:
             self._outcomes[outcome] += len(durations_s)
         self._total_s += sum(durations_s)
-        inner_edges_s = EDGES_S[:-1]        # the last bucket has no end
+        inner_edges_s = EDGES_S[:-1]  # the last bucket has no end
         # This is `bisect_left(inner_edges_s, duration_s)` for each duration, without a Python loop.
         buckets = map(bisect_left, repeat(inner_edges_s), durations_s)
         self._durations.update(buckets)
@@ -117,8 +117,10 @@ class Tally:
 
     def periods(self, now: float) -> list[Period]:
         """Return the last periods in which attempts have ended, the oldest first."""
-        return [Period(round(now - period.start, 1), period.attempts, period.failed)
-                for period in self._periods]
+        return [
+            Period(round(now - period.start, 1), period.attempts, period.failed)
+            for period in self._periods
+        ]
 
     def document(self, now: float) -> dict[str, Any]:
         """Return the JSON form of a TaskFigures."""
@@ -157,6 +159,8 @@ class Tally:
             return []
         last_failure = max(reason.last_time for reason in self._reasons.values())
         age_s = round(now - last_failure, 1)
-        rows = [(age_s, round(reason.weight_at(last_failure)), reason.example)
-                for reason in self._reasons.values()]
+        rows = [
+            (age_s, round(reason.weight_at(last_failure)), reason.example)
+            for reason in self._reasons.values()
+        ]
         return sorted(rows, reverse=True)[:_KINDS_PUBLISHED]

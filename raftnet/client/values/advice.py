@@ -15,25 +15,34 @@ from raftnet.input.addresses import is_loopback
 from raftnet.wire.address import parse_address
 
 AS_BEFORE = "with its original command and data directory"
-NEW_ADDRESS = "NEW-ADDRESS"         # placeholders, which the operator replaces
+NEW_ADDRESS = "NEW-ADDRESS"  # placeholders, which the operator replaces
 NEW_DIRECTORY = "NEW-DIRECTORY"
 SECRET_FILE = "SECRET-FILE"
 CLIENT_PROGRAM = f"python3 {CLIENT_COMMAND}" if IS_CHECKOUT else CLIENT_COMMAND
 _PROGRAMS = "|".join(map(re.escape, (NODE_COMMAND, CLUSTER_COMMAND, CLIENT_PROGRAM)))
 # A command in a finding's advice follows a colon, and ends at a semicolon or with the text.
 COMMAND = re.compile(rf"(?<=: )((?:{_PROGRAMS})[^;]*)")
-_FOUNDERS_MIN = 3                   # a shorter server list probably omits some nodes
+_FOUNDERS_MIN = 3  # a shorter server list probably omits some nodes
 
 
-def new_node_command(address: str, contact: str, *, joins: bool = True,
-                     has_data: bool = False, is_secured: bool = False) -> str:
+def new_node_command(
+    address: str,
+    contact: str,
+    *,
+    joins: bool = True,
+    has_data: bool = False,
+    is_secured: bool = False,
+) -> str:
     """Return the command that starts a node at an address that no member has.
 
     `contact` is a member. Without `joins`, the node waits to be added. With `has_data`, another
     node's files are on that machine, and the command leaves them untouched. `is_secured`: the
     cluster has a secret."""
-    words = [address, *(["--join", contact] if joins else []),
-             *(["--data", NEW_DIRECTORY] if has_data else [])]
+    words = [
+        address,
+        *(["--join", contact] if joins else []),
+        *(["--data", NEW_DIRECTORY] if has_data else []),
+    ]
     own = contact if address == NEW_ADDRESS else address
     words += ["--secret", SECRET_FILE] if is_secured else _insecure([own])
     return f"{NODE_COMMAND} {shlex.join(words)}"

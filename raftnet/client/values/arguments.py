@@ -32,8 +32,9 @@ def wrong_type(name: str, expected: str, value: object) -> ArgumentTypeError:
 def several(values: Iterable[Item], name: str) -> Iterable[Item]:
     """Return any iterable but a string, which would be split into its characters."""
     if isinstance(values, TEXT_TYPES):
-        raise ArgumentTypeError(f"{name} must be a list, not a single string: write "
-                                f"[{hide_tokens(shown(values))}]")
+        raise ArgumentTypeError(
+            f"{name} must be a list, not a single string: write [{hide_tokens(shown(values))}]"
+        )
     if not isinstance(values, Iterable) and not hasattr(values, "__getitem__"):
         raise wrong_type(name, "a list or another iterable", values)
     return values

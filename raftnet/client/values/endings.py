@@ -14,11 +14,17 @@ from raftnet.client.values.checks import (
 from raftnet.client.values.options import Delay
 from raftnet.errors import ErrorCode, MalformedError, RaftnetError, RefusedError
 
-FULL_DELAY_S = 2.0          # before a job is retried that failed because the nodes' memory is full
-_PATH_BYTES_MAX = 80        # two paths must leave room for the exception in a reason
+FULL_DELAY_S = 2.0  # before a job is retried that failed because the nodes' memory is full
+_PATH_BYTES_MAX = 80  # two paths must leave room for the exception in a reason
 # The modules whose frames lie between a worker and a task's function.
-TASK_CALLERS = ("raftnet.", "asyncio.threads.", "concurrent.futures.thread.", "contextlib.",
-                "asyncio.base_events.", "concurrent.futures._base.")
+TASK_CALLERS = (
+    "raftnet.",
+    "asyncio.threads.",
+    "concurrent.futures.thread.",
+    "contextlib.",
+    "asyncio.base_events.",
+    "concurrent.futures._base.",
+)
 
 Verb = Literal["ack", "nack", "release", "reject"]
 
@@ -29,7 +35,7 @@ class Reject(Exception):
     is retried after the backoff instead."""
 
     reason = ""
-    __reduce__ = RaftnetError.__reduce__        # a subclass may take other arguments
+    __reduce__ = RaftnetError.__reduce__  # a subclass may take other arguments
 
     def __init__(self, reason: str = "") -> None:
         super().__init__(reason)
@@ -71,13 +77,16 @@ class Ending(NamedTuple):
 
 
 ACK = Ending("ack")
-CANCELLED = Ending("release", 60.0, "cancelled")        # the pool also removes the message
+CANCELLED = Ending("release", 60.0, "cancelled")  # the pool also removes the message
 
 
 def checked_ending(verb: Verb, delay_s: Delay | None, reason: str) -> Ending:
     """Return the Ending for a call's arguments, with plain values. Raises MalformedError."""
-    return Ending(verb, None if delay_s is None else milliseconds(delay_s, "delay_s") / 1000,
-                  reason_text(reason).decode("utf-8", "surrogateescape"))
+    return Ending(
+        verb,
+        None if delay_s is None else milliseconds(delay_s, "delay_s") / 1000,
+        reason_text(reason).decode("utf-8", "surrogateescape"),
+    )
 
 
 def ending_after(error: BaseException | None, with_place: bool = False) -> Ending:
@@ -91,11 +100,11 @@ def ending_after(error: BaseException | None, with_place: bool = False) -> Endin
         return Ending("reject", 0.0, _text_of(leaf.reason))
     if isinstance(leaf, Retry):
         delay_s = None
-        with contextlib.suppress(MalformedError):       # a subclass may have set any value
+        with contextlib.suppress(MalformedError):  # a subclass may have set any value
             delay_s = Retry(leaf.delay_s).delay_s
         return Ending("nack", delay_s, _with_cause(leaf, with_place) or "retry requested")
     if not isinstance(error, Exception) and not with_place:
-        return Ending("nack", 0.0, reason_of(error))    # Ctrl-C or a cancellation is no failure
+        return Ending("nack", 0.0, reason_of(error))  # Ctrl-C or a cancellation is no failure
     for cause in _causes(error):
         if isinstance(cause, RefusedError) and cause.code == ErrorCode.FULL:
             return Ending("release", FULL_DELAY_S, reason_of(cause))
@@ -167,11 +176,17 @@ def _reason_with_place(error: BaseException, start: str = "") -> str:
     """Name the line that raised. If it is in another file than the job, also name the job's. The
     frames of raftnet are left out if raftnet.tasks has called the job."""
     import traceback  # slow to load; only workers get here, and runner.py has loaded it
-    found = [(f"{frame.f_globals.get('__name__')}.", frame.f_code.co_filename, line)
-             for frame, line in traceback.walk_tb(error.__traceback__)]
+
+    found = [
+        (f"{frame.f_globals.get('__name__')}.", frame.f_code.co_filename, line)
+        for frame, line in traceback.walk_tb(error.__traceback__)
+    ]
     is_task = any(module.startswith("raftnet.tasks.") for module, _, _ in found[:1])
-    frames = [(path, line) for module, path, line in found
-              if not (is_task and module.startswith(TASK_CALLERS))]
+    frames = [
+        (path, line)
+        for module, path, line in found
+        if not (is_task and module.startswith(TASK_CALLERS))
+    ]
     text = start + reason_of(error)
     if not frames:
         return text
@@ -184,9 +199,10 @@ def _reason_with_place(error: BaseException, start: str = "") -> str:
 def _short_path(name: str) -> str:
     """Return the path relative to the current directory, or else its last two components."""
     from pathlib import PurePath  # like traceback
+
     path = PurePath(name)
     short = PurePath(*path.relative_to(path.anchor).parts[-2:])
-    with contextlib.suppress(OSError, ValueError):      # no current directory, or outside it
-        if (current := os.getcwd()) != path.anchor:     # services run in /, which contains all
+    with contextlib.suppress(OSError, ValueError):  # no current directory, or outside it
+        if (current := os.getcwd()) != path.anchor:  # services run in /, which contains all
             short = path.relative_to(current)
     return str(short).encode("utf-8", "replace")[-_PATH_BYTES_MAX:].decode("utf-8", "ignore")

@@ -13,7 +13,7 @@ from raftnet.client.values.poolfigures import Record, TaskFigures, decode
 from raftnet.config import WireConfig
 
 _MARK = b"update"
-_HEADER = struct.Struct(">6s8sI")       # the mark, the pool's id, and the CRC-32 of the totals
+_HEADER = struct.Struct(">6s8sI")  # the mark, the pool's id, and the CRC-32 of the totals
 _DOCUMENT_BYTES_MAX = 2 * WireConfig().message_bytes_max
 
 
@@ -37,8 +37,9 @@ def encode_update(header: bytes, document: bytes) -> bytes:
 
 def decode_records(values: list[StoredValue]) -> list[Record]:
     """Return the records in the keys of one queue's pools. An update of other totals is ignored."""
-    updates = {stored.value[:_HEADER.size]: stored for stored in values
-               if stored.value.startswith(_MARK)}
+    updates = {
+        stored.value[: _HEADER.size]: stored for stored in values if stored.value.startswith(_MARK)
+    }
     records = []
     for totals in values:
         record = decode(totals.key, totals.value, totals.age_s)
@@ -56,7 +57,7 @@ def decode_records(values: list[StoredValue]) -> list[Record]:
 def _document_in(update: bytes) -> bytes:
     """Return an update's JSON. It is incomplete if the value is damaged or too large."""
     try:
-        return zlib.decompressobj().decompress(update[_HEADER.size:], _DOCUMENT_BYTES_MAX)
+        return zlib.decompressobj().decompress(update[_HEADER.size :], _DOCUMENT_BYTES_MAX)
     except zlib.error:
         return b""
 

@@ -18,20 +18,21 @@ from raftnet.client.values.storedsteps import Entries
 from raftnet.client.values.timelines import UNREADABLE, excerpt, timeline
 from raftnet.wire.reservedkeys import HISTORY
 
-MESSAGE_BYTES = 300         # a record has this much of the start of its message
-SIZE_DEFAULT = 16 * 2**20   # of a queue's history
+MESSAGE_BYTES = 300  # a record has this much of the start of its message
+SIZE_DEFAULT = 16 * 2**20  # of a queue's history
 SIZE_MIN = 2**20
-STEPS_MAX = 500             # a record has the newest steps of its workflow
+STEPS_MAX = 500  # a record has the newest steps of its workflow
 
 _FORMAT = 1
-_HEADER = struct.Struct(">B5Q")     # the format, and the fields of Header
-_KEY_BYTES = 400            # the memory that a node needs for a key, beside its value
-_TEXT_BYTES_MAX = 2**21     # of a batch's JSON; pools write far less
+_HEADER = struct.Struct(">B5Q")  # the format, and the fields of Header
+_KEY_BYTES = 400  # the memory that a node needs for a key, beside its value
+_TEXT_BYTES_MAX = 2**21  # of a batch's JSON; pools write far less
 _OFFSET_MAX = 16**12 - 1
 _NAME = re.compile(HISTORY.name_pattern.encode())
 _TIME_MAX_S = 1e11
-_encode_json = json.JSONEncoder(ensure_ascii=False, check_circular=False,
-                                separators=(",", ":")).encode
+_encode_json = json.JSONEncoder(
+    ensure_ascii=False, check_circular=False, separators=(",", ":")
+).encode
 
 
 class Step(NamedTuple):
@@ -39,27 +40,27 @@ class Step(NamedTuple):
 
     kind: str
     name: str
-    state: str              # "done", "timed out", or "unfinished" for a wait that was still open
-    started: float | None   # a Unix time
+    state: str  # "done", "timed out", or "unfinished" for a wait that was still open
+    started: float | None  # a Unix time
     seconds: float | None
-    children: int           # of a gather
+    children: int  # of a gather
 
 
 class Record(NamedTuple):
     """A finished job. Times are by the pool's clock, and those of events are Unix times."""
 
     id: int
-    task: str               # empty if the pool runs a plain function
-    message: str            # its start; bytes that are not UTF-8 are lone surrogates
-    size: int               # of the whole message
+    task: str  # empty if the pool runs a plain function
+    message: str  # its start; bytes that are not UTF-8 are lone surrogates
+    size: int  # of the whole message
     group: str
-    outcome: str            # "done", "failed", "cancelled" or "skipped"
-    reason: str             # why it has failed
+    outcome: str  # "done", "failed", "cancelled" or "skipped"
+    reason: str  # why it has failed
     attempts: int
     pool: str
-    sent_ms: int            # when it was enqueued; 0 if the nodes did not say
+    sent_ms: int  # when it was enqueued; 0 if the nodes did not say
     ended_ms: int
-    duration_us: int        # of the last attempt, or of a workflow's last run
+    duration_us: int  # of the last attempt, or of a workflow's last run
     steps: Sequence[Step] = ()
     steps_omitted: int = 0
 
@@ -70,11 +71,11 @@ _RECORD_TYPES = (int, str, str, int, str, str, str, int, str, int, int, int, lis
 class Header(NamedTuple):
     """The facts about a batch that can be read without decompressing it."""
 
-    first_ms: int           # when its first job ended
+    first_ms: int  # when its first job ended
     last_ms: int
     lowest_id: int
     highest_id: int
-    kept_ms: int            # the time to live of its key
+    kept_ms: int  # the time to live of its key
 
 
 class Batch(NamedTuple):
@@ -133,7 +134,7 @@ def as_stored(value: object) -> bytes:
 def text_of(value: bytes) -> bytes:
     """Return the JSON in the value of a batch, or nothing if it cannot be decompressed."""
     try:
-        return zlib.decompressobj().decompress(value[_HEADER.size:], _TEXT_BYTES_MAX)
+        return zlib.decompressobj().decompress(value[_HEADER.size :], _TEXT_BYTES_MAX)
     except zlib.error:
         return b""
 
@@ -161,8 +162,14 @@ def _decode_record(fields: list[Any]) -> Record:
 
 
 def _decode_step(step: Step) -> Step:
-    return Step(excerpt(step.kind), excerpt(step.name), excerpt(step.state),
-                _checked_time(step.started), _checked_time(step.seconds), int(step.children))
+    return Step(
+        excerpt(step.kind),
+        excerpt(step.name),
+        excerpt(step.state),
+        _checked_time(step.started),
+        _checked_time(step.seconds),
+        int(step.children),
+    )
 
 
 def _checked_time(seconds: float | None) -> float | None:
@@ -191,6 +198,9 @@ def steps_of(entries: Entries, now: float) -> list[Step]:
         state = row["state"]
         if state == "waiting":
             state = "unfinished"
-        steps.append(Step(row["kind"], row["name"], state, row["started"], row["seconds"],
-                          row.get("count", 0)))
+        steps.append(
+            Step(
+                row["kind"], row["name"], state, row["started"], row["seconds"], row.get("count", 0)
+            )
+        )
     return steps

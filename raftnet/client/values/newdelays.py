@@ -11,5 +11,7 @@ class SinceEnqueue(float):
 
 def new_delay(delay: Delay) -> NewDelay:
     """Return the delay as the protocol has it. Raises RaftnetError."""
-    return NewDelay(bounded_milliseconds(delay, "delay", "delay_ms_max"),
-                    since_enqueue=isinstance(delay, SinceEnqueue))
+    return NewDelay(
+        bounded_milliseconds(delay, "delay", "delay_ms_max"),
+        since_enqueue=isinstance(delay, SinceEnqueue),
+    )

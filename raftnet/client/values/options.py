@@ -11,6 +11,7 @@ from raftnet.input.quoting import shown
 Delay = Time | datetime
 if TYPE_CHECKING:
     from uuid import UUID  # slow to load
+
     Tag = str | bytes | int | UUID
 else:
     Tag = str | bytes | int
@@ -25,7 +26,7 @@ def fixed_delay(delay: object) -> float | None:
 def tag_text(tag: Tag, what: str) -> str | bytes:
     """Return a group or a deduplication id as text or bytes. Raises MalformedError."""
     if isinstance(tag, int) and not isinstance(tag, bool) and tag.bit_length() < 1024:
-        return str(int(tag))        # a longer number is invalid, and str() may refuse it
+        return str(int(tag))  # a longer number is invalid, and str() may refuse it
     if isinstance(tag, (str, bytes, getattr(sys.modules.get("uuid"), "UUID", str))):
         return tag if isinstance(tag, (str, bytes)) else str(tag)
     raise MalformedError(f"{what} must be a string, an integer or a UUID, not {shown(tag)}")

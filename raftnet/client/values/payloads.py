@@ -35,8 +35,9 @@ def messages_or_json(given: Any, values: Any) -> Any:
         return several(given, "messages")
     is_many = isinstance(values, Iterable) and not isinstance(values, (*TEXT_TYPES, dict))
     if given is not None or not is_many:
-        raise MalformedError("json= must be a list with one value per message, and cannot be "
-                             "combined with messages")
+        raise MalformedError(
+            "json= must be a list with one value per message, and cannot be combined with messages"
+        )
     return (json_data(None, value) for value in values)
 
 

@@ -16,11 +16,11 @@ from raftnet.client.values.tracebacks import failure_in
 from raftnet.wire.surveys import POOL_FOLDER
 
 OUTCOMES = ("done", "failed", "retry", "waiting", "cancelled", "interrupted")
-EDGES_S = [10 ** (step / 20 - 4) for step in range(201)]       # the upper ends of the buckets
-UNKNOWN, FUNCTION = "(unknown)", "(function)"       # in the place of a task's name
+EDGES_S = [10 ** (step / 20 - 4) for step in range(201)]  # the upper ends of the buckets
+UNKNOWN, FUNCTION = "(unknown)", "(function)"  # in the place of a task's name
 FAILURES_MIN = 5
 WINDOW_S, _QUIET_S, _HISTORY_S = 30, 900, 3600
-_LATE_S = 10                # a pool whose next write is overdue by more counts as silent
+_LATE_S = 10  # a pool whose next write is overdue by more counts as silent
 
 
 class Period(NamedTuple):
@@ -62,8 +62,8 @@ class TaskFigures:
     recent: Counter[int] = field(default_factory=Counter)
     periods: list[Period] = field(default_factory=list)
     reasons: list[tuple[float, int, str]] = field(default_factory=list)
-    blocks_ticks: bool = False      # its last failed job holds up a schedule
-    failed_ids: list[int] = field(default_factory=list)     # of each pool's latest failures
+    blocks_ticks: bool = False  # its last failed job holds up a schedule
+    failed_ids: list[int] = field(default_factory=list)  # of each pool's latest failures
 
     def add(self, other: "TaskFigures") -> None:
         for name, value in vars(other).items():
@@ -72,8 +72,14 @@ class TaskFigures:
     def quantile_s(self, share: float) -> float | None:
         """Return the middle of the bucket with this quantile, which is within 6 % of it."""
         buckets, rank = sorted(self.recent), math.ceil(share * self.recent.total())
-        return next((float(f"{EDGES_S[bucket] / 10 ** (1 / 40):.3g}") for bucket, count in zip(
-            buckets, accumulate(map(self.recent.__getitem__, buckets))) if count >= rank), None)
+        return next(
+            (
+                float(f"{EDGES_S[bucket] / 10 ** (1 / 40):.3g}")
+                for bucket, count in zip(buckets, accumulate(map(self.recent.__getitem__, buckets)))
+                if count >= rank
+            ),
+            None,
+        )
 
     @property
     def reason(self) -> str:
@@ -138,7 +144,7 @@ class Figures:
     gaps: list[str] = field(default_factory=list)
 
     def add(self, other: "Figures") -> None:
-        known = {(each.queue, each.pool.id) for each in self.records}       # a queue may be moving
+        known = {(each.queue, each.pool.id) for each in self.records}  # a queue may be moving
         self.records += [each for each in other.records if (each.queue, each.pool.id) not in known]
         self.consumers |= other.consumers
         self.gaps += [each for each in other.gaps if each not in self.gaps]
@@ -172,40 +178,75 @@ def decode(key: bytes, value: bytes, age_s: float) -> Record | None:
     queue = name.decode(errors="surrogateescape")
     try:
         found = json.loads(value)
-        state = ("exited" if found["next_s"] is None else
-                 "silent" if age_s > _number(found["next_s"]) + _LATE_S else "running")
-        running = [ActiveJob(queue, _count(id), _text(task), _count(attempt),
-                             round(_number(seconds) + age_s, 1), _text(its_state),
-                             _text(more[0]) if more else "")
-                   for id, task, attempt, seconds, its_state, *more in found["running"]
-                   if state == "running"]
-        return Record(queue, PoolInfo(
-            _text(found["name"]), pool_id.decode(), [queue], _count(found["processes"]),
-            _count(found["concurrency"]), _number(found["started"]), state,
-            _count(found["busy"]) if running else 0, running, _text(found.get("celery", ""))),
-            {_text(task): _decode_task(each, age_s) for task, each in found["tasks"].items()})
+        state = (
+            "exited"
+            if found["next_s"] is None
+            else "silent"
+            if age_s > _number(found["next_s"]) + _LATE_S
+            else "running"
+        )
+        running = [
+            ActiveJob(
+                queue,
+                _count(id),
+                _text(task),
+                _count(attempt),
+                round(_number(seconds) + age_s, 1),
+                _text(its_state),
+                _text(more[0]) if more else "",
+            )
+            for id, task, attempt, seconds, its_state, *more in found["running"]
+            if state == "running"
+        ]
+        return Record(
+            queue,
+            PoolInfo(
+                _text(found["name"]),
+                pool_id.decode(),
+                [queue],
+                _count(found["processes"]),
+                _count(found["concurrency"]),
+                _number(found["started"]),
+                state,
+                _count(found["busy"]) if running else 0,
+                running,
+                _text(found.get("celery", "")),
+            ),
+            {_text(task): _decode_task(each, age_s) for task, each in found["tasks"].items()},
+        )
     except (ValueError, LookupError, TypeError, AttributeError, RecursionError):
         return None
 
 
 def _decode_task(found: dict[str, Any], age_s: float) -> TaskFigures:
-    durations, recent = (Counter({min(_count(bucket), len(EDGES_S) - 1): _count(count)
-                                  for bucket, count in found[name]})
-                         for name in ("durations", "recent"))
+    durations, recent = (
+        Counter(
+            {min(_count(bucket), len(EDGES_S) - 1): _count(count) for bucket, count in found[name]}
+        )
+        for name in ("durations", "recent")
+    )
     return TaskFigures(
         Counter({name: _count(found["outcomes"].get(name, 0)) for name in OUTCOMES}),
-        _number(found["total_s"]), durations, recent,
-        [Period(_number(age) + age_s, _count(attempts), _count(failed))
-         for age, attempts, failed in found["periods"]],
-        [(_number(age) + age_s, _count(count), _text(text))
-         for age, count, text in found["reasons"]], bool(found["blocks_ticks"]),
-        [_count(id) for id in found.get("failed_ids", ())])
+        _number(found["total_s"]),
+        durations,
+        recent,
+        [
+            Period(_number(age) + age_s, _count(attempts), _count(failed))
+            for age, attempts, failed in found["periods"]
+        ],
+        [
+            (_number(age) + age_s, _count(count), _text(text))
+            for age, count, text in found["reasons"]
+        ],
+        bool(found["blocks_ticks"]),
+        [_count(id) for id in found.get("failed_ids", ())],
+    )
 
 
 def _number(value: float) -> float:
     if not 0 <= value < 2**64:
         raise ValueError(value)
-    return +value       # not a bool
+    return +value  # not a bool
 
 
 def _count(value: float) -> int:

@@ -17,8 +17,11 @@ from raftnet.wire.text.describevalues import readable_duration
 
 ParseFloat = Callable[[str], Any] | None
 RESULT_BYTES_MAX = WireConfig().message_bytes_max - jobs.STATE_BYTES_MAX
-_FAILURES: dict[int, str] = {Reason.NACKED: "no reason given", Reason.REJECTED: "rejected",
-                             Reason.LEASE_EXPIRED: "lease expired"}
+_FAILURES: dict[int, str] = {
+    Reason.NACKED: "no reason given",
+    Reason.REJECTED: "rejected",
+    Reason.LEASE_EXPIRED: "lease expired",
+}
 
 
 class JobResult(NamedTuple):
@@ -77,20 +80,32 @@ class JobProgress(_Progress):
     @classmethod
     def of(cls, message: Listed, now_ms: int) -> "JobProgress":
         """Describe the job's message."""
-        number, wait = message.deliveries, readable_duration(
-            -((now_ms - message.due_ms) // 1000) * 1000 if message.due_ms > now_ms else 0)
-        text = {"leased": f"attempt {number} is running",
-                "delayed": f"attempt {number + 1} is due in {wait}",
-                "behind": "it waits for earlier messages of its group",
-                "ready": f"attempt {number + 1} is ready"}[message.state]
-        last = next((event for event in reversed(message.history) if event.reason in _FAILURES),
-                    None)
+        number, wait = (
+            message.deliveries,
+            readable_duration(
+                -((now_ms - message.due_ms) // 1000) * 1000 if message.due_ms > now_ms else 0
+            ),
+        )
+        text = {
+            "leased": f"attempt {number} is running",
+            "delayed": f"attempt {number + 1} is due in {wait}",
+            "behind": "it waits for earlier messages of its group",
+            "ready": f"attempt {number + 1} is ready",
+        }[message.state]
+        last = next(
+            (event for event in reversed(message.history) if event.reason in _FAILURES), None
+        )
         reason = last.text.decode("utf-8", "replace") or _FAILURES[last.reason] if last else ""
         if message.waiting:
             return cls(number, reason, f"it is waiting, and runs again within {wait}")
         if last is None:
-            return cls(number, "", "no worker has taken it; check that its queue has workers, and "
-                       "is not paused" if message.state == "ready" else text)
+            return cls(
+                number,
+                "",
+                "no worker has taken it; check that its queue has workers, and is not paused"
+                if message.state == "ready"
+                else text,
+            )
         return cls(number, reason, f"attempt {last.deliveries} failed with {reason!r}, and {text}")
 
 
@@ -99,24 +114,32 @@ def as_json(value: object) -> bytes:
     try:
         return check_size(json_data(None, value))
     except MalformedError as error:
-        raise MalformedError(f"the result is not JSON ({error.__cause__}): use only dicts, lists, "
-                             "strings, finite numbers, booleans and None") from error
+        raise MalformedError(
+            f"the result is not JSON ({error.__cause__}): use only dicts, lists, "
+            "strings, finite numbers, booleans and None"
+        ) from error
 
 
 def check_size(result: bytes) -> bytes:
     """Return an encoded result. Raises RefusedError if it does not fit into the job's key."""
     if len(result) > RESULT_BYTES_MAX:
-        raise RefusedError(ErrorCode.TOO_LARGE, f"the result is too large: {len(result)} bytes "
-                           f"(maximum: {RESULT_BYTES_MAX}); store it elsewhere, and return its "
-                           "location", status=Status.LIMIT, limit="message_bytes_max")
+        raise RefusedError(
+            ErrorCode.TOO_LARGE,
+            f"the result is too large: {len(result)} bytes "
+            f"(maximum: {RESULT_BYTES_MAX}); store it elsewhere, and return its "
+            "location",
+            status=Status.LIMIT,
+            limit="message_bytes_max",
+        )
     return result
 
 
 def read_result(data: bytes, parse_float: ParseFloat = None) -> Any:
     """Return the JSON value of a result: None if it is empty, and its text if it is not JSON."""
     try:
-        return json.loads(data.decode("utf-8", "surrogatepass"), parse_constant=_refuse,
-                          parse_float=parse_float)
+        return json.loads(
+            data.decode("utf-8", "surrogatepass"), parse_constant=_refuse, parse_float=parse_float
+        )
     except (ValueError, RecursionError):
         return data.decode("utf-8", "surrogateescape") or None
 

@@ -17,22 +17,37 @@ from raftnet.wire.queuecommands import Expired, Overflow, Setting
 from raftnet.wire.queueresults import Description
 
 NAMES = {
-    "dead_letter": Setting.DEAD_LETTER, "delivery_limit": Setting.DELIVERY_LIMIT,
-    "ttl": Setting.TTL_MS, "max_messages": Setting.MESSAGES_MAX, "max_bytes": Setting.BYTES_MAX,
-    "overflow": Setting.OVERFLOW, "dedup_window": Setting.DEDUP_WINDOW_MS,
-    "backoff": Setting.BACKOFF_MS, "backoff_max": Setting.BACKOFF_MAX_MS,
-    "expired": Setting.EXPIRED, "group_limit": Setting.GROUP_LIMIT,
-    "max_leased": Setting.LEASED_MAX, "rate": Setting.RATE_PER_DAY, "paused": Setting.PAUSED}
+    "dead_letter": Setting.DEAD_LETTER,
+    "delivery_limit": Setting.DELIVERY_LIMIT,
+    "ttl": Setting.TTL_MS,
+    "max_messages": Setting.MESSAGES_MAX,
+    "max_bytes": Setting.BYTES_MAX,
+    "overflow": Setting.OVERFLOW,
+    "dedup_window": Setting.DEDUP_WINDOW_MS,
+    "backoff": Setting.BACKOFF_MS,
+    "backoff_max": Setting.BACKOFF_MAX_MS,
+    "expired": Setting.EXPIRED,
+    "group_limit": Setting.GROUP_LIMIT,
+    "max_leased": Setting.LEASED_MAX,
+    "rate": Setting.RATE_PER_DAY,
+    "paused": Setting.PAUSED,
+}
 # Settings whose values are words.
 WORDS = {
     "overflow": {"refuse": int(Overflow.REFUSE), "dead-letter": int(Overflow.DEAD_LETTER)},
-    "expired": {"dead-letter": int(Expired.DEAD_LETTER), "drop": int(Expired.DROP)}}
+    "expired": {"dead-letter": int(Expired.DEAD_LETTER), "drop": int(Expired.DROP)},
+}
 TIMES = (Setting.TTL_MS, Setting.DEDUP_WINDOW_MS, Setting.BACKOFF_MS, Setting.BACKOFF_MAX_MS)
 _FLAGS: dict[int | str, int] = {True: 1, False: 0, "yes": 1, "no": 0}
 _MILLISECOND_FIELDS = [setting.name.lower() for setting in TIMES]
 _OLD_NAMES = {
-    "ttl_s": "ttl", "messages_max": "max_messages", "bytes_max": "max_bytes",
-    "dedup_window_s": "dedup_window", "backoff_s": "backoff", "backoff_max_s": "backoff_max"}
+    "ttl_s": "ttl",
+    "messages_max": "max_messages",
+    "bytes_max": "max_bytes",
+    "dedup_window_s": "dedup_window",
+    "backoff_s": "backoff",
+    "backoff_max_s": "backoff_max",
+}
 
 
 class Settings(dict):
@@ -60,7 +75,7 @@ class Settings(dict):
 
     def get(self, key: Any, default: Any = None) -> Any:
         """Return the setting of that name or number, or the default."""
-        return self[key] if key in self else default       # noqa: SIM401
+        return self[key] if key in self else default  # noqa: SIM401
 
     def by_name(self) -> dict[str, Any]:
         """Return all settings as arguments for `configure`."""
@@ -68,8 +83,10 @@ class Settings(dict):
 
 
 if TYPE_CHECKING:
+
     class NamedDescription(Description):
         """The Description that a client returns, whose settings can be read by name."""
+
         settings: Settings
 else:
     NamedDescription = Description
@@ -94,8 +111,9 @@ def setting_value(name: str, value: Any) -> tuple[int, int | bytes]:
     if isinstance(value, str):
         value = _read(known, value)
     if known in WORDS and value not in WORDS[known].values():
-        raise MalformedError(f"{name} must be {' or '.join(map(repr, WORDS[known]))}, not "
-                             f"{shown(value)}")
+        raise MalformedError(
+            f"{name} must be {' or '.join(map(repr, WORDS[known]))}, not {shown(value)}"
+        )
     if not isinstance(value, int) or isinstance(value, bool) or not 0 <= value <= U64_MAX:
         raise MalformedError(f"{name} must be a non-negative integer, not {shown(value)}")
     return setting, int(value)
@@ -119,14 +137,18 @@ def normalized(document: dict[str, Any]) -> dict[str, Any]:
         name = str(given).replace("-", "_")
         if name in _MILLISECOND_FIELDS:
             if type(value) not in (int, float) or not 0 <= value <= U64_MAX:
-                raise MalformedError(f"{given} must be a number of milliseconds, not {shown(value)}"
-                                     f'; {given[:-3]} also accepts a time with a unit, such as '
-                                     '"5m"')
+                raise MalformedError(
+                    f"{given} must be a number of milliseconds, not {shown(value)}"
+                    f"; {given[:-3]} also accepts a time with a unit, such as "
+                    '"5m"'
+                )
             name, value = name.removesuffix("_ms"), value / 1000
         elif name == "rate_per_day":
             if type(value) is not int:
-                raise MalformedError(f"{given} must be a whole number, not {shown(value)}; rate "
-                                     'also accepts a text such as "100/m"')
+                raise MalformedError(
+                    f"{given} must be a whole number, not {shown(value)}; rate "
+                    'also accepts a text such as "100/m"'
+                )
             name, value = "rate", f"{value}/d"
         elif name == "leased_max":
             name = "max_leased"
@@ -140,9 +162,12 @@ def setting_values(settings: dict[str, Any]) -> dict[int, int | bytes]:
     """Convert all settings with `setting_value`. Raises MalformedError."""
     values = dict(setting_value(name, value) for name, value in settings.items())
     if not values:
-        raise MalformedError("configure requires at least one of these settings: "
-                             f"{', '.join(NAMES)}")
+        raise MalformedError(
+            f"configure requires at least one of these settings: {', '.join(NAMES)}"
+        )
     if len(values) < len(settings):
-        raise MalformedError("a setting was passed twice, under both its old and its new name: "
-                             f"{', '.join(settings)}")
+        raise MalformedError(
+            "a setting was passed twice, under both its old and its new name: "
+            f"{', '.join(settings)}"
+        )
     return values

@@ -14,9 +14,15 @@ BY_NAME = "name"
 ORDERS = (*QUEUE_COLUMNS, BY_NAME)
 
 
-def encode_question(queues: int, order: str, prefix: str | bytes, part: str | bytes,
-                    has_ready: bool, after: QueueStatistics | None,
-                    fold_dead: bool = False) -> bytes:
+def encode_question(
+    queues: int,
+    order: str,
+    prefix: str | bytes,
+    part: str | bytes,
+    has_ready: bool,
+    after: QueueStatistics | None,
+    fold_dead: bool = False,
+) -> bytes:
     """Return the body of a STATISTICS. Raises MalformedError for invalid arguments."""
     if checked_integer(queues, "queues") > COUNT_MAX:
         raise MalformedError(f"queues must be from 0 to {COUNT_MAX}, not {queues!r}")
@@ -28,7 +34,15 @@ def encode_question(queues: int, order: str, prefix: str | bytes, part: str | by
             raise wrong_type("after", "one of the `queues` of an earlier result", after)
         behind = after.name.encode("utf-8", "surrogateescape")
         number = 0 if order == BY_NAME else getattr(after, order) or 0
-    return encode_statistics(Page(
-        queues, flag(has_ready, "has_ready"), "" if order == BY_NAME else order,
-        short_text(prefix, "prefix"), short_text(part, "part"), behind, number,
-        flag(fold_dead, "fold_dead")))
+    return encode_statistics(
+        Page(
+            queues,
+            flag(has_ready, "has_ready"),
+            "" if order == BY_NAME else order,
+            short_text(prefix, "prefix"),
+            short_text(part, "part"),
+            behind,
+            number,
+            flag(fold_dead, "fold_dead"),
+        )
+    )

@@ -77,8 +77,12 @@ def children_of(entry: dict[str, Any]) -> list[JobKeys]:
 
 def unread_children(entries: Entries) -> list[JobKeys]:
     """Return the children whose results no gather has collected."""
-    return [child for entry in entries.values() if type(entry) is dict and "ids" in entry
-            for child in children_of(entry)]
+    return [
+        child
+        for entry in entries.values()
+        if type(entry) is dict and "ids" in entry
+        for child in children_of(entry)
+    ]
 
 
 def unread_results(entries: Entries) -> list[str]:

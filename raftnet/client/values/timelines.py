@@ -9,7 +9,7 @@ from typing import Any
 from raftnet.client.values.storedsteps import Entries
 
 UNREADABLE = (ValueError, LookupError, TypeError, AttributeError, ArithmeticError, RecursionError)
-FAILING_MAX = 20            # listed children of one gather
+FAILING_MAX = 20  # listed children of one gather
 _KINDS = ("step", "sleep", "receive", "gather")
 _TEXT_MAX = 200
 
@@ -31,23 +31,35 @@ def timeline(entries: Entries, now: float) -> dict[str, dict[str, Any]]:
 def _row(key: str, entries: Entries, now: float) -> dict[str, Any]:
     (kind, _, name), entry = key.partition(" "), entries[key]
     started, seconds = map(_time, entries.get(f"time {key}", [None, None])[:2])
-    row: dict[str, Any] = {"kind": kind, "name": excerpt(name), "state": "done",
-                           "started": started, "seconds": seconds}
+    row: dict[str, Any] = {
+        "kind": kind,
+        "name": excerpt(name),
+        "state": "done",
+        "started": started,
+        "seconds": seconds,
+    }
     if kind == "step":
         return row | {"result": _json(entry[0])}
     if kind == "sleep":
         return row | {"until": _time(entry), "state": "waiting" if entry > now else "done"}
     if kind == "receive" and "value" in entry:
         return row | {"result": _json(entry["value"])}
-    row |= {"state": "timed out" if "late" in entry or not entry else "waiting",
-            "until": _time(entry.get("until"))}
+    row |= {
+        "state": "timed out" if "late" in entry or not entry else "waiting",
+        "until": _time(entry.get("until")),
+    }
     if kind == "gather":
         row["count"] = count = sum(int(count) for _, count in entry["tasks"])
-        if "results" in entry:      # the children's ids are no longer stored
+        if "results" in entry:  # the children's ids are no longer stored
             failed = list(entry["failed"].values())
-            row |= {"state": "done", "counts": {"done": count - len(failed), "failed": len(failed)},
-                    "children": [{"state": "failed", "reason": excerpt(reason or state)}
-                                 for state, reason in failed[:FAILING_MAX]]}
+            row |= {
+                "state": "done",
+                "counts": {"done": count - len(failed), "failed": len(failed)},
+                "children": [
+                    {"state": "failed", "reason": excerpt(reason or state)}
+                    for state, reason in failed[:FAILING_MAX]
+                ],
+            }
     return row
 
 

@@ -14,7 +14,7 @@ FORMS = 'a non-negative number of seconds, a string such as "5m", or a timedelta
 def to_seconds(time: Time | datetime, what: str) -> float:
     """Return the time in seconds; the caller checks the range. `what` names the argument in the
     MalformedError for anything that is not a time. A delay may be the datetime at its end."""
-    if isinstance(time, (float, int)) and time is not True:     # wait_s=True does not mean 1 s
+    if isinstance(time, (float, int)) and time is not True:  # wait_s=True does not mean 1 s
         return time
     if isinstance(time, timedelta):
         return time.total_seconds()
@@ -25,8 +25,10 @@ def to_seconds(time: Time | datetime, what: str) -> float:
             raise MalformedError(f"{what}: {error}") from error
     if isinstance(time, datetime) and what in ("delay", "delay_s"):
         if time.utcoffset() is None:
-            raise MalformedError(f"{what}: {time} has no time zone: add one with tzinfo=, or call "
-                                 ".astimezone() if it is local time")
+            raise MalformedError(
+                f"{what}: {time} has no time zone: add one with tzinfo=, or call "
+                ".astimezone() if it is local time"
+            )
         return max(time.timestamp() - wall_clock(), 0.0)
     if hasattr(time, "__float__") and time is not True:
         return float(time)

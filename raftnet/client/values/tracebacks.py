@@ -13,7 +13,7 @@ from raftnet.wire.queueresults import Inspected
 from raftnet.wire.reservedkeys import KEY_BYTES_MAX, TRACEBACKS
 
 BYTES_MAX = 8_192
-_LAST_FRAME_BYTES = 2_048       # at least so much is kept of the last frame and the exception
+_LAST_FRAME_BYTES = 2_048  # at least so much is kept of the last frame and the exception
 _GAP = b"\n  [...]\n"
 
 
@@ -68,4 +68,4 @@ def _ends(data: bytes, bytes_max: int) -> bytes:
     half = (bytes_max - len(_GAP)) // 2
     head = re.sub(rb"\n.{0,200}\Z", b"", data[:half])
     tail = re.sub(rb"\A.{0,200}\n", b"", data[-half:])
-    return (head + _GAP + tail).decode("utf-8", "ignore").encode()      # a character may be split
+    return (head + _GAP + tail).decode("utf-8", "ignore").encode()  # a character may be split

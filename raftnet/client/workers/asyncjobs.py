@@ -24,6 +24,7 @@ class AsyncJobs:
 
     def run_one(self, message: object, coroutine: Any) -> None:
         """Run a job's coroutine to its end, and report its value or its exception."""
+
         async def run() -> None:
             value = None
             error = None

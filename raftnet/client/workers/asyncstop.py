@@ -22,7 +22,7 @@ class AsyncStop:
         self._control = control
         self._task = task
         self._previous_interrupt = control.interrupt
-        self._delivered: list[BaseException] = []       # one exception for each `task.cancel()`
+        self._delivered: list[BaseException] = []  # one exception for each `task.cancel()`
         self._has_exited = False
 
     def __enter__(self) -> None:
@@ -44,12 +44,12 @@ class AsyncStop:
 
     def _interrupt(self, _: Control) -> None:
         """Ask the event loop to cancel the task. Any thread may call this."""
-        with contextlib.suppress(RuntimeError):     # the loop is closed
+        with contextlib.suppress(RuntimeError):  # the loop is closed
             self._task.get_loop().call_soon_threadsafe(self._cancel)
 
     def _cancel(self) -> None:
         """Take the pending exception, if any, and cancel the task for it. This runs in the loop."""
-        if self._has_exited:        # the `with` block has ended since `_interrupt` scheduled this
+        if self._has_exited:  # the `with` block has ended since `_interrupt` scheduled this
             return
         error = self._control.take()
         if error is not None:

@@ -24,10 +24,10 @@ from raftnet.client.values.endings import (
     is_request,
 )
 
-CRASH = "the worker process "       # the start of a crash's reason, in all releases
+CRASH = "the worker process "  # the start of a crash's reason, in all releases
 _DOUBLINGS_MAX = 63
-_GOLDEN_RATIO_HASH = 0x9E3779B9     # its multiples modulo 2**32 are spread evenly
-_JITTER_MAX = 0.25                  # as a fraction of the delay
+_GOLDEN_RATIO_HASH = 0x9E3779B9  # its multiples modulo 2**32 are spread evenly
+_JITTER_MAX = 0.25  # as a fraction of the delay
 
 
 class Cause(enum.Enum):
@@ -75,19 +75,19 @@ class Policy(NamedTuple):
     first FOR_POOL fields to their pool by position, so their order must not change.
     """
 
-    retries: int | None = None              # the limit on retries after the task's own exceptions
-    attempts: int | None = None             # the limit on starts, whatever has ended them
-    backoff_s: float | None = None          # the delay before the first retry
+    retries: int | None = None  # the limit on retries after the task's own exceptions
+    attempts: int | None = None  # the limit on starts, whatever has ended them
+    backoff_s: float | None = None  # the delay before the first retry
     backoff_max_s: float = 86_400.0
     soft_limit_s: float | None = None
-    has_on_failure: bool = False            # whether the task has an `on_failure` function
+    has_on_failure: bool = False  # whether the task has an `on_failure` function
     time_limit_s: float | None = None
-    call_limit_s: float | None = None       # set by one call; it can only shorten the time limit
-    retry_on: tuple[type[BaseException], ...] | None = None     # other exceptions are not retried
+    call_limit_s: float | None = None  # set by one call; it can only shorten the time limit
+    retry_on: tuple[type[BaseException], ...] | None = None  # other exceptions are not retried
 
 
 DEFAULT_POLICY = Policy()
-FOR_POOL = 6        # the number of Policy fields that a worker sends to its pool
+FOR_POOL = 6  # the number of Policy fields that a worker sends to its pool
 
 # These causes are no failures, so no policy changes their endings.
 _FINAL_ENDINGS = {
@@ -105,14 +105,22 @@ _DEFAULT_ENDINGS = {
     Cause.INTERRUPTED: Ending("nack", 0.0, "the job called sys.exit() while the pool was stopping"),
     Cause.LOST: Ending("nack", 0.0, "no attempts are left; the last one may have lost its lease"),
     Cause.BYSTANDER: Ending(
-        "release", 0.0, "its process was killed because of another job's time limit"),
+        "release", 0.0, "its process was killed because of another job's time limit"
+    ),
     Cause.BESIDE_CANCELLED: Ending(
-        "release", 0.0, "its process was killed because another job was cancelled"),
+        "release", 0.0, "its process was killed because another job was cancelled"
+    ),
 }
 
 
-def ending_of(cause: Cause, error: BaseException | None = None, policy: Policy = DEFAULT_POLICY,
-              attempt: int = 1, seed: int = 0, forgiven: int = 0) -> Ending:
+def ending_of(
+    cause: Cause,
+    error: BaseException | None = None,
+    policy: Policy = DEFAULT_POLICY,
+    attempt: int = 1,
+    seed: int = 0,
+    forgiven: int = 0,
+) -> Ending:
     """Return how to settle a message: whether its job is retried, and after which delay.
 
     `error` is the job's exception, or describes the crash. `attempt` is the number of the attempt

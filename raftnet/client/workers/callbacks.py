@@ -24,8 +24,14 @@ DJANGO_SIGNALS = "django.db.models.signals"
 _PATIENCE_S = 1.0
 
 # Each of these prefixes of module names ends with a dot.
-_MODEL_LAYERS = ("django.db.models.", "sqlalchemy.orm.", "sqlalchemy.event.", "sqlalchemy.ext.",
-                 "sqlalchemy.util.", "sqlalchemy.engine.util.")
+_MODEL_LAYERS = (
+    "django.db.models.",
+    "sqlalchemy.orm.",
+    "sqlalchemy.event.",
+    "sqlalchemy.ext.",
+    "sqlalchemy.util.",
+    "sqlalchemy.engine.util.",
+)
 _DJANGO_QUERIES = "django.db.models.sql."
 _SQLALCHEMY_SESSION = "sqlalchemy.orm.session."
 # Like the standard library, these work both for the user's code and for a database library.
@@ -65,7 +71,7 @@ class CallbackRules:
     def may_raise(self, stack: list[FrameType], is_before_library_call: bool) -> bool:
         """Return whether the pending exception may now be raised in the first frame of `stack`."""
         library_calls = _library_calls(stack)
-        if library_calls and library_calls[0][0] is stack[0]:       # the library itself is running
+        if library_calls and library_calls[0][0] is stack[0]:  # the library itself is running
             return False
         if not all(map(_expects_exceptions, library_calls)):
             return False
@@ -98,7 +104,7 @@ class CallbackRules:
         frame = inspect.currentframe()
         while frame is not None and _function_of(frame) != _SAVE:
             frame = frame.f_back
-        if frame is not None and using is not None:     # a program may also send the signal itself
+        if frame is not None and using is not None:  # a program may also send the signal itself
             connection = sys.modules["django.db"].connections[using]
             self._is_in_transaction[id(frame)] = connection.in_atomic_block
 

@@ -48,15 +48,15 @@ from raftnet.wire.queueresults import Outcome
 #   4  Failed replaces Finished and Retried; Summary
 VERSION = 4
 
-PROBE = "probe"             # the pool asks a worker with async jobs to send a Blocker
+PROBE = "probe"  # the pool asks a worker with async jobs to send a Blocker
 
 # The first item of a report that is a plain tuple.
-STARTED = 0                 # the function is being called
-STARTED_ASYNC = 1           # the function is being called in a job that the worker can cancel
-SUCCEEDED = 2               # the function has returned
-EXITED = 3                  # the function has called sys.exit(0), which counts as a return
+STARTED = 0  # the function is being called
+STARTED_ASYNC = 1  # the function is being called in a job that the worker can cancel
+SUCCEEDED = 2  # the function has returned
+EXITED = 3  # the function has called sys.exit(0), which counts as a return
 
-EXIT_STATUS = struct.Struct(">i")       # in the status pipe of a forked worker
+EXIT_STATUS = struct.Struct(">i")  # in the status pipe of a forked worker
 _LENGTH = struct.Struct(">Q")
 _READ_BYTES = 1 << 16
 _WATCH_INTERVAL_S = 0.05
@@ -66,7 +66,7 @@ class Program(NamedTuple):
     """The pool's command line, and how a worker process imports the pool's main module."""
 
     argv: list[str]
-    preparation: dict[str, Any]     # for multiprocessing.spawn.prepare: the main module and more
+    preparation: dict[str, Any]  # for multiprocessing.spawn.prepare: the main module and more
 
 
 class Startup(NamedTuple):
@@ -77,13 +77,13 @@ class Startup(NamedTuple):
     concurrency: int
     time_limit_s: float | None
     program: Program
-    endpoint: Endpoint | None       # None if an app may choose the cluster
+    endpoint: Endpoint | None  # None if an app may choose the cluster
     timeout_s: float | None
-    log_levels: dict[str, int] | None = None        # by logger name; None in version 1
-    is_first: bool = False          # the worker must send Described and Deployed
-    reports_imports: bool = False   # the worker must send Imported, for --reload
-    sent_version: int = 0           # pools of versions 1 and 2 send none
-    keeps_history: bool = False     # the worker must send Summary
+    log_levels: dict[str, int] | None = None  # by logger name; None in version 1
+    is_first: bool = False  # the worker must send Described and Deployed
+    reports_imports: bool = False  # the worker must send Imported, for --reload
+    sent_version: int = 0  # pools of versions 1 and 2 send none
+    keeps_history: bool = False  # the worker must send Summary
 
     @property
     def version(self) -> int:
@@ -166,8 +166,8 @@ class Failed(NamedTuple):
     delivery: int
     cause: Cause
     ending: Ending
-    trace: str          # empty if the function has chosen its ending, or was stopped
-    is_retry: bool      # the function has raised Retry from the exception in `trace`
+    trace: str  # empty if the function has chosen its ending, or was stopped
+    is_retry: bool  # the function has raised Retry from the exception in `trace`
 
 
 class Summary(NamedTuple):
@@ -198,9 +198,9 @@ class Retried(Finished):
 class Logged(NamedTuple):
     """A log record of the worker (forwarding.py)."""
 
-    delivery: int               # 0 outside of async jobs
-    fields: dict[str, Any]      # the record's attributes
-    files: list[str]            # where the worker's own handlers have written it; "" for no file
+    delivery: int  # 0 outside of async jobs
+    fields: dict[str, Any]  # the record's attributes
+    files: list[str]  # where the worker's own handlers have written it; "" for no file
 
 
 class Usage(NamedTuple):
@@ -218,8 +218,17 @@ class Blocker(NamedTuple):
 
 def fields_of(message: LeasedMessage) -> tuple[Any, ...]:
     """Return a message as the plain tuple that the pool sends to a worker."""
-    return (message.id, message.data, message.delivery, message.deliveries, message.sent,
-            message.lease_s, message.queue, message.group, message._keep_ms)
+    return (
+        message.id,
+        message.data,
+        message.delivery,
+        message.deliveries,
+        message.sent,
+        message.lease_s,
+        message.queue,
+        message.group,
+        message._keep_ms,
+    )
 
 
 def message_of(fields: tuple[Any, ...]) -> LeasedMessage:
@@ -243,7 +252,7 @@ def decode(received: bytearray) -> Iterator[Any]:
         end = _LENGTH.size + length
         if len(received) < end:
             return
-        value = pickle.loads(received[_LENGTH.size:end])    # trusted: our own process sent it
+        value = pickle.loads(received[_LENGTH.size : end])  # trusted: our own process sent it
         del received[:end]
         yield value
 
@@ -256,10 +265,10 @@ class Channel:
         self._socket = socket.socket(fileno=descriptor)
         self._socket.set_inheritable(False)
         self._socket.setblocking(True)
-        self._received = bytearray()            # the bytes of an incomplete value
-        self._values: deque[Any] = deque()      # decoded, but not yet yielded
+        self._received = bytearray()  # the bytes of an incomplete value
+        self._values: deque[Any] = deque()  # decoded, but not yet yielded
         self._read_lock = threading.Lock()
-        self._send_lock = threading.RLock()     # reentrant, because a signal handler may log
+        self._send_lock = threading.RLock()  # reentrant, because a signal handler may log
         self._process = this_process()
         # An optimisation: wait in poll() rather than in recv(). Linux wakes a blocked recv(), but
         # not a poll(), each time the pool reads one of our reports.
@@ -287,7 +296,7 @@ class Channel:
         os.close(descriptor)
         self._socket.setblocking(True)
         self._process = this_process()
-        self._send_lock = threading.RLock()     # another thread may have held the template's
+        self._send_lock = threading.RLock()  # another thread may have held the template's
 
     def __iter__(self) -> Iterator[Any]:
         """Yield the pool's values until it closes the socket. A Stop goes to `on_stop` instead."""
@@ -309,7 +318,7 @@ class Channel:
 
         Run this in a thread of its own. It returns when the socket is closed.
         """
-        with contextlib.suppress(OSError, ValueError):      # the socket is closed
+        with contextlib.suppress(OSError, ValueError):  # the socket is closed
             while True:
                 sleep(_WATCH_INTERVAL_S)
                 with self._read_lock:

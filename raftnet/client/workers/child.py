@@ -20,13 +20,14 @@ from raftnet.client.workers.worker import isolation
 class Result(NamedTuple):
     """The outcome of one message, or of loading the function."""
 
-    reason: str | None          # why it failed; None on success
+    reason: str | None  # why it failed; None on success
     trace: str = ""
-    settled: bool = False       # the function has acknowledged the message, or given it back
+    settled: bool = False  # the function has acknowledged the message, or given it back
 
 
-def main(pipe: Connection, packed: str | bytes, servers: list[str],
-         timeout_s: float | None) -> None:
+def main(
+    pipe: Connection, packed: str | bytes, servers: list[str], timeout_s: float | None
+) -> None:
     """Load the function and call it for each message from `pipe`. Send a Result after each step."""
     isolation.isolate(isolation.leave_parent())
     function = unpack(packed)

@@ -44,7 +44,7 @@ class Control:
     has_no_signal: Callable[[], bool] | None = None
 
     def __init__(self) -> None:
-        self.causes: list[Cause] = []       # of the stop requests so far
+        self.causes: list[Cause] = []  # of the stop requests so far
         # The pending exception, if any. It is in a list so that `take` can remove it atomically.
         self.pending: list[BaseException] = []
 
@@ -69,7 +69,7 @@ class Control:
     def cause(self) -> Cause:
         """Why the attempt has ended, if the job has failed or was stopped."""
         if self.ending_without_start is not None and self.forced_cause is not Cause.CANCELLED:
-            return self.exception_cause     # a job that never started has exceeded no time limit
+            return self.exception_cause  # a job that never started has exceeded no time limit
         return self.forced_cause or self.exception_cause
 
     @property
@@ -80,10 +80,10 @@ class Control:
         """
         if self.causes:
             return False
-        if self.has_no_signal is None:      # nobody counts signals, as in `app.testing()`
+        if self.has_no_signal is None:  # nobody counts signals, as in `app.testing()`
             return True
         if threading.current_thread() is not threading.main_thread():
-            return True     # signal handlers run only in the main thread
+            return True  # signal handlers run only in the main thread
         return self.has_no_signal()
 
     def stop(self, cause: Cause) -> None:
@@ -93,7 +93,7 @@ class Control:
         """
         if cause in self.causes:
             return
-        if Cause.CANCELLED in self.causes:      # a cancelled job may clean up undisturbed
+        if Cause.CANCELLED in self.causes:  # a cancelled job may clean up undisturbed
             return
         self.causes.append(cause)
 
@@ -103,7 +103,7 @@ class Control:
             self.pending[:] = [SoftTimeLimit("the job has exceeded its soft limit")]
         else:
             return
-        interrupt = self.interrupt      # read once, because the job's thread may reset it
+        interrupt = self.interrupt  # read once, because the job's thread may reset it
         if interrupt is not None:
             interrupt(self)
 
@@ -118,9 +118,15 @@ class Control:
         """Return how to settle the message of a job that has failed or was stopped."""
         if self.ending_without_start is not None and self.forced_cause is not Cause.CANCELLED:
             return self.ending_without_start
-        ending = ending_of(self.cause, error, self.policy, attempt=message.deliveries,
-                           seed=message.delivery, forgiven=self.forgiven)
-        if ending.verb == "nack" and ending.delay_s is None:        # the queue's backoff applies
+        ending = ending_of(
+            self.cause,
+            error,
+            self.policy,
+            attempt=message.deliveries,
+            seed=message.delivery,
+            forgiven=self.forgiven,
+        )
+        if ending.verb == "nack" and ending.delay_s is None:  # the queue's backoff applies
             return ending._replace(delay_s=self.queue_backoff_s)
         return ending
 

@@ -3,8 +3,18 @@
 import sys
 from types import FrameType
 
-_PACKAGES = ("django.db", "sqlalchemy", "psycopg", "psycopg_pool", "psycopg2", "pg8000", "pymysql",
-             "MySQLdb", "mysql.connector", "sqlite3")
+_PACKAGES = (
+    "django.db",
+    "sqlalchemy",
+    "psycopg",
+    "psycopg_pool",
+    "psycopg2",
+    "pg8000",
+    "pymysql",
+    "MySQLdb",
+    "mysql.connector",
+    "sqlite3",
+)
 _PREFIXES = tuple(f"{name}." for name in _PACKAGES)
 
 

@@ -19,8 +19,8 @@ from raftnet.errors import MalformedError, RefusedError
 from raftnet.wire.queuecommands import Setting
 from raftnet.wire.queueresults import Outcome
 
-NOTICE = "raftnet.on_failure"       # the name of the built-in task
-_NOTICE_PRIORITY = 7                # the highest
+NOTICE = "raftnet.on_failure"  # the name of the built-in task
+_NOTICE_PRIORITY = 7  # the highest
 
 
 def settle_now(message: LeasedMessage, ending: Ending) -> Outcome:
@@ -32,8 +32,9 @@ def settle_now(message: LeasedMessage, ending: Ending) -> Outcome:
     return outcome
 
 
-def settle(caller: CallerState, message: LeasedMessage,
-           ending: Ending) -> Steps[tuple[Outcome, str]]:
+def settle(
+    caller: CallerState, message: LeasedMessage, ending: Ending
+) -> Steps[tuple[Outcome, str]]:
     """Send a nack or a reject, together with a notice if the message becomes a dead letter.
 
     Return the outcome and a warning. The warning is empty unless the message has become a dead
@@ -44,7 +45,7 @@ def settle(caller: CallerState, message: LeasedMessage,
         try:
             outcome = yield from _settle_with_notice(caller, message, ending)
             return outcome, ""
-        except (RefusedError, MalformedError) as error:     # settle it below, without a notice
+        except (RefusedError, MalformedError) as error:  # settle it below, without a notice
             why_no_notice = str(error)
     else:
         # Used only if the prediction was wrong, and the message becomes a dead letter after all.
@@ -60,24 +61,29 @@ def settle(caller: CallerState, message: LeasedMessage,
     return outcome, warning
 
 
-def _becomes_dead_letter(message: LeasedMessage, ending: Ending,
-                         settings: Mapping[Any, Any]) -> bool:
+def _becomes_dead_letter(
+    message: LeasedMessage, ending: Ending, settings: Mapping[Any, Any]
+) -> bool:
     """Predict from the queue's settings whether this ending makes the message a dead letter."""
     if not settings[Setting.DEAD_LETTER] and message.queue.endswith(".dead"):
-        return False        # by default, a dead-letter queue has no dead-letter queue of its own
+        return False  # by default, a dead-letter queue has no dead-letter queue of its own
     if ending.verb == "reject":
         return True
-    delivery_limit = int(settings[Setting.DELIVERY_LIMIT])      # 0 means no limit
+    delivery_limit = int(settings[Setting.DELIVERY_LIMIT])  # 0 means no limit
     return 0 < delivery_limit <= message.deliveries
 
 
-def _settle_with_notice(caller: CallerState, message: LeasedMessage,
-                        ending: Ending) -> Steps[Outcome]:
+def _settle_with_notice(
+    caller: CallerState, message: LeasedMessage, ending: Ending
+) -> Steps[Outcome]:
     """Settle the message and enqueue its notice, in one transaction."""
     operations: list[dict[str, Any]] = [
         {ending.verb: message, "reason": ending.reason},
-        {"enqueue": message.queue, "messages": [_encode_notice(message, ending.reason)],
-         "priority": _NOTICE_PRIORITY},
+        {
+            "enqueue": message.queue,
+            "messages": [_encode_notice(message, ending.reason)],
+            "priority": _NOTICE_PRIORITY,
+        },
     ]
     (outcome,), _ = yield from execute.execute(caller, operations, None)
     return outcome
@@ -86,7 +92,7 @@ def _settle_with_notice(caller: CallerState, message: LeasedMessage,
 def _encode_notice(message: LeasedMessage, reason: str) -> bytes:
     """Return the notice's JSON, into which the failed job's JSON is copied without parsing it:
 
-        {"task": "raftnet.on_failure", "args": [ID, ATTEMPT, REASON], "job": THE_JOBS_JSON}
+    {"task": "raftnet.on_failure", "args": [ID, ATTEMPT, REASON], "job": THE_JOBS_JSON}
     """
     call = json.dumps({"task": NOTICE, "args": [message.id, message.deliveries, reason]})
     job = message.data.decode(json.detect_encoding(message.data), "surrogatepass")

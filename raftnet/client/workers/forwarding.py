@@ -18,7 +18,7 @@ from typing import Any
 
 from raftnet.client.workers.channel import Channel, Logged
 
-TEXT_MAX = 65_536           # characters of one field of a record
+TEXT_MAX = 65_536  # characters of one field of a record
 
 # The delivery number of the async job that runs in this context, or 0.
 delivery: ContextVar[int] = ContextVar("raftnet delivery", default=0)
@@ -29,7 +29,7 @@ def levels() -> dict[str, int]:
     loggers = {"": logging.root, **logging.root.manager.loggerDict}
     levels_by_name = {}
     for name, logger in loggers.items():
-        if not isinstance(logger, logging.Logger):      # a PlaceHolder, as for "a" of "a.b"
+        if not isinstance(logger, logging.Logger):  # a PlaceHolder, as for "a" of "a.b"
             continue
         if logger.level or name == "":
             levels_by_name[name] = logger.level
@@ -62,7 +62,7 @@ def adopt_levels(pool_levels: dict[str, int]) -> None:
     existing loggers.
     """
     for name, level in pool_levels.items():
-        if name == "":      # `forward` has set the root logger's level
+        if name == "":  # `forward` has set the root logger's level
             continue
         logger = logging.getLogger(name)
         if not logger.level:
@@ -81,7 +81,7 @@ def forward(channel: Channel, root_level: int) -> None:
         """Pass the record to the worker's own handlers, to the pool, or to both."""
         if self.parent:
             loggers = list(chain(self.name))
-        else:       # the root logger, or a logger that was created outside the hierarchy
+        else:  # the root logger, or a logger that was created outside the hierarchy
             loggers = [self]
         handlers: list[logging.Handler] = []
         for logger in loggers:
@@ -94,7 +94,7 @@ def forward(channel: Channel, root_level: int) -> None:
             return
         try:
             channel.send(Logged(delivery.get(), _plain_attributes(record), files))
-        except OSError:         # the socket is closed, as it is when atexit functions run
+        except OSError:  # the socket is closed, as it is when atexit functions run
             if not handlers:
                 original_call_handlers(self, record)
 
@@ -109,7 +109,7 @@ def forward(channel: Channel, root_level: int) -> None:
             original_basic_config(**options)
 
     logging.root.setLevel(root_level)
-    logging.Logger.callHandlers = call_handlers_and_forward        # type: ignore[method-assign]
+    logging.Logger.callHandlers = call_handlers_and_forward  # type: ignore[method-assign]
     logging.basicConfig = basic_config_unless_implicit
     warnings.showwarning = _log_warning
     threading.excepthook = _log_thread_error
@@ -119,8 +119,9 @@ def _should_also_forward(loggers: list[logging.Logger], handlers: list[logging.H
     """Return whether a record reaches the root logger, and its handlers write only to files."""
     if loggers[-1] is not logging.root:
         return False
-    return all(isinstance(handler, logging.FileHandler | logging.NullHandler)
-               for handler in handlers)
+    return all(
+        isinstance(handler, logging.FileHandler | logging.NullHandler) for handler in handlers
+    )
 
 
 def _plain_attributes(record: logging.LogRecord) -> dict[str, Any]:
@@ -133,8 +134,13 @@ def _plain_attributes(record: logging.LogRecord) -> dict[str, Any]:
     if record.exc_info:
         trace = logging.Formatter().formatException(record.exc_info)
     trace_and_stack = "\n".join(filter(None, (trace, record.stack_info)))
-    fields = vars(record) | {"msg": text, "args": None, "exc_info": None, "stack_info": None,
-                             "exc_text": trace_and_stack}
+    fields = vars(record) | {
+        "msg": text,
+        "args": None,
+        "exc_info": None,
+        "stack_info": None,
+        "exc_text": trace_and_stack,
+    }
     return {name: _plain(value) for name, value in fields.items() if type(name) is str}
 
 
@@ -143,7 +149,7 @@ def _plain(value: object) -> object:
     if value is None or type(value) in (int, float, bool):
         return value
     try:
-        text = str.__str__(str(value))      # `str(value)` alone may return a subclass of str
+        text = str.__str__(str(value))  # `str(value)` alone may return a subclass of str
     except Exception:  # noqa: BLE001  # a broken __str__
         return "(unprintable)"
     if len(text) > TEXT_MAX:
@@ -151,8 +157,14 @@ def _plain(value: object) -> object:
     return text
 
 
-def _log_warning(message: Warning | str, category: type[Warning], filename: str, lineno: int,
-                 file: object = None, line: str | None = None) -> None:
+def _log_warning(
+    message: Warning | str,
+    category: type[Warning],
+    filename: str,
+    lineno: int,
+    file: object = None,
+    line: str | None = None,
+) -> None:
     """Log a warning instead of printing it. This replaces `warnings.showwarning`."""
     logger = logging.getLogger("py.warnings")
     logger.warning("%s: %s (%s:%s)", category.__name__, message, filename, lineno)
@@ -160,7 +172,7 @@ def _log_warning(message: Warning | str, category: type[Warning], filename: str,
 
 def _log_thread_error(failure: threading.ExceptHookArgs) -> None:
     """Log the uncaught exception of a thread. This replaces `threading.excepthook`."""
-    if failure.exc_type is SystemExit:      # the default hook ignores it too
+    if failure.exc_type is SystemExit:  # the default hook ignores it too
         return
     logger = logging.getLogger("threading")
     thread_name = getattr(failure.thread, "name", "unknown")

@@ -30,15 +30,19 @@ from raftnet.errors import MalformedError, RaftnetError
 
 Function = Callable[..., Any]
 
-SETUP_ADVICE = ("; if a framework must be initialized before this import, pass its setup function, "
-                'as in --setup django:setup or setup="django:setup"')
-_GUARD_ADVICE = ("worker processes import the main program, so its startup code must be under "
-                 '`if __name__ == "__main__":`')
+SETUP_ADVICE = (
+    "; if a framework must be initialized before this import, pass its setup function, "
+    'as in --setup django:setup or setup="django:setup"'
+)
+_GUARD_ADVICE = (
+    "worker processes import the main program, so its startup code must be under "
+    '`if __name__ == "__main__":`'
+)
 _FORM_ADVICE = "expected module:function, such as tasks:send_mail"
-_PICKLED_MAIN = pickle.SHORT_BINUNICODE + b"\x08__main__"       # that string inside a pickle
-_LISTED_NAMES_MAX = 20      # of the functions, and of the apps, that an error suggests
+_PICKLED_MAIN = pickle.SHORT_BINUNICODE + b"\x08__main__"  # that string inside a pickle
+_LISTED_NAMES_MAX = 20  # of the functions, and of the apps, that an error suggests
 
-_is_importing_main = False      # true while a worker imports the main program
+_is_importing_main = False  # true while a worker imports the main program
 
 
 class _UnguardedError(RaftnetError):
@@ -60,9 +64,9 @@ def describe_program() -> Program:
 
     spec = getattr(main_module, "__spec__", None)
     module_name = getattr(spec, "name", None)
-    if module_name:     # started as `python -m NAME`
+    if module_name:  # started as `python -m NAME`
         preparation["init_main_from_name"] = module_name
-    else:               # a script, or a program without a file, such as the Python prompt
+    else:  # a script, or a program without a file, such as the Python prompt
         path = getattr(main_module, "__file__", None)
         if path and os.path.isfile(path):
             preparation["init_main_from_path"] = os.path.abspath(path)
@@ -84,8 +88,10 @@ def pack(function: Function | str) -> str | bytes:
     try:
         return pickle.dumps(function)
     except Exception as error:  # an object's own pickling code may raise anything
-        raise MalformedError(f"{name_of(function)} cannot be sent to worker processes: define it "
-                             f"with def at the top level of a module ({error})") from error
+        raise MalformedError(
+            f"{name_of(function)} cannot be sent to worker processes: define it "
+            f"with def at the top level of a module ({error})"
+        ) from error
 
 
 def _check_function_name(text: str) -> None:
@@ -128,8 +134,9 @@ def import_main(program: Program, advice: str, needed: list[str | bytes | None])
     except _UnguardedError as error:
         raise MalformedError(str(error)) from error
     except BaseException as error:
-        raise MalformedError("a worker process cannot import the main program: "
-                             f"{_describe_error(error)}{advice}") from error
+        raise MalformedError(
+            f"a worker process cannot import the main program: {_describe_error(error)}{advice}"
+        ) from error
     finally:
         _is_importing_main = False
 
@@ -147,7 +154,7 @@ def _names_main_module(packed: str | bytes) -> bool:
 def _import_package_main(name: str) -> None:
     """Import the __main__.py of a package, folder or zip file, which `spawn.prepare` skips."""
     spec: Any
-    if "." in name:     # "package.__main__"; for a folder or zip file, it is only "__main__"
+    if "." in name:  # "package.__main__"; for a folder or zip file, it is only "__main__"
         spec = importlib.util.find_spec(name)
     else:
         spec = importlib.machinery.PathFinder.find_spec(name)
@@ -155,7 +162,7 @@ def _import_package_main(name: str) -> None:
     sys.modules["__main__"] = module
     sys.modules["__mp_main__"] = module
     module.__name__ = "__mp_main__"
-    exec(spec.loader.get_code(name), vars(module))     # noqa: S102  # as an import does
+    exec(spec.loader.get_code(name), vars(module))  # noqa: S102  # as an import does
 
 
 def check_signature(function: Function) -> None:
@@ -164,33 +171,38 @@ def check_signature(function: Function) -> None:
     A decorator may supply arguments, so only the signature of the outermost wrapper counts. Nothing
     is checked if that signature may be a copy of the wrapped function's.
     """
-    if hasattr(function, "__signature__"):      # a decorator may have copied it
+    if hasattr(function, "__signature__"):  # a decorator may have copied it
         return
     if hasattr(function, "__wrapped__") and type(function) is not FunctionType:
-        return      # a wrapper object, which may report the wrapped function's signature
+        return  # a wrapper object, which may report the wrapped function's signature
     try:
         signature = inspect.signature(function, follow_wrapped=False)
-    except (TypeError, ValueError):     # a built-in function has no signature
+    except (TypeError, ValueError):  # a built-in function has no signature
         return
     try:
         signature.bind(None)
     except TypeError as error:
-        raise MalformedError(f"{name_of(function)} is called with one argument, the message, but "
-                             f"its parameters do not fit ({error}): give it one required "
-                             "parameter, and read further values from message.json()") from None
+        raise MalformedError(
+            f"{name_of(function)} is called with one argument, the message, but "
+            f"its parameters do not fit ({error}): give it one required "
+            "parameter, and read further values from message.json()"
+        ) from None
 
 
 def call_setup(packed: str | bytes) -> None:
     """Load the setup function and call it."""
     setup = unpack(packed)
     if inspect.iscoroutinefunction(setup):
-        raise MalformedError(f"the setup function {name_of(setup)} must not be async: open async "
-                             "connections in the first job, and keep them in its module")
+        raise MalformedError(
+            f"the setup function {name_of(setup)} must not be async: open async "
+            "connections in the first job, and keep them in its module"
+        )
     try:
         setup()
     except BaseException as error:
-        raise MalformedError(f"the setup function {name_of(setup)} failed: "
-                             f"{_describe_error(error)}") from error
+        raise MalformedError(
+            f"the setup function {name_of(setup)} failed: {_describe_error(error)}"
+        ) from error
 
 
 def prepare(app: Application) -> None:
@@ -198,8 +210,9 @@ def prepare(app: Application) -> None:
     try:
         app.prepare()
     except BaseException as error:
-        raise MalformedError("the app's tasks cannot be loaded: "
-                             f"{_describe_error(error)}") from error
+        raise MalformedError(
+            f"the app's tasks cannot be loaded: {_describe_error(error)}"
+        ) from error
 
 
 def unpack(packed: str | bytes, advice: str = "") -> Function:
@@ -209,17 +222,19 @@ def unpack(packed: str | bytes, advice: str = "") -> Function:
 
     class Unpickler(pickle.Unpickler):
         def find_class(self, module: str, name: str) -> Any:
-            _import_module(module, advice)      # for a better error than pickle's
+            _import_module(module, advice)  # for a better error than pickle's
             return super().find_class(module, name)
 
     try:
-        return Unpickler(io.BytesIO(packed)).load()     # trusted: it comes from the pool
+        return Unpickler(io.BytesIO(packed)).load()  # trusted: it comes from the pool
     except MalformedError:
         raise
     except Exception as error:
-        raise MalformedError("a worker process cannot load the function; define it at the top "
-                             "level of a file, not at the Python prompt or under `if __name__ == "
-                             f'"__main__":`: {reason_of(error)}') from error
+        raise MalformedError(
+            "a worker process cannot load the function; define it at the top "
+            "level of a file, not at the Python prompt or under `if __name__ == "
+            f'"__main__":`: {reason_of(error)}'
+        ) from error
 
 
 def _find_by_name(text: str, advice: str) -> Function:
@@ -234,16 +249,21 @@ def _find_by_name(text: str, advice: str) -> Function:
     for attribute in function_path.split("."):
         function = getattr(function, attribute, None)
     if function is None:
-        raise MalformedError(f"the module {module_name} has no function {function_path}; "
-                             f"{_list_alternatives(module, module_name)}")
+        raise MalformedError(
+            f"the module {module_name} has no function {function_path}; "
+            f"{_list_alternatives(module, module_name)}"
+        )
     _check_can_be_served(function, text)
     return function
 
 
 def _list_alternatives(module: ModuleType, module_name: str) -> str:
     """Return a text that lists the module's own functions, and its apps."""
-    function_names = [name for name, value in vars(module).items()
-                      if inspect.isfunction(value) and value.__module__ == module_name]
+    function_names = [
+        name
+        for name, value in vars(module).items()
+        if inspect.isfunction(value) and value.__module__ == module_name
+    ]
     app_names = [name for name, value in vars(module).items() if _is_app(value)]
     listed_functions = ", ".join(function_names[:_LISTED_NAMES_MAX]) or "none"
     text = f"available functions: {listed_functions}"
@@ -262,17 +282,20 @@ def _import_module(name: str, advice: str) -> ModuleType:
             # the missing module is one that shop.tasks imports.
             is_module_or_its_package = f"{name}.".startswith(f"{error.name}.")
             if is_module_or_its_package:
-                raise MalformedError(f"cannot find the module {error.name} in {os.getcwd()} or on "
-                                     "Python's module search path") from error
+                raise MalformedError(
+                    f"cannot find the module {error.name} in {os.getcwd()} or on "
+                    "Python's module search path"
+                ) from error
         if isinstance(error, (SyntaxError, ImportError)):
-            advice = ""     # the advice is to add a setup function, which is no fix for these
-        raise MalformedError(f"the module {name} cannot be imported: "
-                             f"{_describe_error(error)}{advice}") from error
+            advice = ""  # the advice is to add a setup function, which is no fix for these
+        raise MalformedError(
+            f"the module {name} cannot be imported: {_describe_error(error)}{advice}"
+        ) from error
 
 
 def _describe_error(error: BaseException) -> str:
     """Describe an exception in one line, with the file and line that raised it."""
-    if isinstance(error, SyntaxError):          # its text already has the location
+    if isinstance(error, SyntaxError):  # its text already has the location
         return reason_of(error)
     last_frame = traceback.extract_tb(error.__traceback__)[-1]
     return f"{reason_of(error)} ({last_frame.filename}, line {last_frame.lineno})"
@@ -287,16 +310,20 @@ def _check_can_be_served(function: object, name: str = "") -> None:
     A task is recognised by its attribute `app`. `name` is the user's name for it, for the error.
     """
     app = None
-    with contextlib.suppress(Exception):        # a proxy may raise anything
+    with contextlib.suppress(Exception):  # a proxy may raise anything
         app = getattr(function, "app", None)
     if _is_app(app):
-        raise MalformedError(f"{name or name_of(function)} is a single task, but a pool serves a "
-                             "whole app: pass the task's app instead, as in shop:app")
+        raise MalformedError(
+            f"{name or name_of(function)} is a single task, but a pool serves a "
+            "whole app: pass the task's app instead, as in shop:app"
+        )
     if not callable(function):
         raise MalformedError(f"{function!r} is not a function")
     if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
-        raise MalformedError(f"{name_of(function)} is a generator (it contains yield), so calling "
-                             "it would not run its body")
+        raise MalformedError(
+            f"{name_of(function)} is a generator (it contains yield), so calling "
+            "it would not run its body"
+        )
 
 
 def _is_app(value: object) -> bool:

@@ -38,9 +38,9 @@ from raftnet.client.workers.databaselibraries import is_in_database_library
 SIGNAL: int
 if sys.platform == "linux":
     SIGNAL = signal.SIGRTMAX - 3
-elif hasattr(signal, "SIGURG"):     # macOS
+elif hasattr(signal, "SIGURG"):  # macOS
     SIGNAL = signal.SIGURG
-else:                               # Windows
+else:  # Windows
     SIGNAL = vars(signal)["SIGBREAK"]
 
 _REPEAT_S = 0.02
@@ -66,7 +66,7 @@ class Interrupter:
     """
 
     def __init__(self) -> None:
-        self._control: Control | None = None        # of the running job
+        self._control: Control | None = None  # of the running job
         self._callback_rules = CallbackRules()
         self._main_thread_id = get_ident()
         self._process = this_process()
@@ -75,7 +75,7 @@ class Interrupter:
 
     def close(self) -> None:
         """Restore the signal's previous handler."""
-        signal.signal(SIGNAL, signal.SIG_IGN)       # discards a signal that is on its way
+        signal.signal(SIGNAL, signal.SIG_IGN)  # discards a signal that is on its way
         signal.signal(SIGNAL, self._previous_handler or signal.SIG_DFL)
         self._callback_rules.close()
 
@@ -90,7 +90,7 @@ class Interrupter:
         """Stop interrupting the job, and remove the profile function if it is still installed."""
         self._control = None
         control.interrupt = None
-        if control.causes and this_process() == self._process:      # told to stop, and not a fork
+        if control.causes and this_process() == self._process:  # told to stop, and not a fork
             # The lock waits for a running `_send`, so that its signal arrives before the next job.
             with self._send_lock:
                 if sys.getprofile() == self._on_call:
@@ -99,6 +99,7 @@ class Interrupter:
 
     def _interrupt(self, control: Control) -> None:
         """Send the signal now, and repeat it from a new thread for as long as it is needed."""
+
         def repeat() -> None:
             while self._send(control):
                 sleep(_REPEAT_S)
@@ -111,10 +112,10 @@ class Interrupter:
         with self._send_lock:
             if control is not self._control or not control.pending:
                 return False
-            if signal.getsignal(SIGNAL) != self._on_signal:     # the job has replaced the handler
+            if signal.getsignal(SIGNAL) != self._on_signal:  # the job has replaced the handler
                 return False
             if sys.platform == "win32":
-                interrupt_main(signal.Signals(SIGNAL))      # this interrupts no system call
+                interrupt_main(signal.Signals(SIGNAL))  # this interrupts no system call
             else:
                 signal.pthread_kill(self._main_thread_id, SIGNAL)
             return True
@@ -140,14 +141,15 @@ class Interrupter:
         elif event == "call" and _may_raise_before(frame):
             self._raise_if_in_user_code(frame.f_back, is_in_database_library(frame))
 
-    def _raise_if_in_user_code(self, frame: FrameType | None,
-                               is_before_library_call: bool = False) -> None:
+    def _raise_if_in_user_code(
+        self, frame: FrameType | None, is_before_library_call: bool = False
+    ) -> None:
         """Raise the pending exception if the frame is in the user's code, and that code can be
         interrupted now. Otherwise return."""
         if frame is None or is_in_database_library(frame):
             return
         if frame.f_globals.get("__name__") == "contextlib":
-            return      # raising here could leave a context manager entered, but never exited
+            return  # raising here could leave a context manager entered, but never exited
         stack = _stack_of_job(frame)
         if stack is None:
             return
@@ -186,7 +188,7 @@ def _may_raise_before(frame: FrameType) -> bool:
     if name in _CLEANUPS:
         return False
     if frame.f_code.co_flags & (inspect.CO_GENERATOR | inspect.CO_COROUTINE):
-        return False        # it may be resuming halfway through, which also counts as a "call"
+        return False  # it may be resuming halfway through, which also counts as a "call"
     if is_in_database_library(frame):
         # A private function may be the callback of a weak reference. Python ignores exceptions in
         # such a callback, so the pending exception would be lost and the job would continue.

@@ -17,7 +17,7 @@ def loop_of_imports() -> asyncio.AbstractEventLoop:
     to it while they were imported. Otherwise a new loop becomes the current loop.
     """
     with warnings.catch_warnings(action="ignore"), contextlib.suppress(RuntimeError):
-        loop = asyncio.get_event_loop()     # warns or raises if there is no current loop
+        loop = asyncio.get_event_loop()  # warns or raises if there is no current loop
         if not loop.is_closed():
             return loop
     loop = asyncio.new_event_loop()
@@ -32,6 +32,7 @@ async def in_thread(function: Callable[..., Any], *args: Any) -> Any:
     and hang on StopIteration. So the thread returns the job's exception as a value, and the
     exception is raised here.
     """
+
     def call() -> tuple[Any, BaseException | None]:
         try:
             return function(*args), None

@@ -29,7 +29,7 @@ class _Sender(NamedTuple):
     """The job on whose behalf requests are sent."""
 
     message: LeasedMessage
-    gives_up: Callable[[LeasedMessage], bool]       # returns whether to stop retrying
+    gives_up: Callable[[LeasedMessage], bool]  # returns whether to stop retrying
 
 
 # None outside of jobs.
@@ -46,8 +46,9 @@ def _should_stop(message: LeasedMessage) -> bool:
 
 
 @contextlib.contextmanager
-def retrying_until(message: LeasedMessage,
-                   gives_up: Callable[[LeasedMessage], bool]) -> Iterator[None]:
+def retrying_until(
+    message: LeasedMessage, gives_up: Callable[[LeasedMessage], bool]
+) -> Iterator[None]:
     """Inside the block, retry requests until `gives_up(message)` is true.
 
     This lets a job that was told to stop still store the work that it has already done.
@@ -72,6 +73,7 @@ class Retries:
         To *resume* is to keep asking for the command's outcome in the same session, so that it is
         not executed twice. A command that has its own rule for resuming keeps that rule.
         """
+
         def resumes(error: NoAnswerError, shard: Nodes) -> bool:
             if not self._must_outlast_outage(request):
                 return False
@@ -79,8 +81,9 @@ class Retries:
 
         return request._replace(resumes=request.resumes or resumes)
 
-    def should_retry(self, request: Command[Any] | Question[Any],
-                     error: NoAnswerError | RefusedError) -> bool:
+    def should_retry(
+        self, request: Command[Any] | Question[Any], error: NoAnswerError | RefusedError
+    ) -> bool:
         """Return whether to send the request again, and if so, log the error."""
         if isinstance(error, NoAnswerError):
             # `known` means that the request was not executed, so it is safe to send it again.
@@ -89,7 +92,7 @@ class Retries:
             # Full memory is no outage. If the job fails with that error, its message is released.
             is_outage = may_heal(error) and error.code != ErrorCode.FULL
         if is_outage and self._must_outlast_outage(request):
-            self._rule.pause_after(error, last_pause_s=0.0)     # only called to log the error
+            self._rule.pause_after(error, last_pause_s=0.0)  # only called to log the error
             return True
         return False
 
@@ -101,9 +104,9 @@ class Retries:
         sender = _sender.get()
         if sender is None or sender.gives_up(sender.message):
             return False
-        if request.wait_s:                  # the request has its own time limit
+        if request.wait_s:  # the request has its own time limit
             return False
-        if request.nodes is not None:       # calls/routing.py has already chosen the shard
+        if request.nodes is not None:  # calls/routing.py has already chosen the shard
             return False
 
         # The subjects are the queues and keys that the request names.
@@ -111,7 +114,7 @@ class Retries:
             subjects = subjects_of(request.command[OPERATION_AT:])
         elif request.kind == Kind.READ and request.address is None:
             subjects = subjects_of(request.body[READ_AT:])
-        else:       # a read from one particular node, or another question, such as STATUS
+        else:  # a read from one particular node, or another question, such as STATUS
             return False
         own_shard = self._routes.owner_of(slot_of(queue_name(sender.message.queue)))
         target_shards = {self._routes.owner_of(slot_of(subject)) for subject in subjects}

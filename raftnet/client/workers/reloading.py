@@ -17,7 +17,7 @@ from types import CodeType
 from raftnet.client.workers import searchedfolders
 from raftnet.client.workers.channel import Channel, Imported
 
-POLL_S = 0.25       # how often the pool looks for changes
+POLL_S = 0.25  # how often the pool looks for changes
 
 # Files in these folders are not watched.
 _INSTALLATION_FOLDER_NAMES = {"site-packages", "dist-packages"}
@@ -35,7 +35,7 @@ def report_imports(channel: Channel) -> None:
 
     def report(path: str) -> None:
         if _is_user_code(path):
-            with contextlib.suppress(OSError):      # the socket is closed when atexit functions run
+            with contextlib.suppress(OSError):  # the socket is closed when atexit functions run
                 channel.send(Imported(str(Path(path).absolute()), _version_of(path)))
 
     def get_code(self: SourceFileLoader, name: str) -> CodeType | None:
@@ -44,7 +44,7 @@ def report_imports(channel: Channel) -> None:
         report(self.path)
         return self.source_to_code(self.get_data(self.path), self.path)
 
-    SourceFileLoader.get_code = get_code        # type: ignore[method-assign, assignment]
+    SourceFileLoader.get_code = get_code  # type: ignore[method-assign, assignment]
     searchedfolders.listeners.append(report)
 
 
@@ -88,7 +88,7 @@ def _version_of(path: str) -> object:
     try:
         if os.path.isdir(path):
             folder = Path(path).absolute()
-            modules = folder.glob("[!.]*.py")       # an editor's lock file starts with a dot
+            modules = folder.glob("[!.]*.py")  # an editor's lock file starts with a dot
             packages = folder.glob("*/__init__.py")
             return {*modules, *packages}
         status = os.stat(path)

@@ -19,18 +19,18 @@ from raftnet.client.values.storedsteps import KEPT_S
 from raftnet.errors import RaftnetError
 from raftnet.wire.reservedkeys import JobKeys
 
-BYTES_MAX = 1024                # of the JSON of one value
-THREAD = "raftnet progress"     # the name of the writing threads
+BYTES_MAX = 1024  # of the JSON of one value
+THREAD = "raftnet progress"  # the name of the writing threads
 _INTERVAL_S = 1.0
-_BATCH_SIZE = 500               # reports in one transaction
+_BATCH_SIZE = 500  # reports in one transaction
 
 
 class Report(NamedTuple):
     """The progress of one job."""
 
     message: LeasedMessage
-    data: bytes                 # the value, as JSON
-    is_final: bool = False      # the job has ended, so keep the value only as long as its result
+    data: bytes  # the value, as JSON
+    is_final: bool = False  # the job has ended, so keep the value only as long as its result
 
 
 def write(reports: list[Report]) -> None:
@@ -48,7 +48,7 @@ def write(reports: list[Report]) -> None:
         # A stored value that is not a valid report is overwritten.
         with contextlib.suppress(RaftnetError, LookupError, TypeError):
             if stored and stored.json()["delivery"] > message.delivery:
-                continue        # a later attempt has already reported
+                continue  # a later attempt has already reported
         if report.is_final:
             ttl_s = (message._keep_ms or 0) / 1000
         else:
@@ -75,17 +75,20 @@ class Reporter:
         # The newest unwritten reports, by queue and message id. A queue has an entry for as long
         # as its thread runs.
         self._unwritten: dict[str, dict[int, Report]] = {}
-        self._process = this_process()      # set last: other threads read it without the lock
+        self._process = this_process()  # set last: other threads read it without the lock
 
     def add(self, report: Report) -> None:
         """Schedule a report, or drop it if no thread can be started. Any thread may call this."""
-        if self._process != this_process():        # a forked child has none of the threads
+        if self._process != this_process():  # a forked child has none of the threads
             self._reset()
         queue = report.message.queue
         with self._lock, contextlib.suppress(NoThreadError):
             if queue not in self._unwritten:
-                start_thread(threading.Thread(target=self._write_periodically, args=(queue,),
-                                              name=THREAD, daemon=False))
+                start_thread(
+                    threading.Thread(
+                        target=self._write_periodically, args=(queue,), name=THREAD, daemon=False
+                    )
+                )
             self._unwritten.setdefault(queue, {})[report.message.id] = report
 
     def _write_periodically(self, queue: str) -> None:
@@ -97,13 +100,15 @@ class Reporter:
                 reports = list(self._unwritten.pop(queue, {}).values())
                 if not reports:
                     return
-                self._unwritten[queue] = {}     # tells `add` that this thread still runs
+                self._unwritten[queue] = {}  # tells `add` that this thread still runs
             try:
                 for start in range(0, len(reports), _BATCH_SIZE):
-                    write(reports[start:start + _BATCH_SIZE])
+                    write(reports[start : start + _BATCH_SIZE])
             except RaftnetError as error:
-                self._warn_once(f"{queue}: cannot store a job's progress ({type(error).__name__}): "
-                                "check the cluster with `raftnet status`")
+                self._warn_once(
+                    f"{queue}: cannot store a job's progress ({type(error).__name__}): "
+                    "check the cluster with `raftnet status`"
+                )
                 if may_heal(error):
                     self._retry_later(queue, reports)
             time.sleep(_INTERVAL_S)

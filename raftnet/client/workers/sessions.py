@@ -15,7 +15,7 @@ def session_members(session: int) -> set[int]:
     if sys.platform != "linux":
         return members
     for process_folder in Path("/proc").glob("[0-9]*"):
-        with contextlib.suppress(OSError):      # the process has ended meanwhile
+        with contextlib.suppress(OSError):  # the process has ended meanwhile
             pid = int(process_folder.name)
             if os.getsid(pid) == session and not _is_zombie(process_folder):
                 members.add(pid)

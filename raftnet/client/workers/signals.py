@@ -6,8 +6,9 @@ from collections.abc import Callable
 from typing import Any, Self
 
 # Windows has no SIGHUP.
-NUMBERS = tuple(getattr(signal, name) for name in ("SIGINT", "SIGTERM", "SIGHUP")
-                if hasattr(signal, name))
+NUMBERS = tuple(
+    getattr(signal, name) for name in ("SIGINT", "SIGTERM", "SIGHUP") if hasattr(signal, name)
+)
 
 
 class Signals:
@@ -19,7 +20,7 @@ class Signals:
 
     def __init__(self, on_signal: Callable[[int], None]) -> None:
         self._handler = lambda number, _: on_signal(number)
-        self._previous_handlers: dict[int, Any] = {}        # by signal number
+        self._previous_handlers: dict[int, Any] = {}  # by signal number
 
     def __enter__(self) -> Self:
         # Only the main thread can set handlers. Compare the threads' names, because eventlet has a
@@ -35,5 +36,5 @@ class Signals:
 
     def __exit__(self, *_: object) -> None:
         for number, previous_handler in self._previous_handlers.items():
-            if signal.getsignal(number) is self._handler:       # nobody has replaced it since
+            if signal.getsignal(number) is self._handler:  # nobody has replaced it since
                 signal.signal(number, previous_handler)

@@ -21,7 +21,7 @@ class Executor(ThreadPoolExecutor):
     ThreadPoolExecutor would raise an exception, and run the call later all the same.
     """
 
-    lacks_threads = False       # whether the start of a thread has ever failed
+    lacks_threads = False  # whether the start of a thread has ever failed
 
     def submit(self, function: Any, /, *arguments: Any, **options: Any) -> Future[Any]:
         """Schedule a call. Raises RuntimeError if there is no thread at all to wait for.
@@ -33,7 +33,7 @@ class Executor(ThreadPoolExecutor):
             return future
         if future.cancel():
             raise RuntimeError("the worker cannot start any thread: raise its limits")
-        return future       # too late to cancel: another caller has just started a thread
+        return future  # too late to cancel: another caller has just started a thread
 
     def _adjust_thread_count(self) -> None:
         """Start a thread if one is needed, and warn once if that fails. The base class calls it."""
@@ -41,7 +41,9 @@ class Executor(ThreadPoolExecutor):
             super()._adjust_thread_count()
         except RuntimeError:
             if not self.lacks_threads:
-                warn(f"a worker cannot start more than {threading.active_count()} threads, so it "
-                     "runs fewer jobs at once: lower --concurrency, or raise its limit on memory "
-                     "(ulimit -d, -v) or on processes (ulimit -u, pids.max)")
+                warn(
+                    f"a worker cannot start more than {threading.active_count()} threads, so it "
+                    "runs fewer jobs at once: lower --concurrency, or raise its limit on memory "
+                    "(ulimit -d, -v) or on processes (ulimit -u, pids.max)"
+                )
             self.lacks_threads = True

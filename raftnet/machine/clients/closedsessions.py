@@ -17,7 +17,7 @@ from raftnet.wire.slots import SESSION_MARK
 ROW = Struct(">16sQQ")
 SHARDS = 8_192
 _ID_BYTES = 16
-_NUMBER = Struct(">H")              # of a shard
+_NUMBER = Struct(">H")  # of a shard
 _LAST = Struct(">Q")
 
 
@@ -27,7 +27,7 @@ class ClosedSessions:
     __slots__ = ("_order", "_shards")
 
     def __init__(self) -> None:
-        self._shards: list[bytearray] = []      # made with the first row
+        self._shards: list[bytearray] = []  # made with the first row
         self._order = bytearray()
 
     def __len__(self) -> int:
@@ -57,7 +57,7 @@ class ClosedSessions:
             return self._order, -1
         shard = self._shards[hash(session_id) % SHARDS]
         at = shard.rfind(session_id)
-        while at > 0 and at % ROW.size:         # by chance, across two fields
+        while at > 0 and at % ROW.size:  # by chance, across two fields
             at = shard.rfind(session_id, 0, at + _ID_BYTES - 1)
         return shard, at
 
@@ -82,8 +82,8 @@ class ClosedSessions:
             first_ms = self.first_ms()
             if first_ms is None or first_ms > closed_ms:
                 return
-            del self._shards[_NUMBER.unpack_from(self._order)[0]][:ROW.size]
-            del self._order[:_NUMBER.size]
+            del self._shards[_NUMBER.unpack_from(self._order)[0]][: ROW.size]
+            del self._order[: _NUMBER.size]
 
     def rows(self) -> Iterator[bytes]:
         """All rows, in the order of time."""
@@ -91,4 +91,4 @@ class ClosedSessions:
         for (number,) in _NUMBER.iter_unpack(self._order):
             offset = offsets[number]
             offsets[number] = offset + ROW.size
-            yield bytes(self._shards[number][offset:offset + ROW.size])
+            yield bytes(self._shards[number][offset : offset + ROW.size])

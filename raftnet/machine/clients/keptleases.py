@@ -36,23 +36,23 @@ from raftnet.wire.transactions import decode_list
 
 KEPT, LEASED, LIST, LEASED_WITH = 255, 255, 254, 253
 _KEPT = bytes((KEPT,))
-_FORM_AT = 12                       # in a REPLY, behind first sequence and count
+_FORM_AT = 12  # in a REPLY, behind first sequence and count
 _RESULTS_AT = _FORM_AT + 1
-_STATUS_AT = _RESULTS_AT + 4        # of the first result, behind its length
-_COUNT_FROM = REQUEST_HEAD_BYTES - 4            # of a REQUEST's commands,
+_STATUS_AT = _RESULTS_AT + 4  # of the first result, behind its length
+_COUNT_FROM = REQUEST_HEAD_BYTES - 4  # of a REQUEST's commands,
 _ONE = b"\0\0\0\1"
-_OPERATION_AT = REQUEST_HEAD_BYTES + 4          # and of the first of them, behind its length
+_OPERATION_AT = REQUEST_HEAD_BYTES + 4  # and of the first of them, behind its length
 _OK, _CANCELLED = int(Status.OK), int(Status.CANCELLED)
-_LEASE = int(Operation.LEASE)       # all other leases have the result of a LEASE_WITH
+_LEASE = int(Operation.LEASE)  # all other leases have the result of a LEASE_WITH
 _LEASES = select(lambda row: row.leases)
-_REFERENCE = Struct(">QI")          # the first delivery, and how many: they have numbers in a row
-_unpack_first = Struct(">I8xQ").unpack_from     # of a LEASE's result: count, delivery
-_unpack_first_with = Struct(">8xI12xQ").unpack_from     # the same of a LEASE_WITH's
+_REFERENCE = Struct(">QI")  # the first delivery, and how many: they have numbers in a row
+_unpack_first = Struct(">I8xQ").unpack_from  # of a LEASE's result: count, delivery
+_unpack_first_with = Struct(">8xI12xQ").unpack_from  # the same of a LEASE_WITH's
 # What is behind the count of a reply to a LEASE alone: form, length, status, reference.
 _pack_single = Struct(">BIBQI").pack
 
 Result = tuple[int, bytes]
-Done = tuple[list[bytes], list[Result]]     # the commands of a request, and their results
+Done = tuple[list[bytes], list[Result]]  # the commands of a request, and their results
 
 
 def keep(request: bytes, reply: bytes, done: Done | None = None) -> bytes:
@@ -76,8 +76,9 @@ def keep_single(reply: bytes, is_with: bool) -> bytes:
     if reply[_FORM_AT] != FORM_RESULTS or reply[_STATUS_AT] != _OK:
         return reply
     count, delivery = (_unpack_first_with if is_with else _unpack_first)(reply, _STATUS_AT + 1)
-    return reply[:_FORM_AT] + _pack_single(KEPT, 1 + _REFERENCE.size,
-                                           LEASED_WITH if is_with else LEASED, delivery, count)
+    return reply[:_FORM_AT] + _pack_single(
+        KEPT, 1 + _REFERENCE.size, LEASED_WITH if is_with else LEASED, delivery, count
+    )
 
 
 def _shortened(commands: list[bytes], results: list[Result]) -> list[Result]:
@@ -115,14 +116,19 @@ def _restored(results: list[Result], leases: Leases, now_ms: int) -> list[Result
     for status, payload in results:
         if status in (LEASED, LEASED_WITH):
             delivery, count = _REFERENCE.unpack(payload)
-            held = [lease for lease in map(leases.by_delivery.get,
-                                           range(delivery, delivery + count))
-                    if lease is not None and lease.deadline_ms > now_ms]
-            status, payload = ((_OK, _encode_leased(held, status == LEASED_WITH)) if held
-                               else (_CANCELLED, b""))
+            held = [
+                lease
+                for lease in map(leases.by_delivery.get, range(delivery, delivery + count))
+                if lease is not None and lease.deadline_ms > now_ms
+            ]
+            status, payload = (
+                (_OK, _encode_leased(held, status == LEASED_WITH)) if held else (_CANCELLED, b"")
+            )
         elif status == LIST:
-            status, payload = _OK, encode_execute_result(
-                _restored(decode_execute_result(payload), leases, now_ms))
+            status, payload = (
+                _OK,
+                encode_execute_result(_restored(decode_execute_result(payload), leases, now_ms)),
+            )
         found.append((status, payload))
     return found
 
@@ -130,12 +136,31 @@ def _restored(results: list[Result], leases: Leases, now_ms: int) -> list[Result
 def _encode_leased(held: list[Lease], is_with: bool) -> bytes:
     """The result that had these leases, which were all given at one time."""
     if not is_with:
-        return encode_lease_result([
-            (lease.message.id, lease.delivery, lease.message.deliveries, bytes(lease.message.body))
-            for lease in held])
-    return encode_lease_with_result(held[0].taken_ms, [
-        (lease.message.id, lease.delivery, lease.message.deliveries, lease.message.sent_ms,
-         bytes(lease.message.body), lease.message.row_end()) for lease in held])
+        return encode_lease_result(
+            [
+                (
+                    lease.message.id,
+                    lease.delivery,
+                    lease.message.deliveries,
+                    bytes(lease.message.body),
+                )
+                for lease in held
+            ]
+        )
+    return encode_lease_with_result(
+        held[0].taken_ms,
+        [
+            (
+                lease.message.id,
+                lease.delivery,
+                lease.message.deliveries,
+                lease.message.sent_ms,
+                bytes(lease.message.body),
+                lease.message.row_end(),
+            )
+            for lease in held
+        ],
+    )
 
 
 def references(kept: bytes) -> Iterator[tuple[int, int]]:
@@ -148,8 +173,9 @@ def references(kept: bytes) -> Iterator[tuple[int, int]]:
                 raise MalformedError("invalid snapshot: nested transaction result")
             if status in (LEASED, LEASED_WITH):
                 if len(payload) != _REFERENCE.size:
-                    raise MalformedError("invalid snapshot: a stored lease reply has the wrong "
-                                         "length")
+                    raise MalformedError(
+                        "invalid snapshot: a stored lease reply has the wrong length"
+                    )
                 yield _REFERENCE.unpack(payload)
 
 
@@ -160,8 +186,9 @@ def highest_delivery(kept: bytes, count_max: int) -> int:
     highest = 0
     for delivery, count in references(kept):
         if not (delivery & COUNTER_MASK and 1 <= count <= count_max):
-            raise MalformedError("invalid snapshot: a stored lease reply has invalid delivery "
-                                 "numbers")
+            raise MalformedError(
+                "invalid snapshot: a stored lease reply has invalid delivery numbers"
+            )
         highest = max(highest, (delivery & COUNTER_MASK) + count - 1)
     if not highest:
         raise MalformedError("invalid snapshot: a stored lease reply contains no leases")
@@ -172,7 +199,7 @@ def highest_delivery(kept: bytes, count_max: int) -> int:
 
 
 def _results_of(reply: bytes) -> list[Result]:
-    count = int.from_bytes(reply[_FORM_AT - 4:_FORM_AT], "big")
+    count = int.from_bytes(reply[_FORM_AT - 4 : _FORM_AT], "big")
     results, end = decode_results(reply, _RESULTS_AT, count)
     if end != len(reply):
         raise MalformedError("invalid snapshot: unexpected bytes after the results of a reply")
@@ -181,4 +208,4 @@ def _results_of(reply: bytes) -> list[Result]:
 
 def _encode(like: bytes, results: list[Result]) -> bytes:
     """Another reply to the same request."""
-    return encode_reply_results(int.from_bytes(like[:_FORM_AT - 4], "big"), results)
+    return encode_reply_results(int.from_bytes(like[: _FORM_AT - 4], "big"), results)

@@ -17,11 +17,11 @@ if TYPE_CHECKING:
 
 # Places in Queue.events. Those of a Reason are its number: a lease ended by it; or a message became
 # a dead letter, or was sent back, for that reason. The others:
-DELIVERY_LIMIT = 0                      # a message became a dead letter when a lease had ended
-EXPIRED, PURGED, PURGED_LEASED = 7, 8, 9        # messages were dropped; of the purged, leased ones
-RELEASED = 10                           # a lease was ended by RELEASE, which is not a failure
+DELIVERY_LIMIT = 0  # a message became a dead letter when a lease had ended
+EXPIRED, PURGED, PURGED_LEASED = 7, 8, 9  # messages were dropped; of the purged, leased ones
+RELEASED = 10  # a lease was ended by RELEASE, which is not a failure
 NO_EVENTS = (0,) * 11
-DONE = -1                               # in the place of these: Queue.done
+DONE = -1  # in the place of these: Queue.done
 
 
 def add_events(queue: Queue, event: int, number: int) -> None:
@@ -61,8 +61,19 @@ def hand_over(queue: Queue, to: Queue) -> None:
 def numbers(held: int, leased: int, done: int, events: Sequence[int]) -> tuple[int, ...]:
     """In the order of wire.statistics.EVENT_COLUMNS. `held`, `leased`: how many messages more than
     when counting began. Of one queue, or of several, where each number is a sum."""
-    (limit, lease_expired, nacked, dead_by_ttl, overflow, redriven, rejected,
-     expired, purged, purged_leased, released) = events
+    (
+        limit,
+        lease_expired,
+        nacked,
+        dead_by_ttl,
+        overflow,
+        redriven,
+        rejected,
+        expired,
+        purged,
+        purged_leased,
+        released,
+    ) = events
     # The public columns are fixed, so a rejection counts as a nack at the delivery limit.
     nacked += rejected
     returned = nacked + lease_expired
@@ -70,8 +81,22 @@ def numbers(held: int, leased: int, done: int, events: Sequence[int]) -> tuple[i
     dropped = expired + purged
     enqueued = held + done + dead + dropped + redriven
     delivered = leased + done + returned + released + purged_leased
-    return (enqueued, delivered, done, returned, dead, dropped, redriven, nacked, lease_expired,
-            limit, dead_by_ttl, overflow, expired, purged)
+    return (
+        enqueued,
+        delivered,
+        done,
+        returned,
+        dead,
+        dropped,
+        redriven,
+        nacked,
+        lease_expired,
+        limit,
+        dead_by_ttl,
+        overflow,
+        expired,
+        purged,
+    )
 
 
 assert max(Reason) < EXPIRED, "each has a place of its own"

@@ -35,17 +35,36 @@ class _Run:
         self.priority = priority
         self.places, self.expires, self.sent = array("Q"), array("Q"), array("Q")
         self.bodies: list[Body] = []
-        self.earliest: tuple[int, int, Message] | None = None   # its entry in Queue.expiries
+        self.earliest: tuple[int, int, Message] | None = None  # its entry in Queue.expiries
 
     def message(self, at: int) -> Message:
         place = self.places[at]
-        return Message(place, place, self.bodies[at], self.priority, 0, self.expires[at], b"", (),
-                       self.sent[at])
+        return Message(
+            place,
+            place,
+            self.bodies[at],
+            self.priority,
+            0,
+            self.expires[at],
+            b"",
+            (),
+            self.sent[at],
+        )
 
     def messages(self, start: int) -> Iterator[Message]:
         places = self.places[start:].tolist()
-        return map(Message, places, places, self.bodies[start:], repeat(self.priority), repeat(0),
-                   self.expires[start:], repeat(b""), repeat(()), self.sent[start:])
+        return map(
+            Message,
+            places,
+            places,
+            self.bodies[start:],
+            repeat(self.priority),
+            repeat(0),
+            self.expires[start:],
+            repeat(b""),
+            repeat(()),
+            self.sent[start:],
+        )
 
     def entries(self, start: int = 0) -> Iterator[tuple[int, Message]]:
         return zip(self.places[start:], self.messages(start), strict=True)
@@ -71,7 +90,7 @@ class ExpiringSet(SortedSet):
             self._chunks, self._firsts, self.size = before._chunks, before._firsts, before.size
         self._priority = priority
         self._runs: list[_Run] = []
-        self._starts: list[int] = []    # the place that each run started with
+        self._starts: list[int] = []  # the place that each run started with
         self._count = 0
 
     # --- reading
@@ -86,8 +105,10 @@ class ExpiringSet(SortedSet):
         """Yield the pairs from that place on."""
         which = max(bisect_right(self._starts, item[0]) - 1, 0)
         runs = map(self._runs.__getitem__, range(which, len(self._runs)))
-        return merge(super().after(item), chain.from_iterable(
-            run.entries(bisect_left(run.places, item[0])) for run in runs))
+        return merge(
+            super().after(item),
+            chain.from_iterable(run.entries(bisect_left(run.places, item[0])) for run in runs),
+        )
 
     def first(self) -> Any:
         """Return the pair with the lowest place, or None."""
@@ -112,7 +133,7 @@ class ExpiringSet(SortedSet):
         step = rows_max // RUN_MESSAGES_MAX
         for start in range(0, len(self._runs), step):
             places, expires, sent, bodies = array("Q"), array("Q"), array("Q"), []
-            for run in self._runs[start:start + step]:
+            for run in self._runs[start : start + step]:
                 places += run.places
                 expires += run.expires
                 sent += run.sent
@@ -157,8 +178,9 @@ class ExpiringSet(SortedSet):
             start = part.stop
         self._count += len(places)
 
-    def shift(self, expires: Callable[[int], int], sent: Callable[[int], int],
-              expiries: Deadlines) -> None:
+    def shift(
+        self, expires: Callable[[int], int], sent: Callable[[int], int], expiries: Deadlines
+    ) -> None:
         """Change the times of all compact messages."""
         for run in self._runs:
             run.expires = array("Q", map(expires, run.expires))
@@ -172,8 +194,9 @@ class ExpiringSet(SortedSet):
             self._remove(*found, 1, expiries)
         return found is not None
 
-    def take(self, count: int, room: int, overhead: int, plain_ids: Sequence[int],
-             expiries: Deadlines) -> tuple[list[Any], int]:
+    def take(
+        self, count: int, room: int, overhead: int, plain_ids: Sequence[int], expiries: Deadlines
+    ) -> tuple[list[Any], int]:
         """Remove up to `count` compact messages of the first run that are next in their priority
         and fit into `room`. Returns them as Items, and the bytes of their bodies."""
         if not self._runs:
@@ -196,7 +219,7 @@ class ExpiringSet(SortedSet):
         assert run.earliest is not None
         had_earliest = run.places[at] <= run.earliest[1] <= run.places[at + count - 1]
         for column in (run.places, run.bodies, run.expires, run.sent):
-            del column[at:at + count]
+            del column[at : at + count]
         self._count -= count
         if had_earliest:
             run.update_earliest(expiries)

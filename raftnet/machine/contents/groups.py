@@ -16,9 +16,9 @@ class Groups:
     __slots__ = ("behind", "behind_bytes", "inside")
 
     def __init__(self) -> None:
-        self.behind = SortedSet()       # of (group, rank, Message)
-        self.behind_bytes = 0           # of their bodies
-        self.inside = ShardedDict()     # by group, how many messages; never 0
+        self.behind = SortedSet()  # of (group, rank, Message)
+        self.behind_bytes = 0  # of their bodies
+        self.inside = ShardedDict()  # by group, how many messages; never 0
 
     def __len__(self) -> int:
         return self.inside.size

@@ -11,8 +11,8 @@ from struct import Struct
 
 from raftnet.wire.queueresults import Event
 
-History = tuple[bytes, ...]     # empty if there is no event
-_NUMBERS = Struct(">QQQIB")     # the fields of an Event before its texts
+History = tuple[bytes, ...]  # empty if there is no event
+_NUMBERS = Struct(">QQQIB")  # the fields of an Event before its texts
 
 
 @lru_cache(maxsize=1_000)
@@ -33,9 +33,14 @@ def unpack(history: History) -> tuple[Event, ...]:
     """Return the events, the oldest first."""
     if not history:
         return ()
-    return tuple([Event._make((*numbers, consumer, text)) for numbers, consumer, text
-                  in zip(_NUMBERS.iter_unpack(history[0]), history[1::2], history[2::2],
-                         strict=True)])
+    return tuple(
+        [
+            Event._make((*numbers, consumer, text))
+            for numbers, consumer, text in zip(
+                _NUMBERS.iter_unpack(history[0]), history[1::2], history[2::2], strict=True
+            )
+        ]
+    )
 
 
 @lru_cache(maxsize=100)
@@ -43,9 +48,10 @@ def longer(history: History, event: Event, events_max: int, text_bytes_max: int)
     """Return the history with one more event. The first and the last event always stay, and of
     those between them as many of the newest as the limits allow."""
     history = _appended(history, event)
-    while len(history) > 5 and (len(history) // 2 > events_max
-                                or sum(map(len, history[1:])) > text_bytes_max):
-        numbers = history[0][:_NUMBERS.size] + history[0][2 * _NUMBERS.size:]
+    while len(history) > 5 and (
+        len(history) // 2 > events_max or sum(map(len, history[1:])) > text_bytes_max
+    ):
+        numbers = history[0][: _NUMBERS.size] + history[0][2 * _NUMBERS.size :]
         history = (numbers, *history[1:3], *history[5:])
     return history
 

@@ -19,15 +19,15 @@ from raftnet.machine.containers.sortedset import SortedSet
 from raftnet.wire.jobs import DONE, FAILED, RESULT_FOLDER
 
 BLOCK_KEYS_MAX = 128
-_STAMP = struct.Struct(">QQ")       # expiry and version; big-endian, so stamps sort as deadlines do
+_STAMP = struct.Struct(">QQ")  # expiry and version; big-endian, so stamps sort as deadlines do
 _STAMP_BYTES, _VERSION_MAX = _STAMP.size, (1 << 64) - 1
 VALUE_BYTES_MAX = 255 - _STAMP_BYTES
-_BLOCK_BYTES = 700                  # of a block's own objects
-_START = b"0"                       # the lowest id
-_END = b":"                         # follows all digits
+_BLOCK_BYTES = 700  # of a block's own objects
+_START = b"0"  # the lowest id
+_END = b":"  # follows all digits
 _FOLDER_AND_ID = re.compile(RESULT_FOLDER + b"([0-9]+)")
 
-Row = tuple[bytes, bytes]           # an id, and its record: the stamp followed by the value
+Row = tuple[bytes, bytes]  # an id, and its record: the stamp followed by the value
 
 
 class Item:
@@ -38,7 +38,7 @@ class Item:
     def __init__(self, value: bytes, version: int, expires_ms: int) -> None:
         self.value = value
         self.version = version
-        self.expires_ms = expires_ms        # replicated time; 0: never
+        self.expires_ms = expires_ms  # replicated time; 0: never
 
 
 def stem_of(key: bytes, item: Item) -> bytes:
@@ -49,7 +49,7 @@ def stem_of(key: bytes, item: Item) -> bytes:
     found = _FOLDER_AND_ID.search(key)
     if found is None or found.end() != len(key):
         return b""
-    return key[:found.start(1)]
+    return key[: found.start(1)]
 
 
 def _record(item: Item) -> bytes:
@@ -81,8 +81,12 @@ class Block:
     @property
     def data_bytes(self) -> int:
         """The total length of the keys and values."""
-        return (len(self._ids) - 1 + len(self._records)
-                + len(self.sizes) * (len(self.stem) - 1 - _STAMP_BYTES))
+        return (
+            len(self._ids)
+            - 1
+            + len(self._records)
+            + len(self.sizes) * (len(self.stem) - 1 - _STAMP_BYTES)
+        )
 
     def ids(self) -> list[bytes]:
         return self._ids[1:-1].split(b"/")
@@ -99,17 +103,17 @@ class Block:
 
     def deadline(self) -> tuple[int, int, bytes]:
         expires_ms, version = _STAMP.unpack_from(self._records)
-        return expires_ms, version, self.stem + self._ids[1:self._ids.index(b"/", 1)]
+        return expires_ms, version, self.stem + self._ids[1 : self._ids.index(b"/", 1)]
 
     def get(self, id: bytes) -> Item | None:
         if not id.isdigit() or (offset := self._ids.find(b"/%b/" % id)) < 0:
             return None
-        start = sum(self.sizes[:(at := self._ids.count(b"/", 0, offset))])
-        return _item(self._records[start:start + self.sizes[at]])
+        start = sum(self.sizes[: (at := self._ids.count(b"/", 0, offset))])
+        return _item(self._records[start : start + self.sizes[at]])
 
     def append(self, id: bytes, record: bytes) -> bool:
         """Add a key if it expires after all others, and return whether it does."""
-        if is_last := record[:_STAMP_BYTES] > self._records[-self.sizes[-1]:]:
+        if is_last := record[:_STAMP_BYTES] > self._records[-self.sizes[-1] :]:
             self._ids += id + b"/"
             self.sizes += b"%c" % len(record)
             self._records += record
@@ -117,26 +121,29 @@ class Block:
 
     def insert(self, id: bytes, record: bytes) -> None:
         ids, records, starts = self.ids(), self._records, [0, *accumulate(self.sizes)]
-        at = bisect_left(range(len(ids)), record[:_STAMP_BYTES] + id,
-                         key=lambda n: records[starts[n]:starts[n] + _STAMP_BYTES] + ids[n])
+        at = bisect_left(
+            range(len(ids)),
+            record[:_STAMP_BYTES] + id,
+            key=lambda n: records[starts[n] : starts[n] + _STAMP_BYTES] + ids[n],
+        )
         ids.insert(at, id)
         self._ids = b"/%b/" % b"/".join(ids)
         self.sizes = b"%b%c%b" % (self.sizes[:at], len(record), self.sizes[at:])
-        self._records = records[:starts[at]] + record + records[starts[at]:]
+        self._records = records[: starts[at]] + record + records[starts[at] :]
 
     def remove(self, id: bytes) -> None:
         ids, sizes = self._ids, self.sizes
         at = ids.count(b"/", 0, offset := ids.index(b"/%b/" % id))
         start = sum(sizes[:at])
-        self._ids = ids[:offset] + ids[offset + len(id) + 1:]
-        self.sizes = sizes[:at] + sizes[at + 1:]
-        self._records = self._records[:start] + self._records[start + sizes[at]:]
+        self._ids = ids[:offset] + ids[offset + len(id) + 1 :]
+        self.sizes = sizes[:at] + sizes[at + 1 :]
+        self._records = self._records[:start] + self._records[start + sizes[at] :]
 
     def remove_due(self, limit: bytes, most: int) -> list[bytes]:
         """Remove the first key, and the next ones with a stamp below `limit`. Returns their ids."""
         sizes, records = self.sizes, self._records
         count, end, most = 1, sizes[0], min(most, len(sizes))
-        while count < most and records[end:end + _STAMP_BYTES] < limit:
+        while count < most and records[end : end + _STAMP_BYTES] < limit:
             count, end = count + 1, end + sizes[count]
         _, *ids, rest = self._ids.split(b"/", count + 1)
         self._ids, self.sizes, self._records = b"/" + rest, sizes[count:], records[end:]
@@ -149,7 +156,7 @@ class PackedResults:
     __slots__ = ("_deadlines", "blocks", "data_bytes", "size")
 
     def __init__(self, deadlines: Deadlines) -> None:
-        self.blocks = SortedSet()       # of (bound, block); no block is empty
+        self.blocks = SortedSet()  # of (bound, block); no block is empty
         self.size = self.data_bytes = 0
         self._deadlines = deadlines
 
@@ -160,11 +167,11 @@ class PackedResults:
 
     def get(self, key: bytes) -> Item | None:
         block = self.block_of(key)
-        return None if block is None else block.get(key[len(block.stem):])
+        return None if block is None else block.get(key[len(block.stem) :])
 
     def add(self, block: Block, key: bytes, item: Item) -> None:
         """Add a new key to its block."""
-        id, record = key[len(block.stem):], _record(item)
+        id, record = key[len(block.stem) :], _record(item)
         if not block.append(id, record):
             self._deadlines.discard(block.deadline())
             block.insert(id, record)
@@ -176,8 +183,8 @@ class PackedResults:
 
     def extend(self, stem: bytes, pairs: list[tuple[bytes, Item]]) -> None:
         """Add new keys of one stem, which are in order."""
-        rows, bound = [(key[len(stem):], _record(item)) for key, item in pairs], stem + _END
-        while block := self.block_of(pairs[0][0]):      # usually one at most
+        rows, bound = [(key[len(stem) :], _record(item)) for key, item in pairs], stem + _END
+        while block := self.block_of(pairs[0][0]):  # usually one at most
             rows += self._take(block)
             if block.bound >= pairs[-1][0]:
                 bound = block.bound
@@ -186,7 +193,7 @@ class PackedResults:
 
     def remove(self, key: bytes) -> None:
         block = self._open(key)
-        block.remove(key[len(block.stem):])
+        block.remove(key[len(block.stem) :])
         self._close(block)
 
     def expire(self, key: bytes, now_ms: int, most: int) -> list[bytes]:
@@ -243,7 +250,8 @@ class PackedResults:
         """Divide sorted rows evenly among new blocks. The last block gets the bound."""
         count = -(-len(rows) // BLOCK_KEYS_MAX)
         for start, end in pairwise(len(rows) * n // count for n in range(count + 1)):
-            block = Block(stem, bound if end == len(rows) else stem + rows[end - 1][0],
-                          rows[start:end])
+            block = Block(
+                stem, bound if end == len(rows) else stem + rows[end - 1][0], rows[start:end]
+            )
             self.blocks.add((block.bound, block))
             self._count(block, 1)

@@ -14,8 +14,8 @@ from raftnet.machine.contents.prioritylevel import Level
 from raftnet.machine.contents.queue import Queue
 from raftnet.machine.paging.page import Body
 
-PlainItem = tuple[int, Body, int]       # place, the message, priority
-_STEP = 2_048                           # a search rotates by so many, and bisects only among these
+PlainItem = tuple[int, Body, int]  # place, the message, priority
+_STEP = 2_048  # a search rotates by so many, and bisects only among these
 
 
 def find(queue: Queue, ids: list[int]) -> list[PlainItem]:
@@ -56,8 +56,9 @@ def take_out(queue: Queue, ids: list[int]) -> list[PlainItem]:
     for priority, level in _levels(queue):
         positions = [at for at, _ in _found(level.ids, ids)]
         if positions:
-            for place, body in zip(_remove(level.ids, positions),
-                                   _remove(level.messages, positions), strict=True):
+            for place, body in zip(
+                _remove(level.ids, positions), _remove(level.messages, positions), strict=True
+            ):
                 taken.append((place, body, priority))
                 queue.size_bytes -= len(body)
             queue.settle_level(level, priority)
@@ -85,8 +86,15 @@ def _levels(queue: Queue) -> list[tuple[int, Level]]:
 
 def _found(held: deque[int], ids: list[int]) -> list[tuple[int, int]]:
     """Return (position, id) of those of these ascending ids that are in the deque."""
-    return [(at, place) for place, (at, is_there) in zip(ids, _search(held, ids), strict=True)
-            if is_there] if held else []
+    return (
+        [
+            (at, place)
+            for place, (at, is_there) in zip(ids, _search(held, ids), strict=True)
+            if is_there
+        ]
+        if held
+        else []
+    )
 
 
 def _search(held: deque[int], places: Iterable[int]) -> list[tuple[int, bool]]:
@@ -120,7 +128,7 @@ def _advance(held: deque[int], turned: int, place: int) -> tuple[int, int]:
 def _remove(column: deque, positions: list[int]) -> list:
     """The items at these positions, which ascend, are taken out."""
     taken = []
-    turned = 0                  # so many of the first ones are at the end for now
+    turned = 0  # so many of the first ones are at the end for now
     for removed, position in enumerate(positions):
         column.rotate(turned - (position - removed))
         turned = position - removed

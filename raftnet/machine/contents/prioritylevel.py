@@ -16,9 +16,9 @@ class Level:
     __slots__ = ("ids", "messages", "special")
 
     def __init__(self) -> None:
-        self.ids: deque[int] = deque()              # of plain messages; their places too
+        self.ids: deque[int] = deque()  # of plain messages; their places too
         self.messages: deque[Body] = deque()
-        self.special: SortedSet | None = None       # of (place, Message); may be an ExpiringSet
+        self.special: SortedSet | None = None  # of (place, Message); may be an ExpiringSet
 
     def count(self) -> int:
         """Return the number of messages."""

@@ -7,7 +7,7 @@ replicated state. node/serving/queuenotes.py decides whether the losses need att
 from raftnet.machine.contents.expiryseries import ExpirySeries
 from raftnet.machine.contents.queue import Queue
 
-CONSUMER_SEEN_MS = 60_000       # a queue has a consumer for this long after the last sign of one
+CONSUMER_SEEN_MS = 60_000  # a queue has a consumer for this long after the last sign of one
 
 
 def has_consumer(queue: Queue, now_ms: int) -> bool:

@@ -15,9 +15,9 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     Times = array[int]
 
-SPARE = 128                     # numbers in an array that may be of messages that are gone
+SPARE = 128  # numbers in an array that may be of messages that are gone
 _PLACES_AT_ONCE = 4_096
-_BEHIND_ALL = 1 << 64           # above every place
+_BEHIND_ALL = 1 << 64  # above every place
 
 
 def no_times() -> "Times":
@@ -60,12 +60,13 @@ def forget(times: "Times", held: Sequence[int]) -> None:
     """Drop times of messages that are gone, where these are most; `held`: the places of the others.
     Not while something may be taken back."""
     if len(times) > 4 * len(held) + SPARE:
-        del times[:2 * _position(times, held[0] if held else _BEHIND_ALL - 1)]
+        del times[: 2 * _position(times, held[0] if held else _BEHIND_ALL - 1)]
         if len(held) <= _PLACES_AT_ONCE and len(times) > 4 * len(held) + SPARE:
             # Messages were cancelled after a head that stays. In a longer queue this would take too
             # long, so their times stay until the head has passed them.
-            times[:] = array("Q", [number for place in held
-                                   for number in (place, time_of(times, place))])
+            times[:] = array(
+                "Q", [number for place in held for number in (place, time_of(times, place))]
+            )
 
 
 def runs(times: "Times", held: Sequence[int]) -> Iterator[tuple[int, int]]:
@@ -75,8 +76,8 @@ def runs(times: "Times", held: Sequence[int]) -> Iterator[tuple[int, int]]:
     places = iter(held)
     while some := list(islice(places, _PLACES_AT_ONCE)):
         at, first, last = 0, 2 * _position(times, some[0]), 2 * _position(times, some[-1])
-        ends = [*map(bisect_left, repeat(some), times[first + 2:last + 2:2]), len(some)]
-        for end, when in zip(ends, times[first + 1:last + 2:2], strict=True):
+        ends = [*map(bisect_left, repeat(some), times[first + 2 : last + 2 : 2]), len(some)]
+        for end, when in zip(ends, times[first + 1 : last + 2 : 2], strict=True):
             if end > at:
                 if when != ms and count:
                     yield count, ms

@@ -9,8 +9,8 @@ from raftnet.machine.contents.message import Message
 from raftnet.machine.contents.queue import Indexed, Queue
 from raftnet.machine.paging.page import Body
 
-_SLICE = 1_024              # messages in one step
-_PLAIN_SLICES_MAX = 256     # per priority, because finding a slice takes time for each message
+_SLICE = 1_024  # messages in one step
+_PLAIN_SLICES_MAX = 256  # per priority, because finding a slice takes time for each message
 
 
 def walk(by_name: dict[bytes, Queue]) -> Iterator[tuple[bytes, Sequence[int], Sequence[Body]]]:
@@ -34,8 +34,9 @@ def walk(by_name: dict[bytes, Queue]) -> Iterator[tuple[bytes, Sequence[int], Se
                     yield name, [pair[0] for pair in pairs], [pair[1] for pair in pairs]
 
 
-def find(by_name: dict[bytes, Queue],
-         wanted: Iterable[tuple[bytes, int]]) -> dict[tuple[bytes, int], Message]:
+def find(
+    by_name: dict[bytes, Queue], wanted: Iterable[tuple[bytes, int]]
+) -> dict[tuple[bytes, int], Message]:
     """Return the messages with these queue names and ids, as far as they exist."""
     found = {}
     plain: dict[bytes, set[int]] = {}

@@ -74,8 +74,8 @@ class DeliveryLimits:
         self._executor = executor
         self.due = DueQueues(executor.queues.by_name, first_wake, executor.throttle.stops_waiters)
         executor.queues.due += (self.due,)
-        self._left = 0      # how many more messages may go to waiters
-        self._index = 0     # in the entry with this index
+        self._left = 0  # how many more messages may go to waiters
+        self._index = 0  # in the entry with this index
 
     def permitted(self, name: bytes, queue: Queue, is_lease: bool) -> int:
         """Return how many messages the queue may give now."""
@@ -92,8 +92,17 @@ class DeliveryLimits:
             return Bound.PAUSED
         return Bound.LEASED_MAX if is_leased_out(queue) else Bound.RATE
 
-    def take(self, name: bytes, queue: Queue, count: int, room: int, lease_ms: int,
-             consumer: bytes, tells_sent: bool, options: int = 0) -> tuple[Result, int, int]:
+    def take(
+        self,
+        name: bytes,
+        queue: Queue,
+        count: int,
+        room: int,
+        lease_ms: int,
+        consumer: bytes,
+        tells_sent: bool,
+        options: int = 0,
+    ) -> tuple[Result, int, int]:
         """Dequeue or, with `lease_ms`, lease messages of a queue that has a ready one. Returns the
         result, the room that is left, and the work: the number of messages, and more for those that
         a RECEIVE with these `options` has not delivered."""
@@ -105,18 +114,23 @@ class DeliveryLimits:
             first = executor.leases.next_delivery
             if options:
                 result, room, passed = executor.receives.lease(
-                    name, queue, room, (count, lease_ms, consumer, options))
+                    name, queue, room, (count, lease_ms, consumer, options)
+                )
             else:
-                result, room = executor.deliveries.lease(name, queue, count, room, lease_ms,
-                                                         consumer, tells_sent)
+                result, room = executor.deliveries.lease(
+                    name, queue, count, room, lease_ms, consumer, tells_sent
+                )
             given = executor.leases.next_delivery - first
             if given and executor.throttle.is_on:
                 executor.throttle.add(name, -given)
         else:
             result, room, given = self._dequeue(name, queue, count, room)
         if given and queue.settings is not None and queue.settings.rate_per_day:
-            self._set_free(queue, max(queue.free_ns, executor.now_ms * _MS_NS)
-                           + given * _interval_ns(queue.settings.rate_per_day))
+            self._set_free(
+                queue,
+                max(queue.free_ns, executor.now_ms * _MS_NS)
+                + given * _interval_ns(queue.settings.rate_per_day),
+            )
         return result, room, given + passed
 
     def change_rate(self, queue: Queue, old_per_day: int, new_per_day: int) -> None:
@@ -173,11 +187,18 @@ class DeliveryLimits:
             wait = queue.first_waiter()
             if not self.permitted(name, queue, bool(wait.lease_ms)) or not self._may_serve():
                 break
-            result, _, count = self.take(name, queue, wait.count, executor.take_waiter(queue, wait),
-                                         wait.lease_ms, wait.consumer, wait.tells_sent,
-                                         wait.options)
+            result, _, count = self.take(
+                name,
+                queue,
+                wait.count,
+                executor.take_waiter(queue, wait),
+                wait.lease_ms,
+                wait.consumer,
+                wait.tells_sent,
+                wait.options,
+            )
             executor.ended.append((wait, *executor.explained(result)))
-            self._left -= count or 1        # a refusal is work too
+            self._left -= count or 1  # a refusal is work too
         self.note(name, queue)
 
     def _may_serve(self) -> bool:

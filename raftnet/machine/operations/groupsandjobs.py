@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 # The reasons of failed jobs whose history has none.
 DEAD, EXPIRED, PURGED, MOVED = b"dead", b"expired", b"purged", b"moved"
-_LET_IN_MAX = 2         # for each message that leaves, so that a raised limit is reached gradually
+_LET_IN_MAX = 2  # for each message that leaves, so that a raised limit is reached gradually
 
 
 class GroupsAndJobs:
@@ -46,8 +46,9 @@ class GroupsAndJobs:
         executor = self._executor
         queue.has_tags = True
         if message.keep_ms:
-            executor.kv.put(jobs.job_key(name, message.id), jobs.PENDING, 0, executor.now_ms,
-                            executor.journal)
+            executor.kv.put(
+                jobs.job_key(name, message.id), jobs.PENDING, 0, executor.now_ms, executor.journal
+            )
         if due_ms:
             executor.deliveries.delay(name, queue, due_ms, message)
         else:
@@ -88,8 +89,15 @@ class GroupsAndJobs:
             executor.journal.append((queue.remove_behind, message))
         executor.touched(name)
 
-    def leave(self, name: bytes, queue: Queue, message: Message, state: bytes = jobs.DONE,
-              text: bytes = b"", is_inside: bool = True) -> None:
+    def leave(
+        self,
+        name: bytes,
+        queue: Queue,
+        message: Message,
+        state: bytes = jobs.DONE,
+        text: bytes = b"",
+        is_inside: bool = True,
+    ) -> None:
         """Record the outcome of a message that was removed, and let the next of its group in."""
         if message.origin:
             return
@@ -97,16 +105,29 @@ class GroupsAndJobs:
         if keep_ms:
             key, now_ms = jobs.job_key(name, message.id), executor.now_ms
             if executor.kv.find(key, now_ms) is not None:
-                executor.kv.put(key, jobs.encode_job_value(state, text), later(now_ms, keep_ms),
-                                now_ms, executor.journal)
+                executor.kv.put(
+                    key,
+                    jobs.encode_job_value(state, text),
+                    later(now_ms, keep_ms),
+                    now_ms,
+                    executor.journal,
+                )
         if group and is_inside:
             self._let_in(name, queue, group)
 
-    def fail(self, name: bytes, queue: Queue, message: Message, word: bytes, reason: bytes = b"",
-             is_inside: bool = True) -> None:
+    def fail(
+        self,
+        name: bytes,
+        queue: Queue,
+        message: Message,
+        word: bytes,
+        reason: bytes = b"",
+        is_inside: bool = True,
+    ) -> None:
         """Call `leave` for a message that nobody completed. `reason` is not in its history yet."""
-        text = reason or next((event.text for event in reversed(message.history) if event.text),
-                              word)
+        text = reason or next(
+            (event.text for event in reversed(message.history) if event.text), word
+        )
         self.leave(name, queue, message, jobs.FAILED, text, is_inside)
 
     def remove_behind(self, queue: Queue, message: Message) -> None:

@@ -13,8 +13,23 @@ from raftnet.wire.commands import Status
 from raftnet.wire.operations import Operation
 
 # Plain numbers: looking a member up in an enum class costs more than a command may.
-(OK, EMPTY, MALFORMED, UNKNOWN, LIMIT, REPLY_FULL, CANCELLED, STALE, FULL, CONFLICT, IN_USE,
- ABORTED, FORBIDDEN, WRONG_STATE, MOVED) = map(int, Status)
+(
+    OK,
+    EMPTY,
+    MALFORMED,
+    UNKNOWN,
+    LIMIT,
+    REPLY_FULL,
+    CANCELLED,
+    STALE,
+    FULL,
+    CONFLICT,
+    IN_USE,
+    ABORTED,
+    FORBIDDEN,
+    WRONG_STATE,
+    MOVED,
+) = map(int, Status)
 
 Result = tuple[int, bytes]
 Prepared = tuple[int, tuple | bytes]
@@ -23,14 +38,19 @@ Method = TypeVar("Method")
 
 def handles(*operations: Operation) -> Callable[[Method], Method]:
     """Mark a method as the handler of these operations."""
+
     def mark(method: Method) -> Method:
         vars(method)["operations"] = operations
         return method
+
     return mark
 
 
 def handlers_of(*parts: object) -> dict[int, Callable[[bytes], Prepared]]:
     """Return the marked methods of these objects, by operation number."""
-    return {int(operation): getattr(part, name) for part in parts
-            for name, method in inspect.getmembers(type(part), inspect.isfunction)
-            for operation in getattr(method, "operations", ())}
+    return {
+        int(operation): getattr(part, name)
+        for part in parts
+        for name, method in inspect.getmembers(type(part), inspect.isfunction)
+        for operation in getattr(method, "operations", ())
+    }

@@ -36,8 +36,10 @@ _READY, _SCHEDULED, _RETRYING, _LEASED, _BEHIND, _WAITING = map(int, State)
 _BYTES_PER_WORK = 1_024
 # A search also finds the reasons that have no text.
 _REASON_WORDS: dict[int, bytes] = {
-    Reason.LEASE_EXPIRED: b"lease expired", Reason.TTL_EXPIRED: b"ttl expired",
-    Reason.OVERFLOW: b"overflow"}
+    Reason.LEASE_EXPIRED: b"lease expired",
+    Reason.TTL_EXPIRED: b"ttl expired",
+    Reason.OVERFLOW: b"overflow",
+}
 
 # State, place, priority, the message (its body if it is plain), and its due time or its lease.
 Found = tuple[int, int, int, Body | Message, int | Lease]
@@ -55,7 +57,7 @@ class MessageListing:
     def _prepare_list(self, command: bytes) -> Prepared:
         query = listings.decode_list_messages(command)
         if _tells_waiting(query) and self._executor.state_version < listings.WAITING_SINCE:
-            return MALFORMED, b""       # as on older nodes
+            return MALFORMED, b""  # as on older nodes
         return self._limited(query.limit, (self._list, query.queue, query))
 
     @handles(Operation.WAITERS)
@@ -74,7 +76,7 @@ class MessageListing:
         if not executor.listings:
             return None
         executor.listings -= 1
-        return executor.queues.by_name.get(name) or executor.queues.forgotten   # always empty
+        return executor.queues.by_name.get(name) or executor.queues.forgotten  # always empty
 
     def _finish(self, payload: bytes) -> Result:
         if len(payload) > self._executor.room:
@@ -86,8 +88,12 @@ class MessageListing:
         if (queue := self._begin(name)) is None:
             return REPLY_FULL, b""
         waits = islice(queue.waiters.values() if queue.waiters else (), limit)
-        return self._finish(listings.encode_waiters_result(len(queue.waiters or ()), [
-            Waiter(wait.consumer, wait.count, wait.lease_ms) for wait in waits]))
+        return self._finish(
+            listings.encode_waiters_result(
+                len(queue.waiters or ()),
+                [Waiter(wait.consumer, wait.count, wait.lease_ms) for wait in waits],
+            )
+        )
 
     def _list(self, name: bytes, query: Query) -> Result:
         if (queue := self._begin(name)) is None:
@@ -99,8 +105,11 @@ class MessageListing:
         room -= 0 if waiting is None else 8
         rows: list[bytes] = []
         last, following = None, START
-        for found in (_by_id(queue, query.id) if query.id else
-                      _in_order(queue, executor.leases, query, 1 + (work if text else limit))):
+        for found in (
+            _by_id(queue, query.id)
+            if query.id
+            else _in_order(queue, executor.leases, query, 1 + (work if text else limit))
+        ):
             if last is not None and (work <= 0 or len(rows) == limit):
                 following = _position(last)
                 break
@@ -109,8 +118,12 @@ class MessageListing:
                 found = (_WAITING, *found[1:])
             body, history = (what.body, what.history) if isinstance(what, Message) else (what, ())
             # `find` is faster than `in`, which first tries to read the text as a number.
-            if found[0] & states and (not text or bytes(body).lower().find(text) >= 0
-                                      or history and _has_reason(history, text)):
+            if found[0] & states and (
+                not text
+                or bytes(body).lower().find(text) >= 0
+                or history
+                and _has_reason(history, text)
+            ):
                 row = _encode_row(queue, found, query)
                 if len(row) > room:
                     if last is None:
@@ -131,8 +144,13 @@ def _tells_waiting(query: Query) -> bool:
 
 def counts_of(queue: Queue) -> Counts:
     """Return the number of the queue's messages in each state."""
-    return Counts(queue.ready(), len(queue.delayed or ()) - queue.retrying, queue.retrying,
-                  len(queue.leased or ()), queue.behind())
+    return Counts(
+        queue.ready(),
+        len(queue.delayed or ()) - queue.retrying,
+        queue.retrying,
+        len(queue.leased or ()),
+        queue.behind(),
+    )
 
 
 # --- the messages to examine
@@ -141,8 +159,10 @@ def counts_of(queue: Queue) -> Counts:
 def _by_id(queue: Queue, message_id: int) -> list[Found]:
     entry = queue.indexed(message_id)
     if entry is None:
-        return [(_READY, place, priority, body, 0)
-                for place, body, priority in plainbyid.find(queue, [message_id])]
+        return [
+            (_READY, place, priority, body, 0)
+            for place, body, priority in plainbyid.find(queue, [message_id])
+        ]
     if isinstance(entry, Lease):
         return [(_LEASED, entry.message.place, entry.message.priority, entry.message, entry)]
     if isinstance(entry, tuple):
@@ -166,7 +186,8 @@ def _in_order(queue: Queue, leases: Leases, query: Query, most: int) -> Iterator
             yield _LEASED, message.place, message.priority, message, lease
     if states & _BEHIND and queue.groups:
         for _, rank, message in queue.groups.behind.after(
-                (group, place + 1) if state == _BEHIND else ()):
+            (group, place + 1) if state == _BEHIND else ()
+        ):
             yield _BEHIND, rank, message.priority, message, 0
 
 
@@ -184,8 +205,13 @@ def _ready(queue: Queue, after: Position, most: int) -> Iterator[Found]:
 
 def _delayed(entry: tuple[int, int, Message]) -> Found:
     due_ms, place, message = entry
-    return (_RETRYING if was_delivered(message) else _SCHEDULED, place, message.priority, message,
-            due_ms)
+    return (
+        _RETRYING if was_delivered(message) else _SCHEDULED,
+        place,
+        message.priority,
+        message,
+        due_ms,
+    )
 
 
 # --- one message
@@ -193,24 +219,40 @@ def _delayed(entry: tuple[int, int, Message]) -> Found:
 
 def _has_reason(history: tuple[Event, ...], text: bytes) -> bool:
     """Return whether a failure reason contains the text, which is in lower case."""
-    return any((event.text.lower() or _REASON_WORDS.get(event.reason, b"")).find(text) >= 0
-               for event in history)
+    return any(
+        (event.text.lower() or _REASON_WORDS.get(event.reason, b"")).find(text) >= 0
+        for event in history
+    )
 
 
 def _position(found: Found) -> Position:
     state, place, priority, what, until = found
     due_ms, delivery = (0, until.delivery) if isinstance(until, Lease) else (until, 0)
-    return listings.position_of(state, priority, due_ms, delivery, place,
-                                what.group if isinstance(what, Message) else b"")
+    return listings.position_of(
+        state, priority, due_ms, delivery, place, what.group if isinstance(what, Message) else b""
+    )
 
 
 def _encode_row(queue: Queue, found: Found, query: Query) -> bytes:
     state, place, priority, what, until = found
     message = queue.message_of((place, what, priority))
-    times, consumer = (((until.deadline_ms, until.delivery, until.taken_ms), until.consumer)
-                       if isinstance(until, Lease) else ((until, 0, 0), b""))
-    history = message.history[-query.events_max:] if query.events_max else ()
+    times, consumer = (
+        ((until.deadline_ms, until.delivery, until.taken_ms), until.consumer)
+        if isinstance(until, Lease)
+        else ((until, 0, 0), b"")
+    )
+    history = message.history[-query.events_max :] if query.events_max else ()
     return listings.encode_row(
-        (message.id, priority, message.deliveries, message.expires_ms, message.origin, history,
-         bytes(message.body)[:query.body_bytes_max]),
-        (message.sent_ms, state, place, len(message.body), *times), consumer, message.tags)
+        (
+            message.id,
+            priority,
+            message.deliveries,
+            message.expires_ms,
+            message.origin,
+            history,
+            bytes(message.body)[: query.body_bytes_max],
+        ),
+        (message.sent_ms, state, place, len(message.body), *times),
+        consumer,
+        message.tags,
+    )

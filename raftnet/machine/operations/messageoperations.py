@@ -30,10 +30,10 @@ from raftnet.wire.operations import Operation
 if TYPE_CHECKING:
     from raftnet.machine.executor import Executor
 
-_CANCELLED = b"cancelled"       # the reason in a job's result
-_READY_PER_MOVE = 10_000        # reaching the middle of a long queue counts as moving messages
+_CANCELLED = b"cancelled"  # the reason in a job's result
+_READY_PER_MOVE = 10_000  # reaching the middle of a long queue counts as moving messages
 
-Change = Callable[[bytes, Queue, list[int]], dict[int, IdOutcome]]      # unknown ids are left out
+Change = Callable[[bytes, Queue, list[int]], dict[int, IdOutcome]]  # unknown ids are left out
 
 
 class MessageOperations:
@@ -76,8 +76,9 @@ class MessageOperations:
         status = WRONG_STATE if executor.journal is not None and any(outcomes) else OK
         return status, queueresults.encode_outcomes_result(outcomes)
 
-    def cancel(self, name: bytes, queue: Queue, ids: list[int],
-               reason: bytes = _CANCELLED) -> dict[int, IdOutcome]:
+    def cancel(
+        self, name: bytes, queue: Queue, ids: list[int], reason: bytes = _CANCELLED
+    ) -> dict[int, IdOutcome]:
         """Remove these messages unless they are leased. Their jobs fail with the reason."""
         executor = self._executor
         plain = plainbyid.take_out(queue, _not_indexed(queue, ids))
@@ -96,8 +97,9 @@ class MessageOperations:
             executor.touched(name)
         return found
 
-    def _remove(self, name: bytes, queue: Queue, entry: Message | tuple[int, int, Message],
-                reason: bytes) -> None:
+    def _remove(
+        self, name: bytes, queue: Queue, entry: Message | tuple[int, int, Message], reason: bytes
+    ) -> None:
         groups_and_jobs = self._executor.groups_and_jobs
         if isinstance(entry, tuple):
             due_ms, _, message = entry
@@ -113,8 +115,9 @@ class MessageOperations:
         if message.tags:
             groups_and_jobs.leave(name, queue, message, jobs.FAILED, reason, is_inside)
 
-    def _promote(self, name: bytes, queue: Queue, ids: list[int],
-                 delay: NewDelay = NO_DELAY) -> dict[int, IdOutcome]:
+    def _promote(
+        self, name: bytes, queue: Queue, ids: list[int], delay: NewDelay = NO_DELAY
+    ) -> dict[int, IdOutcome]:
         found = dict.fromkeys(plainbyid.present(queue, _not_indexed(queue, ids)), IdOutcome.READY)
         for message_id in ids:
             entry = queue.indexed(message_id)
@@ -127,8 +130,9 @@ class MessageOperations:
                 found[message_id] = IdOutcome.BEHIND if queue.is_behind(entry) else IdOutcome.READY
         return found
 
-    def _replace_delay(self, name: bytes, queue: Queue, old_due_ms: int, message: Message,
-                       delay: NewDelay) -> None:
+    def _replace_delay(
+        self, name: bytes, queue: Queue, old_due_ms: int, message: Message, delay: NewDelay
+    ) -> None:
         now_ms = self._executor.now_ms
         start_ms = message.sent_ms if delay.since_enqueue and message.sent_ms else now_ms
         due_ms = later(start_ms, delay.delay_ms)

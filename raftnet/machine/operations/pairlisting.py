@@ -11,11 +11,17 @@ from raftnet.wire.pages import Cursor
 if TYPE_CHECKING:
     from raftnet.machine.executor import Executor
 
-EncodeRow = Callable[[Cursor], bytes]       # returns b"" for a pair that is not listed
+EncodeRow = Callable[[Cursor], bytes]  # returns b"" for a pair that is not listed
 
 
-def prepare_page(executor: "Executor", pairs: SortedSet, prefix: bytes, after: Cursor, limit: int,
-                 encode_row: EncodeRow) -> Prepared:
+def prepare_page(
+    executor: "Executor",
+    pairs: SortedSet,
+    prefix: bytes,
+    after: Cursor,
+    limit: int,
+    encode_row: EncodeRow,
+) -> Prepared:
     """Check a command that lists the pairs after `after` whose first name has the prefix."""
     if not 1 <= limit <= pages.ROWS_MAX:
         return LIMIT, b"limit: 1 to %d" % pages.ROWS_MAX

@@ -33,14 +33,14 @@ if TYPE_CHECKING:
     from raftnet.machine.executor import Executor
 
 _REDRIVEN = int(Reason.REDRIVEN)
-_MOVED_BYTES = 16           # the result of PURGE and REDRIVE
-_PASSED_PER_MOVED = 10      # messages that REDRIVE looks at for each that it may move
+_MOVED_BYTES = 16  # the result of PURGE and REDRIVE
+_PASSED_PER_MOVED = 10  # messages that REDRIVE looks at for each that it may move
 _NO_ROOM_LIMIT = 1 << 62
-_INDEXED_SINCE = 4          # from this state version, REDRIVE_WITH examines only the given ids
+_INDEXED_SINCE = 4  # from this state version, REDRIVE_WITH examines only the given ids
 
 # Of a REDRIVE_WITH: where to, limit, (priority, place) behind which to look, ids in their order.
 Choice = tuple[bytes, int, tuple[int, int] | None, list[int]]
-_Found = tuple[int, Message, int]       # an Item that is not plain
+_Found = tuple[int, Message, int]  # an Item that is not plain
 
 
 class PurgeRedrive:
@@ -142,8 +142,9 @@ class PurgeRedrive:
         return removed
 
     def _purged(self, name: bytes, queue: Queue, message: Message, is_inside: bool = True) -> None:
-        self._executor.groups_and_jobs.fail(name, queue, message, groupsandjobs.PURGED,
-                                            is_inside=is_inside)
+        self._executor.groups_and_jobs.fail(
+            name, queue, message, groupsandjobs.PURGED, is_inside=is_inside
+        )
 
     def _redrive(self, name: bytes, what: tuple[bytes, int]) -> Result:
         executor = self._executor
@@ -239,14 +240,20 @@ class PurgeRedrive:
             message = queue.message_of(item)
             if message.tags:
                 executor.groups_and_jobs.fail(name, queue, message, groupsandjobs.MOVED)
-            self._deliveries.send_back(destination, message, Event(
-                0, executor.now_ms, executor.index, message.deliveries, _REDRIVEN, b"", b""))
+            self._deliveries.send_back(
+                destination,
+                message,
+                Event(0, executor.now_ms, executor.index, message.deliveries, _REDRIVEN, b"", b""),
+            )
 
 
 def _chosen(queue: Queue, ids: list[int], after: tuple[int, int] | None) -> list[Message]:
     """Return those messages of `queue.special_behind(after)` that have one of these ids."""
-    found = sorted((-entry.priority, entry.place, entry) for entry in map(queue.indexed, ids)
-                   if isinstance(entry, Message) and not queue.is_behind(entry))
+    found = sorted(
+        (-entry.priority, entry.place, entry)
+        for entry in map(queue.indexed, ids)
+        if isinstance(entry, Message) and not queue.is_behind(entry)
+    )
     return [item[2] for item in found if after is None or item[:2] > (-after[0], after[1])]
 
 

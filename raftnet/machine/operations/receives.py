@@ -34,9 +34,9 @@ from raftnet.wire.slots import first_delivery
 if TYPE_CHECKING:
     from raftnet.machine.executor import Executor
 
-BURIAL_WORK = 25        # a dead letter takes as long as skipping so many messages
+BURIAL_WORK = 25  # a dead letter takes as long as skipping so many messages
 
-_Asked = tuple[int, int, bytes, int]        # count, lease_ms, consumer, options
+_Asked = tuple[int, int, bytes, int]  # count, lease_ms, consumer, options
 
 
 class Receives:
@@ -69,8 +69,15 @@ class Receives:
             return executor.with_all_room(self._receive, name, asked)
         count, lease_ms, consumer, options = asked
         result, executor.room, work = executor.limits.take(
-            name, queue, min(count, executor.moves), executor.room, lease_ms, consumer, True,
-            options)
+            name,
+            queue,
+            min(count, executor.moves),
+            executor.room,
+            lease_ms,
+            consumer,
+            True,
+            options,
+        )
         executor.moves = max(0, executor.moves - work)
         return result
 
@@ -84,9 +91,10 @@ class Receives:
             return (LIMIT, b"leases_max"), room, 0
         queue.used_ms = executor.now_ms
         work, is_full = 0, False
-        picked: list[tuple[Message, Message]] = []      # as it is now, and as it is delivered
+        picked: list[tuple[Message, Message]] = []  # as it is now, and as it is delivered
         delivery = executor.leases.next_delivery + (
-            first_delivery(name) if executor.shards.number else 0)
+            first_delivery(name) if executor.shards.number else 0
+        )
         while True:
             spent = []
             for message, turn in self._candidates(name, queue, options):
@@ -96,8 +104,9 @@ class Receives:
                     spent.append(message)
                     work += BURIAL_WORK
                 else:
-                    delivered = message.delivered(delivery + len(picked) if options & LATE else 0,
-                                                  turn)
+                    delivered = message.delivered(
+                        delivery + len(picked) if options & LATE else 0, turn
+                    )
                     size = len(message.body) + len(delivered.row_end()) + TOLD_OVERHEAD_BYTES
                     if is_full := size > room:
                         break
@@ -106,7 +115,7 @@ class Receives:
                 if len(picked) == count or work >= config.page_work_max:
                     break
             self._take_out(queue, [*spent, *(message for message, _ in picked)])
-            for message in spent:       # each may let the next message of its group in
+            for message in spent:  # each may let the next message of its group in
                 executor.deliveries.bury_spent(name, queue, message)
             if picked or is_full or not spent or work >= config.page_work_max:
                 break
@@ -117,13 +126,23 @@ class Receives:
         rows = []
         for number, (_, message) in enumerate(picked, delivery):
             executor.deliveries.lend(
-                queue, Lease(number, message, name, later(now_ms, lease_ms), now_ms, consumer))
-            rows.append((message.id, number, message.deliveries, message.sent_ms,
-                         bytes(message.body), message.row_end()))
+                queue, Lease(number, message, name, later(now_ms, lease_ms), now_ms, consumer)
+            )
+            rows.append(
+                (
+                    message.id,
+                    number,
+                    message.deliveries,
+                    message.sent_ms,
+                    bytes(message.body),
+                    message.row_end(),
+                )
+            )
         return (OK, queueresults.encode_lease_with_result(now_ms, rows)), room, work
 
-    def _candidates(self, name: bytes, queue: Queue,
-                    options: int) -> Iterator[tuple[Message, int | None]]:
+    def _candidates(
+        self, name: bytes, queue: Queue, options: int
+    ) -> Iterator[tuple[Message, int | None]]:
         """Yield messages in the order of delivery, each with the `turn` of its lease. That is None
         if an earlier batch holds its group."""
         held = self._executor.leases.held_groups
@@ -134,7 +153,7 @@ class Receives:
                 yield message, 0
             elif (name, group) in held:
                 yield message, None
-            elif message.origin:        # it is in no group, so its turn only marks the lease
+            elif message.origin:  # it is in no group, so its turn only marks the lease
                 yield message, message.place
             elif not is_serial or groups is None or groups.inside[group] > 1:
                 yield message, 0
@@ -145,15 +164,19 @@ class Receives:
                 yield message, turn
                 if turn and not (options & LATE and self._is_spent(name, queue, message)):
                     for its_group, rank, other in groups.behind.after((group,)):
-                        if its_group != group or (options & LATE
-                                                  and self._is_spent(name, queue, other)):
+                        if its_group != group or (
+                            options & LATE and self._is_spent(name, queue, other)
+                        ):
                             break
                         yield other, rank
 
     def _is_spent(self, name: bytes, queue: Queue, message: Message) -> bool:
         """Return whether a message has used up its deliveries, and can become a dead letter."""
-        return (0 < (queue.settings or defaults_of(name)).delivery_limit <= message.deliveries
-                and bool(self._executor.deliveries.dead_letters_of(name, queue)))
+        return 0 < (
+            queue.settings or defaults_of(name)
+        ).delivery_limit <= message.deliveries and bool(
+            self._executor.deliveries.dead_letters_of(name, queue)
+        )
 
     def _take_out(self, queue: Queue, messages: list[Message]) -> None:
         """Remove messages that are ready or behind. The latter are then inside their group."""
@@ -185,8 +208,10 @@ class Receives:
 
     def _settle_all(self, name: bytes, settle: Settle) -> Result:
         queue = self._executor.queues.by_name.get(name)
-        outcomes = [Outcome.STALE if queue is None else self._settle(queue, settle, *receipt)
-                    for receipt in settle.receipts]
+        outcomes = [
+            Outcome.STALE if queue is None else self._settle(queue, settle, *receipt)
+            for receipt in settle.receipts
+        ]
         is_stale = self._executor.journal is not None and Outcome.STALE in outcomes
         return STALE if is_stale else OK, queueresults.encode_outcomes_result(bytes(outcomes))
 
@@ -196,21 +221,30 @@ class Receives:
         if isinstance(lease, Message) and delivery and lease.receipt == delivery:
             if settle.lease_ms == 0:
                 return Outcome.DONE
-            if settle.lease_ms and (is_leased_out(queue) or executor.leases.by_delivery.size
-                                    >= executor.config.leases_max):
+            if settle.lease_ms and (
+                is_leased_out(queue)
+                or executor.leases.by_delivery.size >= executor.config.leases_max
+            ):
                 return Outcome.STALE
             lease = self._resume(settle.queue, queue, lease)
-        elif not (isinstance(lease, Lease) and lease.delivery == delivery and (
+        elif not (
+            isinstance(lease, Lease)
+            and lease.delivery == delivery
+            and (
                 lease.deadline_ms > executor.now_ms
-                or lease.message.receipt and not lease.message.turn)):
+                or lease.message.receipt
+                and not lease.message.turn
+            )
+        ):
             return Outcome.STALE
         executor.touched(settle.queue)
         if settle.lease_ms is None:
             deliveries.acknowledge(lease)
         elif settle.lease_ms:
             deliveries.extend(lease, settle.lease_ms)
-        elif deliveries.give_back(lease, executor.now_ms, int(Reason.NACKED), settle.reason, 0,
-                                  keeps_receipt=True):
+        elif deliveries.give_back(
+            lease, executor.now_ms, int(Reason.NACKED), settle.reason, 0, keeps_receipt=True
+        ):
             return Outcome.DEAD_LETTERED
         return Outcome.DONE
 
@@ -218,10 +252,22 @@ class Receives:
         """Restore the last lease of a ready message, and remove its end from the history."""
         self._take_out(queue, [message])
         *earlier, ended = message.history
-        resumed = Message(message.place, message.id, message.body, message.priority,
-                          message.deliveries, message.expires_ms, message.origin, pack(earlier),
-                          message.sent_ms, message.ready_ms, message.tags, message.receipt)
-        lease = Lease(message.receipt, resumed, name, self._executor.now_ms, ended.taken_ms,
-                      ended.consumer)
+        resumed = Message(
+            message.place,
+            message.id,
+            message.body,
+            message.priority,
+            message.deliveries,
+            message.expires_ms,
+            message.origin,
+            pack(earlier),
+            message.sent_ms,
+            message.ready_ms,
+            message.tags,
+            message.receipt,
+        )
+        lease = Lease(
+            message.receipt, resumed, name, self._executor.now_ms, ended.taken_ms, ended.consumer
+        )
         self._executor.deliveries.lend(queue, lease)
         return lease

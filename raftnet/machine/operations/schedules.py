@@ -26,7 +26,7 @@ from raftnet.wire.schedules import Schedule, Tick
 if TYPE_CHECKING:
     from raftnet.machine.executor import Executor
 
-_LENGTH_BYTES = 4           # before a command
+_LENGTH_BYTES = 4  # before a command
 
 
 class Schedules:
@@ -36,9 +36,9 @@ class Schedules:
 
     def __init__(self, executor: "Executor") -> None:
         self._executor = executor
-        self.by_key: dict[Cursor, Schedule] = {}    # by (queue, name)
+        self.by_key: dict[Cursor, Schedule] = {}  # by (queue, name)
         self.keys = SortedSet()
-        self.by_next = Deadlines()      # of (next_s, version, key); unplanned ones come first
+        self.by_next = Deadlines()  # of (next_s, version, key); unplanned ones come first
 
     def set(self, key: Cursor, schedule: Schedule | None) -> None:
         """Add, replace or, with None, remove a schedule."""
@@ -79,11 +79,15 @@ class Schedules:
         elif before._replace(version=0, last_s=0, next_s=0, offset_s=0) == wanted:
             return EMPTY, b""
         after = wanted._replace(version=executor.index, last_s=before.last_s if before else 0)
-        if (before is not None and (before.rule, before.zone) == (wanted.rule, wanted.zone)
-                and executor.state_version >= STEADY_SINCE):
+        if (
+            before is not None
+            and (before.rule, before.zone) == (wanted.rule, wanted.zone)
+            and executor.state_version >= STEADY_SINCE
+        ):
             # The version stays too, so the leader's plan and a TICK in flight remain valid.
-            after = after._replace(version=before.version, next_s=before.next_s,
-                                   offset_s=before.offset_s)
+            after = after._replace(
+                version=before.version, next_s=before.next_s, offset_s=before.offset_s
+            )
         self.set(key, after if wanted.rule else None)
         if executor.journal is not None:
             executor.journal.append((self.set, key, before))
@@ -92,24 +96,35 @@ class Schedules:
     @handles(Operation.SCHEDULES)
     def _prepare_list(self, command: bytes) -> Prepared:
         return prepare_page(
-            self._executor, self.keys, *schedules.decode_schedules(command),
-            lambda key: schedules.encode_row(self.by_key[key]._replace(message=b"")))
+            self._executor,
+            self.keys,
+            *schedules.decode_schedules(command),
+            lambda key: schedules.encode_row(self.by_key[key]._replace(message=b"")),
+        )
 
     @handles(Operation.SCHEDULE_GET)
     def _prepare_get(self, command: bytes) -> Prepared:
         key, only = schedules.decode_schedule_get(command), SortedSet()
         only.add(key)
         return prepare_page(
-            self._executor, only, b"", START, 1,
-            lambda key: schedules.encode_row(self.by_key[key]) if key in self.by_key else b"")
+            self._executor,
+            only,
+            b"",
+            START,
+            1,
+            lambda key: schedules.encode_row(self.by_key[key]) if key in self.by_key else b"",
+        )
 
     def tick(self, tick: Tick) -> int:
         """Execute the leader's TICK, and return its status. If the enqueue is refused, the tick
         stays due and the status is that of the enqueue."""
         key = tick.queue, tick.name
         schedule = self.by_key.get(key)
-        if (schedule is None or (schedule.version, schedule.next_s) != (tick.version, tick.next_s)
-                or tick.following_s <= max(schedule.next_s, schedule.last_s)):
+        if (
+            schedule is None
+            or (schedule.version, schedule.next_s) != (tick.version, tick.next_s)
+            or tick.following_s <= max(schedule.next_s, schedule.last_s)
+        ):
             return EMPTY
         if tick.next_s:
             command = jobs.encode_send(schedules.send_of(schedule, tick.next_s))
@@ -117,6 +132,12 @@ class Schedules:
             status, _ = self._executor.perform(command[_LENGTH_BYTES:])
             if status != OK:
                 return status
-        self.set(key, schedule._replace(last_s=tick.next_s or schedule.last_s,
-                                        next_s=tick.following_s, offset_s=tick.offset_s))
+        self.set(
+            key,
+            schedule._replace(
+                last_s=tick.next_s or schedule.last_s,
+                next_s=tick.following_s,
+                offset_s=tick.offset_s,
+            ),
+        )
         return OK

@@ -28,8 +28,8 @@ class Throttle:
     def __init__(self, executor: "Executor") -> None:
         self._executor = executor
         self.is_on = False
-        self.left = Allowance()                 # that no queue has drawn yet
-        self.credits: dict[bytes, int] = {}     # of the queues that were used since the THROTTLE
+        self.left = Allowance()  # that no queue has drawn yet
+        self.credits: dict[bytes, int] = {}  # of the queues that were used since the THROTTLE
 
     def set(self, allowance: Allowance) -> None:
         """Execute a THROTTLE: all queues start again with the new allowance."""
@@ -44,7 +44,8 @@ class Throttle:
         """Return the credits that a queue has, or would draw."""
         left = self.left
         return self.credits.get(
-            name, max(left.few, left.spare // _SHARE_DIVISOR) if left.queues else 0)
+            name, max(left.few, left.spare // _SHARE_DIVISOR) if left.queues else 0
+        )
 
     def add(self, name: bytes, change: int) -> None:
         """Spend credits of a queue, or return them. The throttle must be on."""
@@ -75,8 +76,11 @@ class Throttle:
     def permitted(self, name: bytes, queue: Queue, count: int, is_lease: bool) -> int:
         """Return how many of `count` messages the queue may deliver. It delivers none while expired
         messages wait to become dead letters, because those could be next."""
-        if _buries_expired(queue) and queue.expiries and (
-                queue.expiries.due_ms() <= self._executor.now_ms):
+        if (
+            _buries_expired(queue)
+            and queue.expiries
+            and (queue.expiries.due_ms() <= self._executor.now_ms)
+        ):
             return 0
         return min(count, self.credit(name)) if is_lease else count
 

@@ -34,8 +34,8 @@ class Tokens:
     def __init__(self) -> None:
         self.by_name: dict[str, TokenRow] = {}
         self._names = SortedSet()
-        self.serial = 0         # the highest that was given to a token
-        self.removals = 0       # not replicated: starts at 0 in a machine loaded from a snapshot
+        self.serial = 0  # the highest that was given to a token
+        self.removals = 0  # not replicated: starts at 0 in a machine loaded from a snapshot
 
     def add(self, row: TokenRow) -> None:
         """Add a row whose name is free."""
@@ -94,7 +94,7 @@ class TokenOperations:
 
     def _refuse_unless_alone(self) -> Result | None:
         executor = self._executor
-        if executor.journal is not None:        # in a list
+        if executor.journal is not None:  # in a list
             return UNKNOWN, b""
         if not executor.is_alone:
             return executor.text(LIMIT, b"a change of tokens is alone in its request")
@@ -140,7 +140,7 @@ class TokenOperations:
                 if row.name in table.by_name:
                     table.remove(row.name)
                 if len(table.by_name) >= TOKENS_MAX:
-                    return OK, b""      # the sender sees the lower serial, and repeats
+                    return OK, b""  # the sender sees the lower serial, and repeats
                 table.add(row)
                 table.serial = tokens.serial_of(row.id)
         table.serial = max(table.serial, serial)

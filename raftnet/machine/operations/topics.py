@@ -42,8 +42,8 @@ class Topics:
 
     def __init__(self, executor: "Executor") -> None:
         self._executor = executor
-        self.by_topic = SortedSet()     # of (topic, queue), for listings
-        self.by_queue = SortedSet()     # of (queue, topic)
+        self.by_topic = SortedSet()  # of (topic, queue), for listings
+        self.by_queue = SortedSet()  # of (queue, topic)
 
     def set(self, topic: bytes, name: bytes, subscribed: bool) -> None:
         """Add a subscription that does not exist, or remove one that does."""
@@ -75,8 +75,11 @@ class Topics:
             return EMPTY, b""
         if subscribed:
             if not queue.subscribers and name != topic and (queue.held() or queue.waiters):
-                return executor.text(IN_USE, b"the topic's name is a queue with messages or "
-                                             b"waiting consumers, which would get no more messages")
+                return executor.text(
+                    IN_USE,
+                    b"the topic's name is a queue with messages or "
+                    b"waiting consumers, which would get no more messages",
+                )
             if len(queue.subscribers) >= executor.config.subscribers_max:
                 return executor.text(LIMIT, b"subscribers_max")
             if len(self.by_topic) >= executor.config.subscriptions_max:
@@ -93,11 +96,18 @@ class Topics:
         def encode_row(pair: Cursor) -> bytes:
             return encode_pair(pair) if pair[1].startswith(prefix) else b""
 
-        return prepare_page(self._executor, self.by_queue if by_queue else self.by_topic, prefix,
-                            after, limit, encode_row)
+        return prepare_page(
+            self._executor,
+            self.by_queue if by_queue else self.by_topic,
+            prefix,
+            after,
+            limit,
+            encode_row,
+        )
 
-    def publish(self, name: bytes, topic: Queue, messages: list[bytes],
-                options: Options) -> Result | int:
+    def publish(
+        self, name: bytes, topic: Queue, messages: list[bytes], options: Options
+    ) -> Result | int:
         """Enqueue the messages to every subscriber. Returns the first id, or a refusal."""
         executor = self._executor
         copies = len(messages) * len(topic.subscribers)
@@ -110,16 +120,22 @@ class Topics:
             executor.touched(subscriber)
         # Only a maximum can refuse a copy, so most topics need no journal.
         if executor.journal is not None or not any(
-                queue.settings.has_maximum for _, queue in queues if queue.settings is not None):
+            queue.settings.has_maximum for _, queue in queues if queue.settings is not None
+        ):
             return self._copy(queues, messages, bodies, options)
         counters = transactions.begin(executor)
         outcome = self._copy(queues, messages, bodies, options, is_alone=True)
         transactions.end(executor, counters, undo=not isinstance(outcome, int))
         return outcome
 
-    def _copy(self, queues: list[tuple[bytes, Queue]], messages: list[bytes],
-              bodies: Iterator[list[Body]], options: Options,
-              is_alone: bool = False) -> Result | int:
+    def _copy(
+        self,
+        queues: list[tuple[bytes, Queue]],
+        messages: list[bytes],
+        bodies: Iterator[list[Body]],
+        options: Options,
+        is_alone: bool = False,
+    ) -> Result | int:
         executor, first_id = self._executor, 0
         enqueues = executor.enqueues
         for name, queue in queues:
@@ -127,8 +143,11 @@ class Topics:
                 refusal = enqueues.make_room(name, queue, messages, options, is_alone)
                 if refusal is not None:
                     status, maximum = refusal
-                    return (executor.text(FULL, b"%b of subscriber %b" % (maximum, name))
-                            if status == FULL else refusal)
+                    return (
+                        executor.text(FULL, b"%b of subscriber %b" % (maximum, name))
+                        if status == FULL
+                        else refusal
+                    )
             first_id = first_id or executor.next_message_id
             enqueues.add(name, queue, next(bodies), options)
         return first_id
@@ -137,12 +156,17 @@ class Topics:
         """Return the bodies for each subscriber in turn: shared large ones, and new small ones."""
         largest = max(map(len, messages))
         if largest < SHARED_BYTES_MIN and not self._executor.pager.pages_size(largest):
-            return map(marshal.loads, repeat(marshal.dumps(messages, 2)))    # faster than a loop
+            return map(marshal.loads, repeat(marshal.dumps(messages, 2)))  # faster than a loop
         bodies = self._executor.enqueues.bodies_of(name, messages, options)
         if min(map(len, messages)) >= SHARED_BYTES_MIN:
             return repeat(bodies)
-        return ([body if len(message) >= SHARED_BYTES_MIN else _separate(body)
-                 for message, body in zip(messages, each, strict=True)] for each in repeat(bodies))
+        return (
+            [
+                body if len(message) >= SHARED_BYTES_MIN else _separate(body)
+                for message, body in zip(messages, each, strict=True)
+            ]
+            for each in repeat(bodies)
+        )
 
 
 def _separate(body: Body) -> Body:

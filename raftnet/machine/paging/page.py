@@ -11,26 +11,37 @@ from operator import attrgetter, sub
 from typing import Any
 from weakref import ReferenceType
 
-SHARED_BYTES_MIN = 256      # the copies of a smaller body are separate, also in a snapshot
+SHARED_BYTES_MIN = 256  # the copies of a smaller body are separate, also in a snapshot
 _PAGE, _NUMBER = attrgetter("page"), attrgetter("number")
 
 
 class Page:
     """Consecutive bodies, usually of one queue. Only the last page of a queue is still growing."""
 
-    __slots__ = ("__weakref__", "data", "ends", "extent", "following", "freed", "is_lost",
-                 "is_prefetched", "load", "read_body", "was_loaded")
+    __slots__ = (
+        "__weakref__",
+        "data",
+        "ends",
+        "extent",
+        "following",
+        "freed",
+        "is_lost",
+        "is_prefetched",
+        "load",
+        "read_body",
+        "was_loaded",
+    )
 
     def __init__(self, load: Callable[["Page"], bytes]) -> None:
-        self.data: bytes | bytearray | None = bytearray()   # None: only in the page files
-        self.ends = array("I", (0,))        # body n is data[ends[n]:ends[n + 1]]
-        self.load = load                    # reads `data` back
-        self.extent: Any = None             # its place in the page files, once it is written
-        self.following: ReferenceType[Page] | None = None   # the next page of the same queue
+        self.data: bytes | bytearray | None = bytearray()  # None: only in the page files
+        self.ends = array("I", (0,))  # body n is data[ends[n]:ends[n + 1]]
+        self.load = load  # reads `data` back
+        self.extent: Any = None  # its place in the page files, once it is written
+        self.following: ReferenceType[Page] | None = None  # the next page of the same queue
         self.is_prefetched = self.was_loaded = False
-        self.is_lost = False                # its bodies read as placeholders (../losses.py)
-        self.read_body: Callable[[Page, int], bytes] | None = None      # without loading the page
-        self.freed: deque[int] | None = None        # gets its size when it is freed
+        self.is_lost = False  # its bodies read as placeholders (../losses.py)
+        self.read_body: Callable[[Page, int], bytes] | None = None  # without loading the page
+        self.freed: deque[int] | None = None  # gets its size when it is freed
 
     def __del__(self) -> None:
         if self.freed is not None:
@@ -56,7 +67,7 @@ class PagedBody:
         if page.data is None and page.read_body is not None:
             return page.read_body(page, number)
         ends = page.ends
-        return bytes((page.data or page.load(page))[ends[number]:ends[number + 1]])
+        return bytes((page.data or page.load(page))[ends[number] : ends[number + 1]])
 
 
 Body = bytes | PagedBody
@@ -72,13 +83,13 @@ def read_first(bodies: list[Body], room: int, overhead: int) -> tuple[list[int],
         body = bodies[at]
         if isinstance(body, PagedBody) and at >= one_by_one_until:
             page, first = body.page, body.number
-            run = bodies[at:at + len(page.ends) - 1 - first]
-            ends = page.ends[first:first + len(run) + 1]
+            run = bodies[at : at + len(page.ends) - 1 - first]
+            ends = page.ends[first : first + len(run) + 1]
             size = ends[-1] - ends[0] + overhead * len(run)
             if size <= room and len(run) > 1 and _are_neighbours(run, page, first):
                 room -= size
                 lengths += map(sub, ends[1:], ends)
-                pieces.append(bytes((page.data or page.load(page))[ends[0]:ends[-1]]))
+                pieces.append(bytes((page.data or page.load(page))[ends[0] : ends[-1]]))
                 continue
             one_by_one_until = at + len(run)
         room -= len(body) + overhead
@@ -90,5 +101,8 @@ def read_first(bodies: list[Body], room: int, overhead: int) -> tuple[list[int],
 
 
 def _are_neighbours(run: list[Any], page: Page, first: int) -> bool:
-    return (bytes not in map(type, run) and set(map(_PAGE, run)) == {page}
-            and list(map(_NUMBER, run)) == list(range(first, first + len(run))))
+    return (
+        bytes not in map(type, run)
+        and set(map(_PAGE, run)) == {page}
+        and list(map(_NUMBER, run)) == list(range(first, first + len(run)))
+    )

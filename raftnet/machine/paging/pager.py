@@ -23,13 +23,13 @@ from raftnet.config import PagingConfig
 from raftnet.machine.paging.page import Body, Page, PagedBody
 from raftnet.machine.paging.pagestore import Files, PageStore
 
-_BODIES_MAX = 256           # per page, so that their numbers are integers that Python shares
-_BYTES_PER_QUEUE = 256      # more input between two checks, because a check visits every queue
-_SHARED_PAGE = b""          # takes the place of a queue's name, if too many pages are open
-_MOVED = (b"",)             # the key for bodies that were moved out of sparse pages
-_SMALL_PAGE_DIVISOR = 9     # not 8: with its last body, a page should still fit into 16 KiB
-_RECENT_WRITES = 4          # full pages wait until newer ones would fill so many writes
-_CACHED_PER_QUEUE = 10      # pages; each priority is read at its own place
+_BODIES_MAX = 256  # per page, so that their numbers are integers that Python shares
+_BYTES_PER_QUEUE = 256  # more input between two checks, because a check visits every queue
+_SHARED_PAGE = b""  # takes the place of a queue's name, if too many pages are open
+_MOVED = (b"",)  # the key for bodies that were moved out of sparse pages
+_SMALL_PAGE_DIVISOR = 9  # not 8: with its last body, a page should still fit into 16 KiB
+_RECENT_WRITES = 4  # full pages wait until newer ones would fill so many writes
+_CACHED_PER_QUEUE = 10  # pages; each priority is read at its own place
 _NEVER_BYTES = 1 << 62
 
 Key = bytes | tuple[bytes]  # of an open page: a queue's name, or `(name,)` for its small pages
@@ -39,28 +39,46 @@ class Pager:
     """The paging of one machine. Without `files`, all bodies stay in memory. With `must_write`, a
     failed write raises StorageError instead of leaving its pages in memory."""
 
-    __slots__ = ("_closed_bytes", "_config", "_filled", "_freed", "_idle_bytes", "_live_bytes",
-                 "_must_write", "_open", "_open_bytes", "_recent", "has_pages", "is_paging",
-                 "losses", "store", "unchecked_bytes_left")
+    __slots__ = (
+        "_closed_bytes",
+        "_config",
+        "_filled",
+        "_freed",
+        "_idle_bytes",
+        "_live_bytes",
+        "_must_write",
+        "_open",
+        "_open_bytes",
+        "_recent",
+        "has_pages",
+        "is_paging",
+        "losses",
+        "store",
+        "unchecked_bytes_left",
+    )
 
-    def __init__(self, config: PagingConfig | None = None, files: Files | None = None,
-                 must_write: bool = False) -> None:
+    def __init__(
+        self,
+        config: PagingConfig | None = None,
+        files: Files | None = None,
+        must_write: bool = False,
+    ) -> None:
         self._config = config or PagingConfig()
         self._must_write = must_write
         self.store = None if files is None else PageStore(self._config, files)
-        self.is_paging = False      # whether callers should pass new bodies to `page_out`
-        self.has_pages = False      # False: every body is bytes
-        self.losses: Any = None     # a Losses, in a replay that may meet lost pages
+        self.is_paging = False  # whether callers should pass new bodies to `page_out`
+        self.has_pages = False  # False: every body is bytes
+        self.losses: Any = None  # a Losses, in a replay that may meet lost pages
         # Callers subtract the size of their input, and call `check` when this falls below 0.
         self.unchecked_bytes_left = _NEVER_BYTES if files is None else self._config.check_bytes
         self._open: dict[Key, Page] = {}
-        self._open_bytes = 0                    # added since all open pages were last closed
-        self._filled: set[Key] = set()          # the queues that have filled a page since then
-        self._closed_bytes = self._idle_bytes = 0       # of all pages so far; at `write_idle`
+        self._open_bytes = 0  # added since all open pages were last closed
+        self._filled: set[Key] = set()  # the queues that have filled a page since then
+        self._closed_bytes = self._idle_bytes = 0  # of all pages so far; at `write_idle`
         # The closed pages that the store does not have yet, each with `_closed_bytes` before it.
         self._recent: deque[tuple[ReferenceType[Page], int]] = deque()
-        self._live_bytes = 0                    # of the closed pages, including `_freed`
-        self._freed: deque[int] = deque()       # sizes; any thread may free a page
+        self._live_bytes = 0  # of the closed pages, including `_freed`
+        self._freed: deque[int] = deque()  # sizes; any thread may free a page
 
     def expect(self, queues: Collection[object], size: int) -> None:
         """Decide about the next `size` bytes of input as if the queues held them already."""
@@ -74,8 +92,9 @@ class Pager:
         assert self.store is not None
         config = self._config
         self.unchecked_bytes_left = config.check_bytes + _BYTES_PER_QUEUE * len(queues)
-        self.store.cache_bytes = min(config.share_bytes,
-                                     _CACHED_PER_QUEUE * config.page_bytes * (len(queues) + 1))
+        self.store.cache_bytes = min(
+            config.share_bytes, _CACHED_PER_QUEUE * config.page_bytes * (len(queues) + 1)
+        )
         held = sum(sum(map(attrgetter(name), queues)) for name in ("size_bytes", "away_bytes"))
         self.is_paging = held + coming_bytes > min(config.unpaged_bytes, config.share_bytes)
         if self.is_paging:
@@ -144,7 +163,7 @@ class Pager:
             assert isinstance(page.data, bytearray)
             number, before = len(page.ends) - 1, page.ends.pop()
             count = min(_BODIES_MAX - number, (self._page_bytes(key) - before) // largest + 1)
-            page.ends.extend(accumulate(sizes[first:first + count], initial=before))
+            page.ends.extend(accumulate(sizes[first : first + count], initial=before))
             size = page.ends[-1] - before
             page.data += data[:size]
             data = data[size:]
@@ -155,20 +174,29 @@ class Pager:
     def page_again(self, name: bytes, body: Body) -> Body:
         """Return what to hold for a body that outlives its neighbours, such as a dead letter. It
         is copied, so that it does not keep a mostly unused page alive."""
-        if isinstance(body, PagedBody) and (2 * len(body) > body.page.ends[-1]
-                                            or body.page.is_lost):
+        if isinstance(body, PagedBody) and (
+            2 * len(body) > body.page.ends[-1] or body.page.is_lost
+        ):
             return body
         return self.page_out(name, bytes(body)) if self.is_paging else bytes(body)
 
     def move(self, page: Page, bodies: list[PagedBody]) -> None:
         """Copy these bodies of one page to a new page, and point them there."""
         data, ends = page.data or page.load(page), page.ends
-        pieces = {number: data[ends[number]:ends[number + 1]]
-                  for number in sorted({body.number for body in bodies})}
-        copies = dict(zip(pieces, self.page_out_joined(
-            _MOVED, memoryview(b"".join(pieces.values())), list(map(len, pieces.values()))),
-            strict=True))
-        for body in set(bodies):        # the copies that a topic makes may be one object
+        pieces = {
+            number: data[ends[number] : ends[number + 1]]
+            for number in sorted({body.number for body in bodies})
+        }
+        copies = dict(
+            zip(
+                pieces,
+                self.page_out_joined(
+                    _MOVED, memoryview(b"".join(pieces.values())), list(map(len, pieces.values()))
+                ),
+                strict=True,
+            )
+        )
+        for body in set(bodies):  # the copies that a topic makes may be one object
             copy = copies[body.number]
             assert isinstance(copy, PagedBody)
             body.page, body.number = copy.page, copy.number
@@ -210,8 +238,10 @@ class Pager:
         self.adopt(page)
         self._recent.append((ref(page), self._closed_bytes))
         self._closed_bytes += page.ends[-1]
-        self._write_before(self._closed_bytes - min(_RECENT_WRITES * self._config.write_bytes,
-                                                    self._config.share_bytes // 2))
+        self._write_before(
+            self._closed_bytes
+            - min(_RECENT_WRITES * self._config.write_bytes, self._config.share_bytes // 2)
+        )
 
     def _write_before(self, closed_bytes: int) -> None:
         """Pass the pages that were closed before that point to the store, unless they are freed."""
@@ -225,7 +255,7 @@ class Pager:
         for name, page in list(self._open.items()):
             if page.data:
                 self._close(name)
-            elif name not in self._filled:      # else reading ahead would stop at its last page
+            elif name not in self._filled:  # else reading ahead would stop at its last page
                 del self._open[name]
         self._filled.clear()
         self._open_bytes = 0

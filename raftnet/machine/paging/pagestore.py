@@ -53,13 +53,13 @@ class PageStore:
     """The full pages of one machine. It refers to them only weakly."""
 
     def __init__(self, config: PagingConfig, files: Files) -> None:
-        self.failure: StorageError | None = None    # of the last write
-        self.cache_bytes = config.share_bytes       # for pages that were read back
+        self.failure: StorageError | None = None  # of the last write
+        self.cache_bytes = config.share_bytes  # for pages that were read back
         self._config = config
         self._files = files
-        self._unwritten: deque[tuple[ReferenceType[Page], int]] = deque()   # with their sizes
-        self._added_bytes = self._flushed_bytes = self._written_bytes = 0   # totals
-        self._cached: deque[tuple[ReferenceType[Page], int]] = deque()      # read back, in order
+        self._unwritten: deque[tuple[ReferenceType[Page], int]] = deque()  # with their sizes
+        self._added_bytes = self._flushed_bytes = self._written_bytes = 0  # totals
+        self._cached: deque[tuple[ReferenceType[Page], int]] = deque()  # read back, in order
         self._cached_bytes = 0
 
     def add(self, page: Page) -> None:
@@ -68,8 +68,10 @@ class PageStore:
         self._added_bytes += page.ends[-1]
         if self._added_bytes - self._flushed_bytes >= self._config.write_bytes:
             self.flush()
-            if (self._added_bytes - self._written_bytes > self._config.share_bytes
-                    and self.failure is None):
+            if (
+                self._added_bytes - self._written_bytes > self._config.share_bytes
+                and self.failure is None
+            ):
                 self._files.wait()
 
     def flush(self) -> None:
@@ -88,11 +90,11 @@ class PageStore:
                 extents = self._files.write(pieces)
             except StorageError as error:
                 unwritten.extendleft(reversed(batch))
-                self.failure = type(error)(str(error))      # its traceback would hold the pages
+                self.failure = type(error)(str(error))  # its traceback would hold the pages
                 return
             for page, extent in zip(pages, extents, strict=True):
                 page.extent = extent
-                page.data = None        # last, because a reader then uses the extent
+                page.data = None  # last, because a reader then uses the extent
             self._written_bytes += sum(size for _, size in batch)
             self.failure = None
 
@@ -101,8 +103,10 @@ class PageStore:
         self._read_ahead(page)
         data = self._files.read(page.extent)
         if page.was_loaded and page.read_body is None:
-            page.read_body = partial(self._read_body, array(
-                "I", [crc32(data[start:end]) for start, end in pairwise(page.ends)]))
+            page.read_body = partial(
+                self._read_body,
+                array("I", [crc32(data[start:end]) for start, end in pairwise(page.ends)]),
+            )
         page.was_loaded = True
         cached = self._cached
         self._cached_bytes += len(data)
@@ -120,7 +124,7 @@ class PageStore:
         body = self._files.read_part(page.extent, start, end - start)
         if len(body) == end - start and crc32(body) == checksums[number]:
             return body
-        return self.load(page)[start:end]       # which reports the damage
+        return self.load(page)[start:end]  # which reports the damage
 
     def _read_ahead(self, page: Page) -> None:
         """Prefetch the pages after this one, once half of the distance is not prefetched."""

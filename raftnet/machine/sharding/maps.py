@@ -31,8 +31,11 @@ def follow(machine: MachineState, number: int, given: ShardMap, resumes: bool) -
         table.is_restored = False
     table.set_map(number, merged)
     lost = table.lost(machine.state_version)
-    table.incoming = {source: parcel for source, parcel in table.incoming.items()
-                      if table.is_new(parcel.label) and source not in lost}
+    table.incoming = {
+        source: parcel
+        for source, parcel in table.incoming.items()
+        if table.is_new(parcel.label) and source not in lost
+    }
     return OK, b""
 
 
@@ -43,9 +46,9 @@ def _join(machine: MachineState, number: int, given: ShardMap) -> Result:
     if number > 1:
         if holds_names(executor):
             return IN_USE, b"the cluster holds queues, keys or schedules"
-        _discard(machine, table.owned)          # the sessions of earlier streams
+        _discard(machine, table.owned)  # the sessions of earlier streams
         executor.tokens.clear()
-        table.received_index = executor.index   # the indexes of watches change
+        table.received_index = executor.index  # the indexes of watches change
     table.set_map(number, first.merged(given, number))
     table.since_ms = machine.time_ms
     return OK, b""

@@ -59,9 +59,13 @@ class ShardOperations:
             return REPLY_FULL, b""
         executor.listings -= 1
         slots &= machine.shards.owned
-        payload = moves.encode_sizes_result(moves.Sizes(
-            moves.Room(), loads.totals_left(machine),
-            Survey(machine, slots).slot_loads() if slots else []))
+        payload = moves.encode_sizes_result(
+            moves.Sizes(
+                moves.Room(),
+                loads.totals_left(machine),
+                Survey(machine, slots).slot_loads() if slots else [],
+            )
+        )
         if len(payload) > executor.room:
             return REPLY_FULL, b""
         executor.room -= len(payload)
@@ -69,11 +73,12 @@ class ShardOperations:
 
     def _perform(self, execute: Callable[..., Result], arguments: tuple) -> Result:
         machine, executor = self._machine, self._machine.executor
-        if executor.journal is not None:        # in a list
+        if executor.journal is not None:  # in a list
             return UNKNOWN, b""
         if not executor.is_alone:
-            return executor.text(LIMIT, b"a change of shards is alone in its request, and not in a "
-                                        b"slot session")
+            return executor.text(
+                LIMIT, b"a change of shards is alone in its request, and not in a slot session"
+            )
         if machine.shards.is_restored and execute not in (maps.follow, takeover.take_over):
             return LIMIT, RESTORED_TEXT.encode()
         return execute(machine, *arguments)

@@ -27,8 +27,8 @@ from raftnet.wire.shards import CHUNK_BYTES, EPOCH_MAX, Label
 from raftnet.wire.slots import COUNTER_MASK, first_delivery
 
 _NO_LIMIT = 1 << 64
-_PARCELS_SINCE = Operation.PACK.row.since   # the target may be upgraded during a move
-COUNTER_MAX = COUNTER_MASK - (1 << 40)     # leaves room to continue counting
+_PARCELS_SINCE = Operation.PACK.row.since  # the target may be upgraded during a move
+COUNTER_MAX = COUNTER_MASK - (1 << 40)  # leaves room to continue counting
 
 
 def pack(machine: MachineState, slots: int, target: int, count: int, limit: int) -> Result:
@@ -64,8 +64,19 @@ def _make_parcel(machine: MachineState, contents: Contents, target: int) -> int:
             losses.pack(scratch, contents.slots)
         chunks = list(_chunks(encode_state(scratch, is_parcel=True)))
     rows = tuple((slot, table.map.epochs[slot] + 1) for slot in shards.slots_in(contents.slots))
-    table.parcel = Parcel(Label(table.map.store_id, table.number, target, index, machine.time_ms,
-                                sum(map(len, chunks)), _checksum(chunks), rows), chunks)
+    table.parcel = Parcel(
+        Label(
+            table.map.store_id,
+            table.number,
+            target,
+            index,
+            machine.time_ms,
+            sum(map(len, chunks)),
+            _checksum(chunks),
+            rows,
+        ),
+        chunks,
+    )
     table.set_map(table.number, table.map.with_rows((slot, target, epoch) for slot, epoch in rows))
     return table.parcel.label.size
 
@@ -105,8 +116,11 @@ def install(machine: MachineState, parcel: Parcel, slots: int) -> None:
             loader.feed(piece)
         loader.finish()
         survey = Survey(scratch, label.slots)
-        if (not _PARCELS_SINCE <= scratch.state_version <= machine.state_version
-                or not _can_move(scratch) or survey.obstacles(label.slots, _NO_LIMIT)):
+        if (
+            not _PARCELS_SINCE <= scratch.state_version <= machine.state_version
+            or not _can_move(scratch)
+            or survey.obstacles(label.slots, _NO_LIMIT)
+        ):
             raise MalformedError("no PACK has made this parcel")
         if others := label.slots & ~slots:
             transfer.release(scratch, survey.contents(others))
@@ -117,27 +131,39 @@ def install(machine: MachineState, parcel: Parcel, slots: int) -> None:
         transfer.copy(scratch, machine, contents)
     for name in contents.queues:
         eventcounts.begin(machine.executor.queues.by_name[name])
-    table.set_map(table.number, table.map.with_rows(
-        (slot, table.number, epoch) for slot, epoch in label.rows if slots >> slot & 1))
+    table.set_map(
+        table.number,
+        table.map.with_rows(
+            (slot, table.number, epoch) for slot, epoch in label.rows if slots >> slot & 1
+        ),
+    )
     table.received_index = index
 
 
 def _can_move(scratch: MachineState) -> bool:
     """Return whether a loaded parcel keeps the rules that a snapshot need not keep."""
     executor = scratch.executor
-    return (not executor.waits.pending and max(
-        executor.next_message_id, executor.leases.next_delivery, executor.kv.version
-    ) <= COUNTER_MAX and all(delivery & ~COUNTER_MASK == first_delivery(lease.queue)
-                              for delivery, lease in executor.leases.by_delivery.items()))
+    return (
+        not executor.waits.pending
+        and max(executor.next_message_id, executor.leases.next_delivery, executor.kv.version)
+        <= COUNTER_MAX
+        and all(
+            delivery & ~COUNTER_MASK == first_delivery(lease.queue)
+            for delivery, lease in executor.leases.by_delivery.items()
+        )
+    )
 
 
 def drop(machine: MachineState, label: Label) -> Result:
     """Apply a DROP."""
     table, losses = machine.shards, machine.executor.pager.losses
     # A parcel that was packed again without its lost messages has another size and checksum.
-    was_repacked = (losses is not None and table.parcel is not None
-                    and table.parcel.label[:4] == label[:4]
-                    and losses.packed.pop(label.entry, None))
+    was_repacked = (
+        losses is not None
+        and table.parcel is not None
+        and table.parcel.label[:4] == label[:4]
+        and losses.packed.pop(label.entry, None)
+    )
     if table.parcel is None or table.parcel.label != label and not was_repacked:
         return EMPTY, b""
     table.parcel = None

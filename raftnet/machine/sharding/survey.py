@@ -21,9 +21,9 @@ from raftnet.wire.shards import set_of, slots_in
 from raftnet.wire.slots import COUNTER_MASK, SLOTS, slot_of, slot_of_session
 
 # The bytes in a parcel beside those of names and bodies, as state version 4 estimates them.
-_PLAIN_BYTES = 12           # of a plain message
-_SPECIAL_BYTES = 100        # of any other message, a queue, a session or a schedule
-_KEY_BYTES = 40             # of a key or a deduplication id
+_PLAIN_BYTES = 12  # of a plain message
+_SPECIAL_BYTES = 100  # of any other message, a queue, a session or a schedule
+_KEY_BYTES = 40  # of a key or a deduplication id
 
 
 class Contents(NamedTuple):
@@ -32,10 +32,10 @@ class Contents(NamedTuple):
     slots: int
     queues: list[bytes]
     keys: list[bytes]
-    items: list[Item]       # of those keys
+    items: list[Item]  # of those keys
     schedules: list[Cursor]
     sessions: list[bytes]
-    closed_sessions: list[tuple[bytes, int]]        # id, last sequence
+    closed_sessions: list[tuple[bytes, int]]  # id, last sequence
 
 
 class Survey:
@@ -47,9 +47,9 @@ class Survey:
         self._is_wanted = is_wanted = _flags(slots)
         self._is_exact = machine.state_version >= Operation.SIZES.row.since
         self._sizes = [0] * SLOTS
-        self._loads: dict[int, Load] = {}           # by slot
-        self._largest = [(0, b"")] * SLOTS          # the size and name of a slot's largest item
-        self._obstacles: dict[int, Obstacle] = {}   # by slot: its first old lease
+        self._loads: dict[int, Load] = {}  # by slot
+        self._largest = [(0, b"")] * SLOTS  # the size and name of a slot's largest item
+        self._obstacles: dict[int, Obstacle] = {}  # by slot: its first old lease
         self._links: defaultdict[int, list[tuple[bytes, bytes]]] = defaultdict(list)
         self._queues: list[tuple[bytes, int]] = []
         self._keys: list[list[bytes]] = [[] for _ in range(SLOTS)]
@@ -60,18 +60,31 @@ class Survey:
         self._add_keys()
         for (name, _), schedule in executor.schedules.by_key.items():
             if is_wanted[slot := slot_of(name)]:
-                self._count(slot, name, loads.of_schedule(schedule) if self._is_exact
-                            else Load(len(schedule.message) + _SPECIAL_BYTES))
-        self._sessions = sorted((session_id, home) for session_id in machine.sessions.by_id
-                                if (home := slot_of_session(session_id)) is not None
-                                and is_wanted[home])
+                self._count(
+                    slot,
+                    name,
+                    loads.of_schedule(schedule)
+                    if self._is_exact
+                    else Load(len(schedule.message) + _SPECIAL_BYTES),
+                )
+        self._sessions = sorted(
+            (session_id, home)
+            for session_id in machine.sessions.by_id
+            if (home := slot_of_session(session_id)) is not None and is_wanted[home]
+        )
         for session_id, slot in self._sessions:
             replies = machine.sessions.by_id[session_id].replies
-            self._add(slot, loads.of_session(machine, session_id) if self._is_exact
-                      else Load(_SPECIAL_BYTES + sum(len(reply or b"") for reply in replies)))
-        self._closed = [(session_id, last, home)
-                        for session_id, last in machine.sessions.closed.marked()
-                        if (home := slot_of_session(session_id)) is not None and is_wanted[home]]
+            self._add(
+                slot,
+                loads.of_session(machine, session_id)
+                if self._is_exact
+                else Load(_SPECIAL_BYTES + sum(len(reply or b"") for reply in replies)),
+            )
+        self._closed = [
+            (session_id, last, home)
+            for session_id, last in machine.sessions.closed.marked()
+            if (home := slot_of_session(session_id)) is not None and is_wanted[home]
+        ]
         for _, _, slot in self._closed if self._is_exact else ():
             self._add(slot, loads.CLOSED_SESSION)
 
@@ -131,10 +144,17 @@ class Survey:
                 if (slot := reached.pop()) not in groups:
                     groups[slot] = lowest
                     reached += {slot_of(other) for _, other in self._links[slot]}
-        return [SlotLoad(slot, groups.get(slot, slot), self._loads.get(slot, Load()),
-                         self._largest[slot][1] or self._links.get(slot, [(b"",)])[0][0],
-                         self._obstacles[slot].name if slot in self._obstacles else b"")
-                for slot in slots_in(self._slots) if slot in self._loads or slot in groups]
+        return [
+            SlotLoad(
+                slot,
+                groups.get(slot, slot),
+                self._loads.get(slot, Load()),
+                self._largest[slot][1] or self._links.get(slot, [(b"",)])[0][0],
+                self._obstacles[slot].name if slot in self._obstacles else b"",
+            )
+            for slot in slots_in(self._slots)
+            if slot in self._loads or slot in groups
+        ]
 
     def obstacles(self, slots: int, limit: int) -> list[Obstacle]:
         """Return the reasons why these slots cannot move together: at most one for each slot."""
@@ -142,8 +162,9 @@ class Survey:
         found = [obstacle for slot in members for obstacle in self._of_slot(slot, slots)]
         size = sum(self._sizes[slot] for slot in members)
         if size > limit:
-            found.append(Obstacle(Reason.SIZE, max(self._largest[slot] for slot in members)[1],
-                                  size=size))
+            found.append(
+                Obstacle(Reason.SIZE, max(self._largest[slot] for slot in members)[1], size=size)
+            )
         return found
 
     def _of_slot(self, slot: int, together: int) -> Iterator[Obstacle]:
@@ -165,7 +186,7 @@ class Survey:
             if found or size > limit:
                 obstacles += found or [Obstacle(Reason.SIZE, self._largest[slot][1], size=size)]
             elif size > room and self._is_exact:
-                count = 0       # or else the empty slots would be picked first
+                count = 0  # or else the empty slots would be picked first
             elif size <= room and len(picked) < count:
                 picked.append(slot)
                 room -= size
@@ -175,22 +196,35 @@ class Survey:
         """Return everything in these slots, which must be among those that were surveyed."""
         is_chosen, machine = _flags(slots), self._machine
         keys = [key for slot in slots_in(slots) for key in self._keys[slot]]
-        keys += [block.stem + id for slot in slots_in(slots) for block in self._blocks[slot]
-                 for id in block.ids()]
+        keys += [
+            block.stem + id
+            for slot in slots_in(slots)
+            for block in self._blocks[slot]
+            for id in block.ids()
+        ]
         keys.sort()
         return Contents(
-            slots, [name for name, slot in self._queues if is_chosen[slot]], keys,
+            slots,
+            [name for name, slot in self._queues if is_chosen[slot]],
+            keys,
             list(map(machine.executor.kv.by_key.get, keys)),
             [key for key in machine.executor.schedules.keys if is_chosen[slot_of(key[0])]],
             [session_id for session_id, slot in self._sessions if is_chosen[slot]],
-            sorted((session_id, last) for session_id, last, slot in self._closed
-                   if is_chosen[slot]))
+            sorted(
+                (session_id, last) for session_id, last, slot in self._closed if is_chosen[slot]
+            ),
+        )
 
 
 def _old_load(queue: Queue) -> Load:
     plain = sum(len(level.ids) for level in (queue, *(queue.levels or {}).values()))
-    return Load(queue.size_bytes + queue.away_bytes + _PLAIN_BYTES * plain
-                + _SPECIAL_BYTES * (1 + queue.held() - plain) + _KEY_BYTES * len(queue.dedup or ()))
+    return Load(
+        queue.size_bytes
+        + queue.away_bytes
+        + _PLAIN_BYTES * plain
+        + _SPECIAL_BYTES * (1 + queue.held() - plain)
+        + _KEY_BYTES * len(queue.dedup or ())
+    )
 
 
 def _flags(slots: int) -> bytes:

@@ -38,8 +38,10 @@ if TYPE_CHECKING:
 _UPGRADE = "upgrade raftnet on this client, which then follows moves unless it reads with --local"
 OTHER_SHARD = b"this cluster is a different shard, or belongs to a different store"
 _GIVEN_UP = b"the sending shard was given up as lost: stop its nodes"
-RESTORED_TEXT = ("this shard was restored from a backup, and serves nothing until you run "
-                 "`raftnet shards sync` with its address")
+RESTORED_TEXT = (
+    "this shard was restored from a backup, and serves nothing until you run "
+    "`raftnet shards sync` with its address"
+)
 
 
 class Parcel(NamedTuple):
@@ -55,23 +57,29 @@ class Shards:
     def __init__(self) -> None:
         self.number = 0
         self.map = ShardMap()
-        self.since_ms = 0               # when it became a shard
+        self.since_ms = 0  # when it became a shard
         self.is_restored = False
         self.parcel: Parcel | None = None
-        self.incoming: dict[int, Parcel] = {}       # by source
+        self.incoming: dict[int, Parcel] = {}  # by source
         # These follow from the number and the map.
         self.owned = ALL_SLOTS
-        self.is_here = b"\1" * (NO_SHARD + 1)       # by slot
-        self.first_index = 0            # added to the indexes of reads and watches
+        self.is_here = b"\1" * (NO_SHARD + 1)  # by slot
+        self.first_index = 0  # added to the indexes of reads and watches
         # For the node, and not replicated.
-        self.has_changed = False        # set with each new map
-        self.received_index = 0         # of the last entry that added slots
+        self.has_changed = False  # set with each new map
+        self.received_index = 0  # of the last entry that added slots
 
     def set_map(self, number: int, shard_map: ShardMap) -> None:
         """Become that shard, or follow a new map."""
         self.number, self.map, self.owned = number, shard_map, shard_map.slots_of(number)
-        self.is_here = bytes([*(owner == number for owner in shard_map.owners),
-                              number == shard_map.first, self.owned == ALL_SLOTS, False])
+        self.is_here = bytes(
+            [
+                *(owner == number for owner in shard_map.owners),
+                number == shard_map.first,
+                self.owned == ALL_SLOTS,
+                False,
+            ]
+        )
         self.first_index = number - 1 << INDEX_BITS
         self.has_changed = True
 
@@ -91,8 +99,9 @@ class Shards:
 
     def is_new(self, label: Label) -> bool:
         """Return whether a parcel for this shard has yet to be installed."""
-        return all(epoch > self.map.epochs[slot] and not self.is_here[slot]
-                   for slot, epoch in label.rows)
+        return all(
+            epoch > self.map.epochs[slot] and not self.is_here[slot] for slot, epoch in label.rows
+        )
 
     # --- requests for other shards
 
@@ -100,10 +109,10 @@ class Shards:
         """Return the first slot of these commands that is not here, or None."""
         is_here, head = self.is_here, None
         for piece in pieces:
-            if head is not None and piece.startswith(head):     # streams repeat their queue
+            if head is not None and piece.startswith(head):  # streams repeat their queue
                 continue
             if len(piece) > 1 and piece[0] in ONE_NAME and 0 < piece[1] <= len(piece) - 2:
-                head = piece[:2 + piece[1]]
+                head = piece[: 2 + piece[1]]
                 if not is_here[slot := slot_of(head[2:])]:
                     return slot
                 continue
@@ -130,7 +139,8 @@ class Shards:
         if home is not None:
             return requests.encode_reply_refused(first, count, ErrorCode.MOVED, text)
         return requests.encode_reply_results(
-            first, [(MOVED, text.encode()), *[(MOVED, b"")] * (count - 1)])
+            first, [(MOVED, text.encode()), *[(MOVED, b"")] * (count - 1)]
+        )
 
     def _missing_in_request(self, body: bytes, count: int, runs: Any) -> int | None:
         """A request whose count is wrong has no slots, because nothing of it is executed."""
@@ -145,14 +155,17 @@ class Shards:
     def why_moved(self, slot: int) -> str:
         """Return the text of MOVED, which is meant for clients that do not follow it."""
         if slot == EVERY_SLOT:
-            return ("this shard has only some of the names: use a prefix that includes a slash, or "
-                    + _UPGRADE)
+            return (
+                "this shard has only some of the names: use a prefix that includes a slash, or "
+                + _UPGRADE
+            )
         if slot == NO_SHARD:
             return f"the receipt belongs to another shard: {_UPGRADE}"
         owner = self.map.owner_of(slot)
-        return (f"{'the name is on' if slot < SLOTS else 'this belongs to'} shard {owner} "
-                f"({self.map.shards[owner - 1].addresses[0]}): connect to that shard, or "
-                + _UPGRADE)
+        return (
+            f"{'the name is on' if slot < SLOTS else 'this belongs to'} shard {owner} "
+            f"({self.map.shards[owner - 1].addresses[0]}): connect to that shard, or " + _UPGRADE
+        )
 
 
 class ShardReads:
@@ -171,10 +184,20 @@ class ShardReads:
         if not executor.listings:
             return REPLY_FULL, b""
         executor.listings -= 1
-        return self._fitting(shards.encode_view(View(
-            executor.now_ms, table.number, table.since_ms, executor.tokens.serial,
-            table.is_restored, not holds_names(executor), table.map,
-            table.parcel and table.parcel.label)))
+        return self._fitting(
+            shards.encode_view(
+                View(
+                    executor.now_ms,
+                    table.number,
+                    table.since_ms,
+                    executor.tokens.serial,
+                    table.is_restored,
+                    not holds_names(executor),
+                    table.map,
+                    table.parcel and table.parcel.label,
+                )
+            )
+        )
 
     @handles(Operation.PARCEL)
     def _prepare_parcel(self, command: bytes) -> Prepared:

@@ -25,11 +25,13 @@ def take_over(machine: MachineState, takeover: Takeover) -> Result:
             install(machine, parcel, returning)
         table.parcel = None
     if rows:
-        table.set_map(table.number,
-                      seen.with_rows((slot, table.number, epoch) for slot, epoch in rows))
+        table.set_map(
+            table.number, seen.with_rows((slot, table.number, epoch) for slot, epoch in rows)
+        )
         table.received_index = executor.index
     executor.next_message_id = max(executor.next_message_id, counter)
     executor.leases.next_delivery = max(executor.leases.next_delivery, counter)
     executor.kv.version = max(executor.kv.version, counter - 1)
     return OK, encode_take_over_result(
-        max(executor.next_message_id, executor.leases.next_delivery, executor.kv.version))
+        max(executor.next_message_id, executor.leases.next_delivery, executor.kv.version)
+    )

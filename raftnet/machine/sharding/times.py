@@ -78,6 +78,10 @@ class _Shift:
         message.sent_ms, message.ready_ms = self.past(message.sent_ms), self.past(message.ready_ms)
         if message.events:
             message.events = pack(
-                event._replace(taken_ms=self.past(event.taken_ms),
-                               ended_ms=self.past(event.ended_ms), index=self._index)
-                for event in message.history)
+                event._replace(
+                    taken_ms=self.past(event.taken_ms),
+                    ended_ms=self.past(event.ended_ms),
+                    index=self._index,
+                )
+                for event in message.history
+            )

@@ -21,9 +21,13 @@ def release(machine: MachineState, contents: Contents) -> None:
 def _end_waits(machine: MachineState, contents: Contents) -> None:
     executor, queues, sessions = machine.executor, set(contents.queues), set(contents.sessions)
     for wait in list(executor.waits.pending.values()):
-        if wait.session in sessions:        # the reply must be in the session before that leaves
-            machine.sessions.complete(wait.session, wait.first_sequence, encode_reply_results(
-                wait.first_sequence, [(CANCELLED, b"")]), machine.time_ms)
+        if wait.session in sessions:  # the reply must be in the session before that leaves
+            machine.sessions.complete(
+                wait.session,
+                wait.first_sequence,
+                encode_reply_results(wait.first_sequence, [(CANCELLED, b"")]),
+                machine.time_ms,
+            )
         if wait.session in sessions or wait.queue in queues:
             executor.end_wait(wait, CANCELLED)
     contents.queues[:] = filter(executor.queues.by_name.__contains__, contents.queues)
@@ -31,15 +35,21 @@ def _end_waits(machine: MachineState, contents: Contents) -> None:
 
 def _write_out_lease_replies(machine: MachineState, slots: int) -> None:
     """A kept reply only refers to its leases. Store it in full if they will be on another shard."""
+
     def leaves(slot: int | None) -> bool:
         return slot is not None and slots >> slot & 1 == 1
 
     sessions = machine.sessions
     for session_id, session in sessions.by_id.items():
         for at, reply in enumerate(session.replies):
-            if reply is not None and keptleases.is_kept(reply) and any(
+            if (
+                reply is not None
+                and keptleases.is_kept(reply)
+                and any(
                     leaves(slot_of_delivery(delivery)) != leaves(slot_of_session(session_id))
-                    for delivery, _ in keptleases.references(reply)):
+                    for delivery, _ in keptleases.references(reply)
+                )
+            ):
                 full = keptleases.sent_again(reply, machine.executor.leases, machine.time_ms)
                 session.replies[at] = full
                 sessions.kept_bytes += len(full) - len(reply)

@@ -18,10 +18,10 @@ from raftnet.machine.paging.page import SHARED_BYTES_MIN, Body, Page, PagedBody
 from raftnet.machine.paging.pager import Pager
 from raftnet.machine.snapshot.pagetable import PageTable, describe
 
-SHARED_SINCE = 4            # the version of the replicated state
-REFERENCE = 1 << 31         # a length field from here on is this plus the number of a body
-IN_PAGE = 1 << 30           # the length field of a single message with a reference to a page
-ROW_WEIGHT = 32             # a packed row counts as this many bytes of a piece, for its load time
+SHARED_SINCE = 4  # the version of the replicated state
+REFERENCE = 1 << 31  # a length field from here on is this plus the number of a body
+IN_PAGE = 1 << 30  # the length field of a single message with a reference to a page
+ROW_WEIGHT = 32  # a packed row counts as this many bytes of a piece, for its load time
 
 
 class BodyWriter:
@@ -29,17 +29,18 @@ class BodyWriter:
     compared by a digest of their bytes, so paged ones need not stay in memory. With `extents`,
     it refers to written pages, and appends their extents."""
 
-    def __init__(self, state_version: int, reads_pages: bool = False,
-                 extents: list[Any] | None = None) -> None:
+    def __init__(
+        self, state_version: int, reads_pages: bool = False, extents: list[Any] | None = None
+    ) -> None:
         self.refers = extents is not None
-        self.weight = 0         # of the packed rows of the last item; its reader resets it
+        self.weight = 0  # of the packed rows of the last item; its reader resets it
         self._extents = [] if extents is None else extents
-        self._firsts: dict[Page, int] = {}      # the reference to each page's first body
+        self._firsts: dict[Page, int] = {}  # the reference to each page's first body
         self._reads_pages = reads_pages
         self._shares = state_version >= SHARED_SINCE
         self._next = REFERENCE
         self._in_memory: dict[bytes, int] = {}
-        self._paged: dict[Page, array[int]] = {}    # by the number in the page; 0: not written
+        self._paged: dict[Page, array[int]] = {}  # by the number in the page; 0: not written
 
     def encode(self, body: Body) -> tuple[int, bytes]:
         """Return the length field and the bytes to write for the next body."""
@@ -48,8 +49,9 @@ class BodyWriter:
             return IN_PAGE, (self._firsts[body.page] + body.number).to_bytes(8) + description
         return self._contain(body)
 
-    def encode_rows(self, bodies: Iterable[Any],
-                    room: int) -> tuple[list[int], list[int], list[bytes]]:
+    def encode_rows(
+        self, bodies: Iterable[Any], room: int
+    ) -> tuple[list[int], list[int], list[bytes]]:
         """Encode bodies until their weight and bytes reach `room`. Returns their references, the
         length fields of those whose reference is 0, and the bytes to write."""
         references, lengths, contained, descriptions = [], [], [], []
@@ -100,11 +102,12 @@ class BodyWriter:
             if reference != self._next:
                 return reference, b""
             self._next += 1
-        return length, body.__bytes__()     # faster than bytes()
+        return length, body.__bytes__()  # faster than bytes()
 
 
 def _digest(body: bytes) -> bytes:
     import hashlib  # costs the snapshot process 3 MiB, and only parcels need it
+
     return hashlib.blake2b(body, digest_size=32).digest()
 
 
@@ -112,14 +115,15 @@ class BodyReader:
     """The large bodies that were loaded from one snapshot so far. It pages them as it goes."""
 
     def __init__(self, state_version: int, pager: Pager, pages: PageTable | None = None) -> None:
-        self._pages = pages         # None: references to pages are invalid
+        self._pages = pages  # None: references to pages are invalid
         self._shares = state_version >= SHARED_SINCE
         self._pager = pager
         self._bodies: list[Body] = []
-        self.taken_bytes = 0        # of the last `take_all`; len() of a paged body is slow
+        self.taken_bytes = 0  # of the last `take_all`; len() of a paged body is slow
 
-    def take(self, piece: bytes, offset: int, length: int, queue: bytes,
-             place: int = 0) -> tuple[Body, int]:
+    def take(
+        self, piece: bytes, offset: int, length: int, queue: bytes, place: int = 0
+    ) -> tuple[Body, int]:
         """Return the body that has this length field, and the offset after its bytes."""
         if length >= REFERENCE:
             if length - REFERENCE >= len(self._bodies):
@@ -127,7 +131,8 @@ class BodyReader:
             return self._bodies[length - REFERENCE], offset
         if length == IN_PAGE and place and offset + 8 <= len(piece):
             (paged,), _, end = self._table().take(
-                piece, offset + 8, (int.from_bytes(piece[offset:offset + 8]),), queue, (place,))
+                piece, offset + 8, (int.from_bytes(piece[offset : offset + 8]),), queue, (place,)
+            )
             return paged, end
         end = offset + length
         if end > len(piece):
@@ -138,12 +143,13 @@ class BodyReader:
             self._bodies.append(body)
         return body, end
 
-    def take_all(self, piece: bytes, offset: int, lengths: Sequence[int],
-                 queue: bytes) -> tuple[Sequence[Body], int]:
+    def take_all(
+        self, piece: bytes, offset: int, lengths: Sequence[int], queue: bytes
+    ) -> tuple[Sequence[Body], int]:
         """Call `take` for consecutive bodies, but faster."""
         shortest, longest = min(lengths, default=0), max(lengths, default=0)
         ends = list(accumulate(lengths, initial=offset))
-        if ends[-1] > len(piece):       # some are references, or the piece is truncated
+        if ends[-1] > len(piece):  # some are references, or the piece is truncated
             found = []
             for length in lengths:
                 body, offset = self.take(piece, offset, length, queue)
@@ -158,13 +164,22 @@ class BodyReader:
             loaded = [piece[start:end] for start, end in pairwise(ends)]
             bodies = self._pager.page_out_all(queue, loaded) if self._pager.is_paging else loaded
         if self._shares and longest >= SHARED_BYTES_MIN:
-            self._bodies += bodies if shortest >= SHARED_BYTES_MIN else [
-                body for body in bodies if len(body) >= SHARED_BYTES_MIN]
+            self._bodies += (
+                bodies
+                if shortest >= SHARED_BYTES_MIN
+                else [body for body in bodies if len(body) >= SHARED_BYTES_MIN]
+            )
         return bodies, ends[-1]
 
-    def take_rows(self, piece: bytes, offset: int, references: Sequence[int],
-                  lengths: Sequence[int], queue: bytes,
-                  places: Sequence[int]) -> tuple[Sequence[Body], int]:
+    def take_rows(
+        self,
+        piece: bytes,
+        offset: int,
+        references: Sequence[int],
+        lengths: Sequence[int],
+        queue: bytes,
+        places: Sequence[int],
+    ) -> tuple[Sequence[Body], int]:
         """Return the bodies of one `encode_rows`, and the offset after them."""
         contained, offset = self.take_all(piece, offset, lengths, queue)
         wanted = references

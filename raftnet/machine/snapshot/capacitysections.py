@@ -11,7 +11,7 @@ from raftnet.machine.snapshot.sectionitems import name_item, take, take_name
 from raftnet.wire.throttle import LAYOUT, Allowance
 
 _CREDIT = struct.Struct(">Q")
-_PERIOD = struct.Struct(">QQ")      # the first message id after it, the time when its ids expire
+_PERIOD = struct.Struct(">QQ")  # the first message id after it, the time when its ids expire
 
 
 def throttle_items(machine: MachineState) -> Iterator[bytes]:
@@ -50,8 +50,9 @@ class ThrottleLoader:
 
 def period_items(machine: MachineState) -> Iterator[bytes]:
     """Yield the periods of deduplication ids whose window was shortened, by queue and age."""
-    found = {name: queue.dedup for name, queue in machine.executor.queues.by_name.items()
-             if queue.dedup}
+    found = {
+        name: queue.dedup for name, queue in machine.executor.queues.by_name.items() if queue.dedup
+    }
     for name in sorted(found):
         for period in found[name].shortened():
             yield name_item(name) + _PERIOD.pack(period.end_id, period.expires_ms)
@@ -70,9 +71,14 @@ class PeriodLoader:
         name, offset = take_name(piece, offset)
         end_id, expires_ms = take(_PERIOD, piece, offset)
         queue = executor.queues.by_name.get(name)
-        if ((name, end_id) <= self._last or end_id > executor.next_message_id or queue is None
-                or not queue.dedup or len(queue.dedup.periods) == PERIODS_MAX
-                or not queue.dedup.restore_period(end_id, expires_ms)):
+        if (
+            (name, end_id) <= self._last
+            or end_id > executor.next_message_id
+            or queue is None
+            or not queue.dedup
+            or len(queue.dedup.periods) == PERIODS_MAX
+            or not queue.dedup.restore_period(end_id, expires_ms)
+        ):
             raise MalformedError("invalid snapshot: invalid period of deduplication ids")
         self._last = name, end_id
         executor.deliveries.dedups.note_first(name)

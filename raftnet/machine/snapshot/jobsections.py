@@ -57,8 +57,12 @@ class ScheduleLoader:
         key = row.queue, row.name
         if key <= self._last:
             raise MalformedError("invalid snapshot: schedules are out of order")
-        if (not row.rule or self._table.why_invalid(row) or not 1 <= row.version <= self._index
-                or (row.next_s <= row.last_s if row.next_s else row.offset_s)):
+        if (
+            not row.rule
+            or self._table.why_invalid(row)
+            or not 1 <= row.version <= self._index
+            or (row.next_s <= row.last_s if row.next_s else row.offset_s)
+        ):
             raise MalformedError("invalid snapshot: invalid schedule")
         self._last = key
         self._table.set(key, row)

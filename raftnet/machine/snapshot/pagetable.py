@@ -17,7 +17,7 @@ from raftnet.errors import MalformedError
 from raftnet.machine.paging.page import Page, PagedBody
 from raftnet.machine.paging.pager import Pager
 
-PAGES_SINCE = 5             # the version of the replicated state
+PAGES_SINCE = 5  # the version of the replicated state
 
 
 def describe(page: Page) -> bytes:
@@ -40,8 +40,14 @@ class PageTable:
         """The number of pages whose bytes have not arrived."""
         return len(self._rows) - self._arrived
 
-    def take(self, piece: bytes, offset: int, references: Sequence[int], queue: bytes,
-             places: Sequence[int]) -> tuple[list[PagedBody], int, int]:
+    def take(
+        self,
+        piece: bytes,
+        offset: int,
+        references: Sequence[int],
+        queue: bytes,
+        places: Sequence[int],
+    ) -> tuple[list[PagedBody], int, int]:
         """Return the bodies, their total size, and the offset after the new pages' descriptions.
         Equal references give the same object, so the copies of a topic share it."""
         found: list[PagedBody] = []
@@ -56,12 +62,13 @@ class PageTable:
                 ends, first = page.ends, reference & ~255
                 if reference >= (end := first + len(bodies)):
                     raise MalformedError("invalid snapshot: a message refers to an unknown body")
-                if is_new and references[len(found):len(found) + len(bodies)] == [
-                        *range(first, end)]:        # the whole page in order, as in a backlog
+                if is_new and references[len(found) : len(found) + len(bodies)] == [
+                    *range(first, end)
+                ]:  # the whole page in order, as in a backlog
                     bodies[:] = whole = list(map(PagedBody, repeat(page), range(len(bodies))))
                     found += whole
                     size += ends[-1]
-                    next(islice(rest, len(whole) - 1, len(whole) - 1), None)     # skips them
+                    next(islice(rest, len(whole) - 1, len(whole) - 1), None)  # skips them
                     continue
             number = reference - first
             if (body := bodies[number]) is None:
@@ -71,7 +78,7 @@ class PageTable:
         return found, size, offset
 
     def _add(self, piece: bytes, offset: int, first_use: tuple[bytes, int]) -> int:
-        count = int.from_bytes(piece[offset:offset + 1]) + 1
+        count = int.from_bytes(piece[offset : offset + 1]) + 1
         if (end := offset + 1 + 4 * count) > len(piece):
             raise MalformedError("invalid snapshot: the description of a page is truncated")
         ends = [0, *struct.unpack_from(f">{count}I", piece, offset + 1)]
@@ -103,8 +110,9 @@ class PageTable:
     def adopt(self, extents: Sequence[Any]) -> None:
         """Take the places of all pages in the store's files; None for a lost page."""
         if len(extents) != self.missing:
-            raise MalformedError(f"invalid snapshot: it refers to {self.missing} pages, but "
-                                 f"lists {len(extents)}")
+            raise MalformedError(
+                f"invalid snapshot: it refers to {self.missing} pages, but lists {len(extents)}"
+            )
         for extent in extents:
             if extent is None:
                 self._lose()
@@ -119,8 +127,10 @@ class PageTable:
         page = self._rows[self._arrived][0]
         self._arrived += 1
         if size != page.ends[-1]:
-            raise MalformedError(f"invalid snapshot: page {self._arrived} has {size} bytes "
-                                 f"instead of {page.ends[-1]}")
+            raise MalformedError(
+                f"invalid snapshot: page {self._arrived} has {size} bytes "
+                f"instead of {page.ends[-1]}"
+            )
         return page
 
 

@@ -15,8 +15,8 @@ from raftnet.machine.machinestate import MachineState
 from raftnet.machine.snapshot.queuesections import places_of
 from raftnet.machine.snapshot.sectionitems import name_item, take, take_name
 
-RUNS_MAX = 1_000            # of an item: with more, the next one goes on
-_HEAD = struct.Struct(">BI")            # priority, count
+RUNS_MAX = 1_000  # of an item: with more, the next one goes on
+_HEAD = struct.Struct(">BI")  # priority, count
 
 
 def sent_items(machine: MachineState) -> Iterator[bytes]:
@@ -31,8 +31,13 @@ def sent_items(machine: MachineState) -> Iterator[bytes]:
             found = runs(times, places_of(level))
             while some := list(islice(found, RUNS_MAX)):
                 counts, times = zip(*some, strict=True)
-                yield b"".join((name_item(name), _HEAD.pack(priority, len(some)),
-                                struct.pack(f">{len(some)}I{len(some)}Q", *counts, *times)))
+                yield b"".join(
+                    (
+                        name_item(name),
+                        _HEAD.pack(priority, len(some)),
+                        struct.pack(f">{len(some)}I{len(some)}Q", *counts, *times),
+                    )
+                )
 
 
 class SentLoader:
@@ -41,11 +46,11 @@ class SentLoader:
     def __init__(self, machine: MachineState) -> None:
         self._queues = machine.executor.queues
         self._time_ms = machine.time_ms
-        self._last = (b"", 0)                   # queue and priority of the last item
-        self._is_full = False                   # it may go on in the next one
+        self._last = (b"", 0)  # queue and priority of the last item
+        self._is_full = False  # it may go on in the next one
         self._places: Iterator[int] = iter(())  # of its messages that have no time yet
         self._sent = no_times()
-        self._ms = -1                           # the last time
+        self._ms = -1  # the last time
 
     def item(self, piece: bytes, offset: int, _: bool) -> int:
         """Some runs; the offset behind them."""
@@ -63,8 +68,9 @@ class SentLoader:
         for many, ms in zip(numbers[:count], numbers[count:], strict=True):
             place = next(self._places, 0)
             if not (place and many and self._ms < ms <= self._time_ms):
-                raise MalformedError("invalid snapshot: enqueue times refer to missing messages or "
-                                     "do not increase")
+                raise MalformedError(
+                    "invalid snapshot: enqueue times refer to missing messages or do not increase"
+                )
             if ms:
                 self._sent.extend((place, ms))
             self._ms = ms
@@ -78,8 +84,9 @@ class SentLoader:
         queue = self._queues.by_name.get(name)
         level = queue if not priority else queue and (queue.levels or {}).get(priority)
         if queue is None or not level or not level.ids:
-            raise MalformedError("invalid snapshot: there are enqueue times for a queue without "
-                                 "messages")
+            raise MalformedError(
+                "invalid snapshot: there are enqueue times for a queue without messages"
+            )
         self._places = iter(level.ids)
         self._sent = no_times()
         self._ms = -1

@@ -24,8 +24,8 @@ from raftnet.machine.snapshot.sectionitems import (
 )
 from raftnet.wire.requests import INTERNAL_SESSION, NO_SESSION
 
-_WAIT = struct.Struct(">16sQQQI")           # session, sequence, deadline, number, count; name
-_SESSION = struct.Struct(">16sQQ")          # id, last, used_ms; column of replies
+_WAIT = struct.Struct(">16sQQQI")  # session, sequence, deadline, number, count; name
+_SESSION = struct.Struct(">16sQQ")  # id, last, used_ms; column of replies
 
 
 # --- waits: in order of asking
@@ -34,8 +34,9 @@ _SESSION = struct.Struct(">16sQQ")          # id, last, used_ms; column of repli
 def wait_items(machine: MachineState) -> Iterator[bytes]:
     """All requests that wait."""
     for wait in machine.executor.waits.pending.values():
-        yield _WAIT.pack(wait.session, wait.first_sequence, wait.deadline_ms, wait.number,
-                         wait.count) + name_item(wait.queue)
+        yield _WAIT.pack(
+            wait.session, wait.first_sequence, wait.deadline_ms, wait.number, wait.count
+        ) + name_item(wait.queue)
 
 
 class WaitLoader:
@@ -45,7 +46,7 @@ class WaitLoader:
         self._machine = machine
         self._queues = machine.executor.queues
         self._waits = machine.executor.waits
-        self._number = 0            # of the last wait
+        self._number = 0  # of the last wait
 
     def item(self, piece: bytes, offset: int, _: bool) -> int:
         """One wait; the offset behind it."""
@@ -78,8 +79,9 @@ def session_items(machine: MachineState) -> Iterator[bytes]:
     """All sessions with what is kept for them."""
     for session_id, session in machine.sessions.in_order():
         replies = [reply or b"" for reply in session.replies]
-        yield from columns(_SESSION.pack(session_id, session.last, session.used_ms),
-                           session.firsts, replies)
+        yield from columns(
+            _SESSION.pack(session_id, session.last, session.used_ms), session.firsts, replies
+        )
 
 
 class SessionLoader:
@@ -90,12 +92,12 @@ class SessionLoader:
         self._sessions = machine.sessions
         self._pending = machine.executor.waits.pending
         self._time_ms = machine.time_ms
-        self._head: tuple[bytes, int, int] | None = None        # of the last item
-        self._session: Session | None = None        # begun, not yet among the others
-        self._reply_bytes = 0                       # of its replies
-        self._before = (False, 0, b"")              # place of the one before it
-        self._waiting = 0                           # requests that wait, of all sessions
-        self._highest_delivery = 0                  # to which any reply refers
+        self._head: tuple[bytes, int, int] | None = None  # of the last item
+        self._session: Session | None = None  # begun, not yet among the others
+        self._reply_bytes = 0  # of its replies
+        self._before = (False, 0, b"")  # place of the one before it
+        self._waiting = 0  # requests that wait, of all sessions
+        self._highest_delivery = 0  # to which any reply refers
 
     def item(self, piece: bytes, offset: int, first: bool) -> int:
         """Some replies, those of the session before it where a piece begins; the offset behind."""
@@ -112,8 +114,11 @@ class SessionLoader:
             raise MalformedError("invalid snapshot: a session appears twice")
         session = self._session
         assert session is not None
-        if firsts and not (ascending(firsts) and firsts[-1] <= session.last and
-                           firsts[0] > (session.firsts[-1] if session.firsts else 0)):
+        if firsts and not (
+            ascending(firsts)
+            and firsts[-1] <= session.last
+            and firsts[0] > (session.firsts[-1] if session.firsts else 0)
+        ):
             raise MalformedError("invalid snapshot: stored replies are out of order")
         self._reply_bytes += sum(map(len, found))
         if not all(replies):
@@ -125,8 +130,13 @@ class SessionLoader:
         session.replies += replies
         return offset
 
-    def _mark_waiting(self, session_id: bytes, session: Session, firsts: tuple[int, ...],
-                      replies: list[bytes | None]) -> None:
+    def _mark_waiting(
+        self,
+        session_id: bytes,
+        session: Session,
+        firsts: tuple[int, ...],
+        replies: list[bytes | None],
+    ) -> None:
         for place, reply in enumerate(replies):
             if not reply:
                 if (session_id, firsts[place]) not in self._pending:
@@ -137,8 +147,10 @@ class SessionLoader:
     def _check_leases(self, reply: bytes) -> None:
         if self._machine.state_version < SPARING_SINCE:
             raise MalformedError("invalid snapshot: a stored reply needs a newer state version")
-        self._highest_delivery = max(self._highest_delivery, keptleases.highest_delivery(
-            reply, self._machine.executor.config.dequeue_count_max))
+        self._highest_delivery = max(
+            self._highest_delivery,
+            keptleases.highest_delivery(reply, self._machine.executor.config.dequeue_count_max),
+        )
 
     def end(self) -> None:
         """The last session is whole; and every wait was one of theirs, every delivery was given."""
@@ -155,8 +167,13 @@ class SessionLoader:
         (session_id, last, used_ms), session = self._head, self._session
         # Those that wait have no order by time: see Sessions.in_order.
         place = (True, 0, session_id) if session.waiting else (False, used_ms, b"")
-        if (session_id in self._sessions.by_id or place < self._before or not last
-                or used_ms > self._time_ms or session_id in (NO_SESSION, INTERNAL_SESSION)):
+        if (
+            session_id in self._sessions.by_id
+            or place < self._before
+            or not last
+            or used_ms > self._time_ms
+            or session_id in (NO_SESSION, INTERNAL_SESSION)
+        ):
             raise MalformedError("invalid snapshot: sessions are out of order")
         self._before = place
         self._waiting += session.waiting
@@ -177,14 +194,17 @@ class ClosedLoader:
     def __init__(self, machine: MachineState) -> None:
         self._sessions = machine.sessions
         self._time_ms = machine.time_ms
-        self._before_ms = 0         # when the one before it was closed
+        self._before_ms = 0  # when the one before it was closed
 
     def item(self, piece: bytes, offset: int, _: bool) -> int:
         """One session; the offset behind it."""
         session_id, last, closed_ms = take(ROW, piece, offset)
         closed = self._sessions.closed
-        if (not self._before_ms <= closed_ms <= self._time_ms
-                or closed.last(session_id) or session_id in (NO_SESSION, INTERNAL_SESSION)):
+        if (
+            not self._before_ms <= closed_ms <= self._time_ms
+            or closed.last(session_id)
+            or session_id in (NO_SESSION, INTERNAL_SESSION)
+        ):
             raise MalformedError("invalid snapshot: closed sessions are out of order")
         if last and session_id in self._sessions.by_id:
             raise MalformedError("invalid snapshot: a session is both open and closed")

@@ -18,8 +18,8 @@ from raftnet.wire.shards import (
     take_map,
 )
 
-_HEAD = Struct(">BQ")       # number, since
-_COUNT = Struct(">I")       # of the chunks after a label
+_HEAD = Struct(">BQ")  # number, since
+_COUNT = Struct(">I")  # of the chunks after a label
 
 
 def shard_items(machine: MachineState) -> Iterator[bytes]:
@@ -27,8 +27,11 @@ def shard_items(machine: MachineState) -> Iterator[bytes]:
     table = machine.shards
     if not table.number:
         return
-    yield (_HEAD.pack(table.number, table.since_ms) + bytes((table.is_restored,))
-           + encode_map(table.map))
+    yield (
+        _HEAD.pack(table.number, table.since_ms)
+        + bytes((table.is_restored,))
+        + encode_map(table.map)
+    )
     for parcel in (table.parcel, *map(table.incoming.get, sorted(table.incoming))):
         if parcel is not None:
             yield encode_label(parcel.label) + _COUNT.pack(len(parcel.chunks))
@@ -42,7 +45,7 @@ class ShardLoader:
         self._table = machine.shards
         self._time_ms = machine.time_ms
         self._parcel: Parcel | None = None
-        self._missing = 0           # chunks of that parcel
+        self._missing = 0  # chunks of that parcel
 
     def item(self, piece: bytes, offset: int, first: bool) -> int:
         """Load the map, a label or a chunk, and return the offset after it."""
@@ -74,12 +77,18 @@ class ShardLoader:
         (self._missing,), offset = fields.take(_COUNT, piece, offset)
         parcel = Parcel(label, [])
         if label.source == table.number:
-            is_valid = (self._parcel is None and self._missing == label.chunks
-                        and label.target <= len(table.map.shards))
+            is_valid = (
+                self._parcel is None
+                and self._missing == label.chunks
+                and label.target <= len(table.map.shards)
+            )
             table.parcel = parcel
         else:
-            is_valid = (label.target == table.number and 0 < self._missing < label.chunks
-                        and label.source > max(table.incoming, default=0))
+            is_valid = (
+                label.target == table.number
+                and 0 < self._missing < label.chunks
+                and label.source > max(table.incoming, default=0)
+            )
             table.incoming[label.source] = parcel
         if not is_valid or label.store_id != table.map.store_id:
             raise MalformedError("invalid snapshot: a parcel is invalid or out of order")

@@ -13,8 +13,9 @@ __all__ = ["PAGES_SINCE", "StateLoader", "encode_state"]
 class StateLoader(PieceLoader):
     """A loader that builds a new machine from the pieces of encode_state."""
 
-    def __init__(self, machine_config: MachineConfig, wire_config: WireConfig,
-                 pager: Pager | None = None) -> None:
+    def __init__(
+        self, machine_config: MachineConfig, wire_config: WireConfig, pager: Pager | None = None
+    ) -> None:
         self.loaded = Machine(machine_config, wire_config, pager)
         super().__init__(self.loaded, may_refer=True)
 
@@ -25,13 +26,14 @@ class StateLoader(PieceLoader):
         machine = self.loaded
         executor, config = machine.executor, machine.executor.config
         for count, most, what in (
-                (len(executor.kv.by_key), config.keys_max, "keys"),
-                (len(executor.leases.by_delivery), config.leases_max, "leases"),
-                (executor.configured, config.settings_max, "configured queues"),
-                (executor.dedup_count, config.dedup_ids_max, "deduplication ids"),
-                (len(executor.topics.by_topic), config.subscriptions_max, "subscriptions"),
-                (len(executor.schedules.by_key), config.schedules_max, "schedules"),
-                (len(machine.sessions.closed), config.closed_sessions_max, "closed sessions")):
+            (len(executor.kv.by_key), config.keys_max, "keys"),
+            (len(executor.leases.by_delivery), config.leases_max, "leases"),
+            (executor.configured, config.settings_max, "configured queues"),
+            (executor.dedup_count, config.dedup_ids_max, "deduplication ids"),
+            (len(executor.topics.by_topic), config.subscriptions_max, "subscriptions"),
+            (len(executor.schedules.by_key), config.schedules_max, "schedules"),
+            (len(machine.sessions.closed), config.closed_sessions_max, "closed sessions"),
+        ):
             if count > most and not machine.shards.number:
                 raise MalformedError(f"invalid snapshot: too many {what}")
         return machine

@@ -27,7 +27,7 @@ class TokenLoader:
 
     def __init__(self, machine: MachineState) -> None:
         self._table = machine.executor.tokens
-        self._name = ""             # of the last row
+        self._name = ""  # of the last row
         self._serials: set[int] = set()
 
     def item(self, piece: bytes, offset: int, first: bool) -> int:
@@ -41,8 +41,9 @@ class TokenLoader:
         row, offset = take_row(piece, offset)
         serial = serial_of(row.id)
         if row.name <= self._name or not 1 <= serial <= table.serial or serial in self._serials:
-            raise MalformedError("invalid snapshot: tokens are out of order, or a token has an "
-                                 "invalid serial number")
+            raise MalformedError(
+                "invalid snapshot: tokens are out of order, or a token has an invalid serial number"
+            )
         if len(table.by_name) >= TOKENS_MAX:
             raise MalformedError(f"invalid snapshot: more than {TOKENS_MAX} tokens")
         self._name = row.name

@@ -24,12 +24,14 @@ from raftnet.wire.tokens import serial_of
 
 CLOSED_A_TURN = 50
 _NEVER_MS = 1 << 64
-_IN_USE_MS = 7 * 86_400_000     # after a token's last connection, so that weekly jobs count
-_NAMED_MAX = 10                 # expiring tokens in the statistics
+_IN_USE_MS = 7 * 86_400_000  # after a token's last connection, so that weekly jobs count
+_NAMED_MAX = 10  # expiring tokens in the statistics
 _ADVICE = "ask the cluster's owner for a new URL (raftnet token create)"
 _EXPIRED = "the token {} has expired: " + _ADVICE
-_EXPIRED_HERE = ("the token {} " + EXPIRED_HERE + ": if that clock is wrong (see `raftnet why`), "
-                 "correct it; otherwise " + _ADVICE)
+_EXPIRED_HERE = (
+    "the token {} " + EXPIRED_HERE + ": if that clock is wrong (see `raftnet why`), "
+    "correct it; otherwise " + _ADVICE
+)
 _REVOKED = "the token {} was revoked: " + _ADVICE
 _UNKNOWN = "the token {} is unknown to this cluster: " + _ADVICE
 
@@ -42,13 +44,13 @@ class ConnectionRights:
         self._gateway = gateway
         self._watches = watches
         self.is_required = state.start.is_secured
-        self.roots: set[object] = set()             # connections that are never checked
-        self.rights: dict[object, Rights] = {}      # by connection, of all others
-        self.ending: dict[object, tuple[ErrorCode, str]] = {}   # connections to close, and why
+        self.roots: set[object] = set()  # connections that are never checked
+        self.rights: dict[object, Rights] = {}  # by connection, of all others
+        self.ending: dict[object, tuple[ErrorCode, str]] = {}  # connections to close, and why
         # The tokens in use by name and ID, each with its connections in order of arrival.
         self._tokens: dict[tuple[str, int], tuple[Rights, dict[object, None]]] = {}
-        self._removals = -1                 # the machine's count when its rows were last compared
-        self._expiry_ms = _NEVER_MS         # no token in use expires before this Unix time
+        self._removals = -1  # the machine's count when its rows were last compared
+        self._expiry_ms = _NEVER_MS  # no token in use expires before this Unix time
         # By name, of tokens that expire: the ID, the expiry, and the node's time of the last use.
         self._expiring: dict[str, tuple[int, int, int]] = {}
 
@@ -57,7 +59,7 @@ class ConnectionRights:
     def check_token(self, name: str, token_id: int, unix_ms: int) -> Grant | tuple[ErrorCode, str]:
         """Return the rights of a genuine token other than root, or how to refuse it."""
         tokens = self._state.machine.executor.tokens
-        is_executed = serial_of(token_id) <= tokens.serial      # first: the machine may be lent
+        is_executed = serial_of(token_id) <= tokens.serial  # first: the machine may be lent
         row = tokens.by_name.get(name)
         if row is not None and row.id == token_id:
             if 0 < row.expires_ms <= unix_ms:
@@ -68,16 +70,18 @@ class ConnectionRights:
             return ErrorCode.UNAUTHENTICATED, _REVOKED.format(name)
         if self._state.why_not_serving() is None:
             return ErrorCode.UNAUTHENTICATED, _UNKNOWN.format(name)
-        return ErrorCode.NOT_LEADER, (f"this node does not know the token {name} yet: retry on the "
-                                      "leader")
+        return ErrorCode.NOT_LEADER, (
+            f"this node does not know the token {name} yet: retry on the leader"
+        )
 
     def _expiry_refusal(self) -> tuple[ErrorCode, str]:
         if self._state.why_not_serving() is None:
             return ErrorCode.UNAUTHENTICATED, _EXPIRED
         return ErrorCode.NOT_LEADER, _EXPIRED_HERE
 
-    def admit(self, client: object, grant: Grant = ROOT_GRANT, name: str = "",
-              token_id: int = 0) -> None:
+    def admit(
+        self, client: object, grant: Grant = ROOT_GRANT, name: str = "", token_id: int = 0
+    ) -> None:
         """Give a new connection its rights."""
         self.forget(client)
         if grant.role == Role.ROOT:
@@ -122,25 +126,34 @@ class ConnectionRights:
         try:
             if kind != Kind.HELLO or decode_hello(body).role == ROLE_CLIENT:
                 return False
-            text = (f"the token {rights.name} may not connect as a node: use the secret file "
-                    "(--secret)")
+            text = (
+                f"the token {rights.name} may not connect as a node: use the secret file (--secret)"
+            )
         except MalformedError as error:
             text = str(error)
         self._state.refuse(client, request_id, ErrorCode.FORBIDDEN, text)
         return True
 
-    def rights_to_send(self, client: object, request_id: int, kind: int,
-                       body: bytes) -> Rights | None:
+    def rights_to_send(
+        self, client: object, request_id: int, kind: int, body: bytes
+    ) -> Rights | None:
         """Return the rights of a client that is not root, or refuse its frame and return None."""
         rights = self.rights.get(client)
         if rights is None:
-            self._state.refuse(client, request_id, *self.ending.get(client, (
-                ErrorCode.UNAUTHENTICATED, "this connection has no valid token: reconnect")))
+            self._state.refuse(
+                client,
+                request_id,
+                *self.ending.get(
+                    client,
+                    (ErrorCode.UNAUTHENTICATED, "this connection has no valid token: reconnect"),
+                ),
+            )
         elif kind in rights.kinds:
             return rights
         else:
-            self._state.refuse(client, request_id, ErrorCode.FORBIDDEN,
-                               rights.why_not_kind(kind, body))
+            self._state.refuse(
+                client, request_id, ErrorCode.FORBIDDEN, rights.why_not_kind(kind, body)
+            )
         return None
 
     def checked_request(self, client: object, request_id: int, body: bytes) -> bytes | None:
@@ -148,18 +161,28 @@ class ConnectionRights:
         and return None. The machine must not be lent."""
         state = self._state
         if not REQUEST_HEAD_BYTES <= len(body) <= state.config.wire.request_bytes_max:
-            return body         # the gateway refuses it
+            return body  # the gateway refuses it
         rights = self.rights[client]
         try:
             body, forbidden = rights.checked_request(body, lease_finder(state.machine))
         except TooManyPartsError:
-            state.refuse(client, request_id, ErrorCode.TOO_LARGE, "a request sent with a token may "
-                         f"have at most {PARTS_MAX} commands and conditions: send fewer at once")
+            state.refuse(
+                client,
+                request_id,
+                ErrorCode.TOO_LARGE,
+                "a request sent with a token may "
+                f"have at most {PARTS_MAX} commands and conditions: send fewer at once",
+            )
             return None
         if forbidden:
             state.refusals[ErrorCode.FORBIDDEN] += forbidden
-            state.actions.say("refusal", "refused %d command%s sent with the token %s: FORBIDDEN",
-                              forbidden, "s" if forbidden > 1 else "", rights.name)
+            state.actions.say(
+                "refusal",
+                "refused %d command%s sent with the token %s: FORBIDDEN",
+                forbidden,
+                "s" if forbidden > 1 else "",
+                rights.name,
+            )
         return body
 
     # --- tokens end
@@ -167,12 +190,16 @@ class ConnectionRights:
     def expiring_tables(self, unix_ms: int) -> list[Table]:
         """Return the statistics table of the tokens in use that expire soon, if there are any."""
         since_ms = self._state.now_ms - _IN_USE_MS
-        soon = [(expires_ms, name)
-                for name, (token_id, expires_ms, used_ms) in self._expiring.items()
-                if unix_ms < expires_ms <= unix_ms + EXPIRING_MS
-                and (used_ms > since_ms or (name, token_id) in self._tokens)]
-        rows = [(name.encode(), (expires_ms, len(soon)))
-                for expires_ms, name in heapq.nsmallest(_NAMED_MAX, soon)]
+        soon = [
+            (expires_ms, name)
+            for name, (token_id, expires_ms, used_ms) in self._expiring.items()
+            if unix_ms < expires_ms <= unix_ms + EXPIRING_MS
+            and (used_ms > since_ms or (name, token_id) in self._tokens)
+        ]
+        rows = [
+            (name.encode(), (expires_ms, len(soon)))
+            for expires_ms, name in heapq.nsmallest(_NAMED_MAX, soon)
+        ]
         return [Table(EXPIRING_TOKENS, ("expires_ms", "count"), rows)] if rows else []
 
     def follow_removals(self, is_new_machine: bool = False) -> None:
@@ -181,26 +208,37 @@ class ConnectionRights:
         if tokens.removals != self._removals or is_new_machine:
             self._removals = tokens.removals
             rows = tokens.by_name
-            self._end([(name, token_id) for name, token_id in self._tokens
-                       if name not in rows or rows[name].id != token_id],
-                      ErrorCode.UNAUTHENTICATED, _REVOKED)
-            self._expiring = {name: use for name, use in self._expiring.items()
-                              if name in rows and rows[name].id == use[0]}
+            self._end(
+                [
+                    (name, token_id)
+                    for name, token_id in self._tokens
+                    if name not in rows or rows[name].id != token_id
+                ],
+                ErrorCode.UNAUTHENTICATED,
+                _REVOKED,
+            )
+            self._expiring = {
+                name: use
+                for name, use in self._expiring.items()
+                if name in rows and rows[name].id == use[0]
+            }
 
     def expire(self, unix_ms: int) -> None:
         """End the connections whose tokens have expired."""
         if unix_ms < self._expiry_ms:
             return
-        expiries = {key: rights.expires_ms or _NEVER_MS
-                    for key, (rights, _) in self._tokens.items()}
+        expiries = {
+            key: rights.expires_ms or _NEVER_MS for key, (rights, _) in self._tokens.items()
+        }
         self._expiry_ms = min((ms for ms in expiries.values() if ms > unix_ms), default=_NEVER_MS)
         self._end([key for key, ms in expiries.items() if ms <= unix_ms], *self._expiry_refusal())
 
     def _end(self, keys: list[tuple[str, int]], code: ErrorCode, reason: str) -> None:
         ending: dict[object, tuple[ErrorCode, str]] = {}
         for name, token_id in keys:
-            ending |= dict.fromkeys(self._tokens.pop((name, token_id))[1],
-                                    (code, reason.format(name)))
+            ending |= dict.fromkeys(
+                self._tokens.pop((name, token_id))[1], (code, reason.format(name))
+            )
         if not ending:
             return
         self._gateway.dismiss(ending)
@@ -213,7 +251,7 @@ class ConnectionRights:
     def close_some(self) -> None:
         """Close some connections of tokens that have ended."""
         for client, refusal in list(islice(self.ending.items(), CLOSED_A_TURN)):
-            if self.ending.pop(client, None) is not None:   # one closing may cause another
+            if self.ending.pop(client, None) is not None:  # one closing may cause another
                 self._state.links.disconnect(client, *refusal)
         if self.ending:
             self._state.due_ms = 0

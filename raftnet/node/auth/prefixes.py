@@ -30,8 +30,8 @@ FindLease = Callable[[int], Lease | bool | None]
 _NAME, _NAME_OR_EMPTY, _PREFIX = Field.NAME, Field.NAME_OR_EMPTY, Field.PREFIX
 _RECEIPTS, _SETTINGS, _TEXT, _U64 = Field.RECEIPTS, Field.SETTINGS, Field.TEXT, Field.U64
 _RESULT = Field.RESULT
-_NO_DELIVERY = 0            # never given, so a receipt with it is STALE
-_LENGTH_BYTES = 4           # before a command
+_NO_DELIVERY = 0  # never given, so a receipt with it is STALE
+_LENGTH_BYTES = 4  # before a command
 
 
 def narrowed(asked: bytes, prefix: bytes) -> bytes | None:
@@ -41,8 +41,9 @@ def narrowed(asked: bytes, prefix: bytes) -> bytes | None:
     return prefix if prefix.startswith(asked) else None
 
 
-def confine(command: bytes, fields: tuple[Field, ...], prefix: bytes,
-            find_lease: FindLease) -> bytes | None:
+def confine(
+    command: bytes, fields: tuple[Field, ...], prefix: bytes, find_lease: FindLease
+) -> bytes | None:
     """Return the command to execute instead, or None if it names something outside the prefix."""
     offset = 1
     for field in fields:
@@ -51,8 +52,10 @@ def confine(command: bytes, fields: tuple[Field, ...], prefix: bytes,
             if not name.startswith(prefix):
                 return None
         elif field is _RECEIPTS:
-            receipts = [(message_id, _own_delivery(delivery, prefix, find_lease))
-                        for message_id, delivery in queuecommands.take_receipts(command, offset)]
+            receipts = [
+                (message_id, _own_delivery(delivery, prefix, find_lease))
+                for message_id, delivery in queuecommands.take_receipts(command, offset)
+            ]
             return command[:offset] + queuecommands.encode_receipts(receipts)
         elif field is _U64:
             offset += 8
@@ -79,8 +82,9 @@ def confine(command: bytes, fields: tuple[Field, ...], prefix: bytes,
     return command
 
 
-def confine_condition(condition: TransactCondition, prefix: bytes,
-                      find_lease: FindLease) -> TransactCondition | None:
+def confine_condition(
+    condition: TransactCondition, prefix: bytes, find_lease: FindLease
+) -> TransactCondition | None:
     """Return the condition to test instead, or None if it names something outside the prefix."""
     if isinstance(condition, LeasedCondition):
         return LeasedCondition(condition.id, _own_delivery(condition.delivery, prefix, find_lease))
@@ -102,8 +106,10 @@ def lease_finder(machine: Machine) -> FindLease:
     find, shards = machine.executor.leases.by_delivery.get, machine.shards
     if not shards.number:
         return find
-    return lambda delivery: find(delivery) or (
-        (slot := slot_of_delivery(delivery)) is not None and not shards.is_here[slot])
+    return lambda delivery: (
+        find(delivery)
+        or ((slot := slot_of_delivery(delivery)) is not None and not shards.is_here[slot])
+    )
 
 
 def read_within(machine: Machine, command: bytes, prefix: bytes) -> tuple[int, bytes]:

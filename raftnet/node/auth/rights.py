@@ -50,11 +50,16 @@ _READS = select(lambda row: row.reads)
 _WRITES = select(lambda row: row.rule.role <= Role.WRITE and not (row.reads or row.hidden))
 # How a refusal describes the kinds of frames that users send.
 _ACTIONS: dict[int, str] = {
-    Kind.LOG: "read the log", Kind.STATISTICS: "read statistics",
-    Kind.MEMORY: "read the memory usage", Kind.REQUEST: "change queues or keys",
-    Kind.CHANGE: "change the members or the leader", Kind.TAKE_SNAPSHOT: "take a snapshot",
-    Kind.READ_SNAPSHOT: "download a snapshot", Kind.JOIN: "join the cluster as a node",
-    Kind.INVITE: "add a node"}
+    Kind.LOG: "read the log",
+    Kind.STATISTICS: "read statistics",
+    Kind.MEMORY: "read the memory usage",
+    Kind.REQUEST: "change queues or keys",
+    Kind.CHANGE: "change the members or the leader",
+    Kind.TAKE_SNAPSHOT: "take a snapshot",
+    Kind.READ_SNAPSHOT: "download a snapshot",
+    Kind.JOIN: "join the cluster as a node",
+    Kind.INVITE: "add a node",
+}
 # In a REQUEST, after the first command's length: its operation, and a name with its length.
 _FIRST_COMMAND = slice(REQUEST_HEAD_BYTES + 4, REQUEST_HEAD_BYTES + 4 + 2 + 255)
 _FORBIDDEN = encode_forbidden()
@@ -74,12 +79,18 @@ class TooManyPartsError(Exception):
 @cache
 def _allowed(role: Role, has_prefix: bool) -> tuple[frozenset[int], dict[int, tuple[Field, ...]]]:
     """Return the kinds that such a token may send, and the fields to check by operation."""
+
     def allows(rule: Rule) -> bool:
         return role >= rule.role and not (has_prefix and rule.fields is None)
 
-    return (frozenset(kind for kind, rule in KINDS.items() if allows(rule)),
-            {number: rule.fields if has_prefix and rule.fields else ()
-             for number, rule in _OPERATIONS.items() if allows(rule)})
+    return (
+        frozenset(kind for kind, rule in KINDS.items() if allows(rule)),
+        {
+            number: rule.fields if has_prefix and rule.fields else ()
+            for number, rule in _OPERATIONS.items()
+            if allows(rule)
+        },
+    )
 
 
 def _action_of(command: bytes) -> str:
@@ -95,25 +106,37 @@ def _action_of(command: bytes) -> str:
 class Rights:
     """The rights of one token other than root."""
 
-    __slots__ = ("_fields", "_parts", "_session_hash", "expires_ms", "id", "kinds", "name",
-                 "prefix", "role")
+    __slots__ = (
+        "_fields",
+        "_parts",
+        "_session_hash",
+        "expires_ms",
+        "id",
+        "kinds",
+        "name",
+        "prefix",
+        "role",
+    )
 
     def __init__(self, name: str, token_id: int, grant: Grant) -> None:
         import hashlib  # a node without a secret does not load it
 
-        self._parts = 0         # of the request that is being checked
+        self._parts = 0  # of the request that is being checked
         self.name = name
         self.id = token_id
         self.role, self.expires_ms, self.prefix = grant
         self.kinds, self._fields = _allowed(grant.role, bool(grant.prefix))
-        self._session_hash = hashlib.blake2s(key=token_id.to_bytes(8, "big"),
-                                             digest_size=SESSION_BYTES)
+        self._session_hash = hashlib.blake2s(
+            key=token_id.to_bytes(8, "big"), digest_size=SESSION_BYTES
+        )
 
     def why_not_kind(self, kind: int, body: bytes) -> str:
         """Return the text that refuses a kind of frame that is not in `kinds`."""
         if kind not in KINDS:
-            return (f"this node does not know frame kind {kind}, so no token may send it: upgrade "
-                    "the cluster")
+            return (
+                f"this node does not know frame kind {kind}, so no token may send it: upgrade "
+                "the cluster"
+            )
         action = _ACTIONS.get(kind, f"send the frame {Kind(kind).name}")
         if kind == Kind.REQUEST:
             first = body[_FIRST_COMMAND]
@@ -125,13 +148,17 @@ class Rights:
         if rule.role == Role.ROOT:
             return f"the token {self.name} may not {action}: use the secret file (--secret)"
         if rule.role > self.role:
-            return (f"the token {self.name} has the role {self.role.name.lower()} and may not "
-                    f"{action}: use a token with the role {rule.role.name.lower()}")
+            return (
+                f"the token {self.name} has the role {self.role.name.lower()} and may not "
+                f"{action}: use a token with the role {rule.role.name.lower()}"
+            )
         return f"the token {self.name} may not {action}: use a token without a prefix"
 
     def _outside(self, action: str) -> ForbiddenError:
-        return ForbiddenError(f"the token {self.name} may not {action}: use another token, or a "
-                              f"name that starts with {describe_name(self.prefix)}")
+        return ForbiddenError(
+            f"the token {self.name} may not {action}: use another token, or a "
+            f"name that starts with {describe_name(self.prefix)}"
+        )
 
     def checked_watch(self, asked: Watch) -> Watch:
         """Return the watch to begin instead. Raises ForbiddenError."""
@@ -156,7 +183,7 @@ class Rights:
         if operation not in _READS:
             raise ForbiddenError(f"operation {operation} is not allowed in a READ: send a REQUEST")
         if operation == Operation.QUEUES:
-            commands.decode_queues(command)     # `read_within` relies on its layout
+            commands.decode_queues(command)  # `read_within` relies on its layout
             return framed
         if operation not in self._fields:
             raise ForbiddenError(self._why_not(_action_of(command), _OPERATIONS[operation]))
@@ -177,14 +204,14 @@ class Rights:
             hashed = self._session_hash.copy()
             hashed.update(session)
             home = session[:HOME_BYTES] if session.startswith(SESSION_MARK) else b""
-            session = home + hashed.digest()[len(home):]
+            session = home + hashed.digest()[len(home) :]
         head = session + body[SESSION_BYTES:REQUEST_HEAD_BYTES]
         try:
             pieces = commands.split_commands(body, REQUEST_HEAD_BYTES)
         except MalformedError:
             pieces = []
         if len(pieces) != requests.REQUEST.unpack(head)[3]:
-            return head, 0      # the machine uses up its sequences and answers BAD_REQUEST
+            return head, 0  # the machine uses up its sequences and answers BAD_REQUEST
         self._parts = len(pieces)
         if self._parts > PARTS_MAX:
             raise TooManyPartsError
@@ -213,8 +240,11 @@ class Rights:
             raise TooManyPartsError
         new_conditions, new_pieces = [], []
         for condition in conditions:
-            confined = confine_condition(condition, self.prefix, find_lease) if self.prefix else (
-                condition)
+            confined = (
+                confine_condition(condition, self.prefix, find_lease)
+                if self.prefix
+                else (condition)
+            )
             if confined is None:
                 return None
             new_conditions.append(confined)

@@ -30,19 +30,21 @@ from raftnet.wire.operations import RELIEVING
 from raftnet.wire.requests import NO_SESSION, REQUEST, REQUEST_HEAD_BYTES
 from raftnet.wire.text.describevalues import describe_name
 
-_MEASURE_MS = 10            # between two measurements for requests
-_WAIT_MS_MAX = 2_000        # without progress; then BUSY
-_SPARE_DIVISOR = 4          # of the room, for requests that are counted by their size
-_CLIENTS_DIVISOR = 10       # of the limit, for sessions and waits, once it is reached
+_MEASURE_MS = 10  # between two measurements for requests
+_WAIT_MS_MAX = 2_000  # without progress; then BUSY
+_SPARE_DIVISOR = 4  # of the room, for requests that are counted by their size
+_CLIENTS_DIVISOR = 10  # of the limit, for sessions and waits, once it is reached
 _CLOSED_BYTES = 46
-_UNACKNOWLEDGED_MAX = 100   # replies of one session, once the limit is reached
+_UNACKNOWLEDGED_MAX = 100  # replies of one session, once the limit is reached
 _OPERATION_AT = REQUEST_HEAD_BYTES + 4
-_SESSIONS_TEXT = ("memory is full, and sessions use much of it: reuse one client per program, "
-                  "close it on exit and acknowledge its replies; an idle session expires after 10 "
-                  "minutes")
+_SESSIONS_TEXT = (
+    "memory is full, and sessions use much of it: reuse one client per program, "
+    "close it on exit and acknowledge its replies; an idle session expires after 10 "
+    "minutes"
+)
 
 _Refusal = tuple[ErrorCode, str]
-_Request = tuple[object, int, bytes]        # client, request id, body
+_Request = tuple[object, int, bytes]  # client, request id, body
 _WAIT = (ErrorCode.BUSY, "earlier requests may need the memory that is left: retry later")
 
 
@@ -57,17 +59,17 @@ class Admission:
         self._allowances = Allowances(state, gateway, memory)
         # A request may pass full_percent, but must leave the whole reserve.
         self._line_percent = config.reserve_end_percent_max - config.reserve_percent
-        self._lowest_percent = 0        # of this term's usage, but at least 100; 0: not known
-        self._granted_bytes = 0         # `gateway.spare_bytes`, were nothing pending
-        self._linking: list[tuple[Waiter, int]] = []    # requests in flight, with `Growth.links`
-        self._links = 0                 # their sum
-        self._much_bytes = 0            # pending, from which a new measurement is useful
-        self._measured_ms: int | None = None            # None: measure before the next request
+        self._lowest_percent = 0  # of this term's usage, but at least 100; 0: not known
+        self._granted_bytes = 0  # `gateway.spare_bytes`, were nothing pending
+        self._linking: list[tuple[Waiter, int]] = []  # requests in flight, with `Growth.links`
+        self._links = 0  # their sum
+        self._much_bytes = 0  # pending, from which a new measurement is useful
+        self._measured_ms: int | None = None  # None: measure before the next request
         # Requests that wait, by session, and when the first of each began to.
         self._waiting: dict[object, deque[_Request]] = {}
         self._waiting_bytes = 0
         self._since_ms: dict[object, int] = {}
-        self._unfinished: dict[object, tuple[bytes, Growth]] = {}   # estimates that take turns
+        self._unfinished: dict[object, tuple[bytes, Growth]] = {}  # estimates that take turns
         gateway.gate, gateway.spare_bytes = self, 0
         memory.on_change = self._forget_measurement
 
@@ -105,8 +107,9 @@ class Admission:
         """Return an empty estimate, after a new measurement if much is pending."""
         state = self._state
         if self._measured_ms is None or (
-                self._granted_bytes - self._gateway.spare_bytes > self._much_bytes
-                and state.now_ms >= self._measured_ms + _MEASURE_MS):
+            self._granted_bytes - self._gateway.spare_bytes > self._much_bytes
+            and state.now_ms >= self._measured_ms + _MEASURE_MS
+        ):
             self._measure()
         return Growth(state.machine.executor, self._links)
 
@@ -148,15 +151,18 @@ class Admission:
             return ""
         return f"the leader does not know the time zone {describe_name(unknown)}: " + (
             "use a name from the IANA database, such as America/New_York, or update tzdata on "
-            "every node" if find("Europe/London")
-            else "it has no time zone data; install tzdata on every node, or use UTC")
+            "every node"
+            if find("Europe/London")
+            else "it has no time zone data; install tzdata on every node, or use UTC"
+        )
 
     def _with_lower_limit(self, body: bytes) -> bytes:
         """Return a request with a PACK whose parcel fits on every voter."""
         if self._measured_ms != self._state.now_ms:
             self._measure()
         return body[:REQUEST_HEAD_BYTES] + moves.limited(
-            body[REQUEST_HEAD_BYTES:], self._memory.parcel_bytes(self._pending_bytes))
+            body[REQUEST_HEAD_BYTES:], self._memory.parcel_bytes(self._pending_bytes)
+        )
 
     def _has_room(self, waiter: Waiter, body: bytes, growth: Growth) -> bool:
         """Decide about a request that does not fit into the spare memory."""
@@ -164,13 +170,15 @@ class Admission:
         refusal = self._why_not(growth) if growth.brought else None
         if refusal is None and memory.percent >= 100:
             refusal = self._why_no_session(body)
-        if refusal is None or shards.number and shards.moved_reply(body):   # its owner may fit it
-            if growth.others > growth.bytes and (self._pending_bytes + waiter.growth
-                                                 > memory.left_bytes(memory.full_percent)):
+        if refusal is None or shards.number and shards.moved_reply(body):  # its owner may fit it
+            if growth.others > growth.bytes and (
+                self._pending_bytes + waiter.growth > memory.left_bytes(memory.full_percent)
+            ):
                 self._allowances.start(self._pending_bytes)
             return True
         if refusal is _WAIT and state.now_ms < _WAIT_MS_MAX + self._since_ms.setdefault(
-                _key_of(waiter), state.now_ms):
+            _key_of(waiter), state.now_ms
+        ):
             self._let_wait(waiter, body)
         else:
             self._gateway.refuse(waiter.client, waiter.request_id, *refusal)
@@ -214,7 +222,7 @@ class Admission:
             left = memory.left_bytes(self._line_percent)
         if needed <= max(left - self._pending_bytes, 0):
             return None
-        if needed <= left or self._links:   # the estimate is smaller once these are applied
+        if needed <= left or self._links:  # the estimate is smaller once these are applied
             return _WAIT
         return memory.why_not_fitting(needed, self._line_percent)
 
@@ -225,15 +233,20 @@ class Admission:
         session_id, _, acknowledged, _ = REQUEST.unpack_from(body)
         session = sessions.by_id.get(session_id)
         if session_id == NO_SESSION or not RELIEVING.isdisjoint(
-                body[_OPERATION_AT:_OPERATION_AT + 1]):
+            body[_OPERATION_AT : _OPERATION_AT + 1]
+        ):
             return None
         if session is not None:
-            is_refused = (len(session.firsts) >= _UNACKNOWLEDGED_MAX
-                          and (acknowledged < session.firsts[0] or session.replies[0] is None))
+            is_refused = len(session.firsts) >= _UNACKNOWLEDGED_MAX and (
+                acknowledged < session.firsts[0] or session.replies[0] is None
+            )
         else:
-            is_refused = (SESSION_BYTES * len(sessions.by_id) + _CLOSED_BYTES * len(sessions.closed)
-                          + WAIT_BYTES * len(machine.executor.waits.pending)
-                          > self._memory.smallest_limit // _CLIENTS_DIVISOR)
+            is_refused = (
+                SESSION_BYTES * len(sessions.by_id)
+                + _CLOSED_BYTES * len(sessions.closed)
+                + WAIT_BYTES * len(machine.executor.waits.pending)
+                > self._memory.smallest_limit // _CLIENTS_DIVISOR
+            )
         return (ErrorCode.SESSION_LIMIT, _SESSIONS_TEXT) if is_refused else None
 
     # --- for the leader
@@ -241,9 +254,10 @@ class Admission:
     def admit_tick(self, command: bytes) -> int | None:
         """Count a TICK with its length and return its estimate, or None if it does not fit."""
         growth = self._estimate()
-        growth.add(command[_OPERATION_AT - REQUEST_HEAD_BYTES:])
-        if growth.brought and growth.bytes > (self._memory.left_bytes(self._line_percent)
-                                              - self._pending_bytes):
+        growth.add(command[_OPERATION_AT - REQUEST_HEAD_BYTES :])
+        if growth.brought and growth.bytes > (
+            self._memory.left_bytes(self._line_percent) - self._pending_bytes
+        ):
             return None
         self._gateway.spare_bytes -= growth.bytes
         return growth.bytes
@@ -266,8 +280,9 @@ class Admission:
         if self._allowances.is_due:
             if self._measured_ms is None:
                 self._measure()
-            self._allowances.update(self._pending_bytes,
-                                    max(0, self._memory.percent - self._lowest_percent))
+            self._allowances.update(
+                self._pending_bytes, max(0, self._memory.percent - self._lowest_percent)
+            )
         if self._waiting and self._state.now_ms >= (self._measured_ms or 0) + _MEASURE_MS:
             self._measure()
             for key in sorted(self._waiting, key=self._since_ms.__getitem__):
@@ -295,8 +310,13 @@ class Admission:
         """End the term: the requests that wait were not executed."""
         for requests in self._waiting.values():
             for client, request_id, _ in requests:
-                self._gateway.refuse(client, request_id, ErrorCode.NOT_LEADER,
-                                     "this node is no longer the leader", leader)
+                self._gateway.refuse(
+                    client,
+                    request_id,
+                    ErrorCode.NOT_LEADER,
+                    "this node is no longer the leader",
+                    leader,
+                )
         self._waiting, self._since_ms, self._unfinished, self._linking = {}, {}, {}, []
         self._waiting_bytes = self._lowest_percent = self._links = 0
         self._allowances.close()

@@ -49,10 +49,10 @@ _MB = 1_000_000
 # While memory is full, the recent changes of keys and the cached log entries may each take this
 # fraction of the limit. A small entry needs several times the memory of its data.
 _CHANGES_DIVISOR, _ENTRIES_DIVISOR = 200, 800
-_DRAINED_ENTRIES_BYTES = 64 * 1024     # of log entries that stay cached after a drain
-_DISK_GROWTH = 4        # a byte of state uses disk space this many times faster than memory
-_PACK_FACTOR = 2        # PACK needs this many times the size of its parcel in memory
-_DISK_COPIES = 3        # of an installed parcel: in the log, in the snapshot and in pages
+_DRAINED_ENTRIES_BYTES = 64 * 1024  # of log entries that stay cached after a drain
+_DISK_GROWTH = 4  # a byte of state uses disk space this many times faster than memory
+_PACK_FACTOR = 2  # PACK needs this many times the size of its parcel in memory
+_DISK_COPIES = 3  # of an installed parcel: in the log, in the snapshot and in pages
 # A node without data uses this much, and an eighth of its limit for caches.
 _EMPTY_BYTES, _EMPTY_DIVISOR = 32 * MIB, 8
 _ADVICE = "consume or delete messages or keys, or restart the nodes with a higher --memory"
@@ -66,16 +66,16 @@ class _Level(IntEnum):
     """How much is in use."""
 
     ROOM = 0
-    SHORT = 1       # people are warned
-    FULL = 2        # requests are refused
+    SHORT = 1  # people are warned
+    FULL = 2  # requests are refused
 
 
 class _Use(NamedTuple):
     """What a node uses of what it, or another one, may use."""
 
-    used: int           # bytes
-    limit: int          # bytes, above 0
-    address: str        # whose limit it is
+    used: int  # bytes
+    limit: int  # bytes, above 0
+    address: str  # whose limit it is
 
     @property
     def percent(self) -> int:
@@ -91,11 +91,11 @@ class _Gauge:
 
     def __init__(self, config: MemoryConfig) -> None:
         self._config = config
-        self._reserve_end_percent = 0       # of the limit; set when the resource becomes full
+        self._reserve_end_percent = 0  # of the limit; set when the resource becomes full
         self.level = _Level.ROOM
         self.reserve_bytes = self.keys_only_bytes = 0
-        self.left_bytes = 0                 # until it is full
-        self.refusal = ""                   # for clients, while it is full
+        self.left_bytes = 0  # until it is full
+        self.refusal = ""  # for clients, while it is full
 
     def judge(self, uses: list[_Use], leads: bool) -> _Use:
         """Set the level by the use that is nearest to its limit, and return that use."""
@@ -104,11 +104,13 @@ class _Gauge:
         if self.level != _Level.FULL or not leads:
             # The reserve starts at the usage that this leader found, because a fast producer
             # overshoots full_percent of a small limit between two measurements.
-            self._reserve_end_percent = min(worst.percent + config.reserve_percent,
-                                            config.reserve_end_percent_max)
+            self._reserve_end_percent = min(
+                worst.percent + config.reserve_percent, config.reserve_end_percent_max
+            )
         self.level = self._level_at(worst.percent)
-        self.reserve_bytes = min(use.limit * self._reserve_end_percent // 100 - use.used
-                                 for use in uses)
+        self.reserve_bytes = min(
+            use.limit * self._reserve_end_percent // 100 - use.used for use in uses
+        )
         self.keys_only_bytes = worst.limit * config.keys_only_percent // 100
         self.left_bytes = worst.limit * config.full_percent // 100 - worst.used
         return worst
@@ -126,34 +128,35 @@ class _Gauge:
 class Memory:
     """One node's limits. Without `measure`, memory use is unknown and causes no refusals."""
 
-    def __init__(self, state: NodeState, watches: Watches, snapshots: Snapshots,
-                 measure: Measure | None):
+    def __init__(
+        self, state: NodeState, watches: Watches, snapshots: Snapshots, measure: Measure | None
+    ):
         self._state = state
         self._watches = watches
         self._snapshots = snapshots
         self._config = state.config.memory
         self._measure = measure if self._config.limit_bytes else None
-        self._used = 0                              # bytes, as seen last
-        self._told: dict[str, MemoryUse] = {}       # by other voters; by the address asked
-        self._used_then: dict[str, int] = {}        # by this node, when each of them told
-        self._disks: dict[str, DiskUse] = {}        # by the address asked
-        self._older: set[str] = set()               # those that do not know the question
-        self._asked_term = 0                        # in which the voters were last asked
+        self._used = 0  # bytes, as seen last
+        self._told: dict[str, MemoryUse] = {}  # by other voters; by the address asked
+        self._used_then: dict[str, int] = {}  # by this node, when each of them told
+        self._disks: dict[str, DiskUse] = {}  # by the address asked
+        self._older: set[str] = set()  # those that do not know the question
+        self._asked_term = 0  # in which the voters were last asked
         self._memory, self._disk = _Gauge(self._config), _Gauge(self._config)
-        self.refusal = ""                           # for clients; "": nothing is refused
+        self.refusal = ""  # for clients; "": nothing is refused
         self.reserve = Reserve()
-        self.on_change: Callable[[], None] = lambda: None       # after each new judgement
-        self.percent = 0                            # of its limit, that the fullest voter uses
+        self.on_change: Callable[[], None] = lambda: None  # after each new judgement
+        self.percent = 0  # of its limit, that the fullest voter uses
         self.full_percent = self._config.full_percent
-        self._uses: list[_Use] = []                 # of the voters; empty if they are not known
-        self._most_bytes = 0                        # of the state, since memory was last returned
-        self._has_shrunk = False                    # since the last compaction of the log
-        self._snapshot_index = 0                    # as of the last look without a compaction
+        self._uses: list[_Use] = []  # of the voters; empty if they are not known
+        self._most_bytes = 0  # of the state, since memory was last returned
+        self._has_shrunk = False  # since the last compaction of the log
+        self._snapshot_index = 0  # as of the last look without a compaction
         # Moves stop a little before the warning, because measurements vary and caches still grow.
         self._move_percent = self._config.warn_percent - self._config.reserve_percent
-        self._disk_room = UNLIMITED_BYTES           # the largest parcel that stays below that
-        self._moves = 0, True                       # the last install, and whether no parcel waits
-        self.disk_tables: list[Table] = []          # for STATISTICS, while a disk is nearly full
+        self._disk_room = UNLIMITED_BYTES  # the largest parcel that stays below that
+        self._moves = 0, True  # the last install, and whether no parcel waits
+        self.disk_tables: list[Table] = []  # for STATISTICS, while a disk is nearly full
 
     # --- looking
 
@@ -224,12 +227,13 @@ class Memory:
             self._state.raft.log.trim_memory(self.smallest_limit // _ENTRIES_DIVISOR)
 
     def _see(self, returns_memory: bool = False) -> None:
-        if self._measure is None or (self._used and self._snapshots.is_busy
-                                     and not self._state.serving_term):
+        if self._measure is None or (
+            self._used and self._snapshots.is_busy and not self._state.serving_term
+        ):
             return
         near_bytes = self.smallest_limit * self._config.warn_percent // 100
         shards, before = self._state.machine.shards, self._moves
-        self._moves = shards.received_index, shards.parcel is None      # each step frees much
+        self._moves = shards.received_index, shards.parcel is None  # each step frees much
         self._used = self._measure(0 if returns_memory or self._moves != before else near_bytes)
 
     def _ask(self) -> None:
@@ -238,11 +242,17 @@ class Memory:
         state = self._state
         raft = state.raft
         assert raft is not None, "it leads"
-        others = dict.fromkeys(state.address_of(node_id) for node_id in raft.membership.voters
-                               if node_id != state.node_id)
+        others = dict.fromkeys(
+            state.address_of(node_id)
+            for node_id in raft.membership.voters
+            if node_id != state.node_id
+        )
         # A node that lost its data shares its address with its former, silent self.
-        heard = {state.address_of(node_id) for node_id, progress in raft.progress.items()
-                 if progress.heard_within(raft.timeout_of(node_id), raft.now_ms)}
+        heard = {
+            state.address_of(node_id)
+            for node_id, progress in raft.progress.items()
+            if progress.heard_within(raft.timeout_of(node_id), raft.now_ms)
+        }
         for address in [each for each in self._told if each not in others]:
             del self._told[address], self._used_then[address]
         self._disks = {address: use for address, use in self._disks.items() if address in others}
@@ -326,8 +336,9 @@ class Memory:
 
     def left_bytes(self, percent: int) -> int:
         """Return by how much the state can grow until a voter uses that part of its limit."""
-        return min([use.limit * percent // 100 - use.used for use in self._uses],
-                   default=UNLIMITED_BYTES)
+        return min(
+            [use.limit * percent // 100 - use.used for use in self._uses], default=UNLIMITED_BYTES
+        )
 
     def why_not_fitting(self, needed_bytes: int, percent: int) -> tuple[ErrorCode, str]:
         """Return the refusal of a request that needs more than is left below that part of a limit.
@@ -342,23 +353,33 @@ class Memory:
             return ErrorCode.TOO_LARGE, (
                 f"{text}, which a node with a limit of {limit // _MB} MB never has free: send "
                 "fewer messages at once or to fewer subscribers, or restart the nodes with a "
-                "higher --memory")
+                "higher --memory"
+            )
         return ErrorCode.FULL, self.refusal or (
-            f"memory is full for this size ({worst.text}): {text}; send less at once, {_ADVICE}")
+            f"memory is full for this size ({worst.text}): {text}; send less at once, {_ADVICE}"
+        )
 
     # --- for moves
 
     def parcel_bytes(self, pending_bytes: int = 0) -> int:
         """Return the size of the largest parcel that the voters can make. A full node can use as
         much as its reserve, because it has that memory back when the parcel is delivered."""
-        return max(self.left_bytes(self.full_percent) - pending_bytes,
-                   self.smallest_limit * self._config.reserve_percent // 100) // _PACK_FACTOR
+        return (
+            max(
+                self.left_bytes(self.full_percent) - pending_bytes,
+                self.smallest_limit * self._config.reserve_percent // 100,
+            )
+            // _PACK_FACTOR
+        )
 
     def room(self) -> Room:
         """Measure, and return the room that every voter has for moves."""
         self.measure()
-        return Room(self.parcel_bytes(), max(self.left_bytes(self._move_percent), 0),
-                    max(self._disk_room, 0))
+        return Room(
+            self.parcel_bytes(),
+            max(self.left_bytes(self._move_percent), 0),
+            max(self._disk_room, 0),
+        )
 
     # --- what follows
 
@@ -379,40 +400,65 @@ class Memory:
         if self._measure is None:
             return
         uses = [_Use(self._used, config.limit_bytes, state.address)]
-        uses += [_Use(max(use.used, self._used), use.limit, address)
-                 for address, use in self._told.items()]
+        uses += [
+            _Use(max(use.used, self._used), use.limit, address)
+            for address, use in self._told.items()
+        ]
         before = gauge.level
         worst = gauge.judge(uses, bool(state.serving_term))
         self.percent = worst.percent
-        self._uses = uses[:1] + [     # a voter will grow as much as this node has since it told
-            use._replace(used=max(use.used, told.used + self._used - self._used_then[use.address]))
-            for use, told in zip(uses[1:], self._told.values(), strict=True)]
+        self._uses = (
+            uses[:1]
+            + [  # a voter will grow as much as this node has since it told
+                use._replace(
+                    used=max(use.used, told.used + self._used - self._used_then[use.address])
+                )
+                for use, told in zip(uses[1:], self._told.values(), strict=True)
+            ]
+        )
         again_percent = config.full_percent - config.margin_percent
-        gauge.refusal = (f"memory is full ({worst.text}), and usage must fall below "
-                         f"{again_percent} %: {_ADVICE}")
+        gauge.refusal = (
+            f"memory is full ({worst.text}), and usage must fall below {again_percent} %: {_ADVICE}"
+        )
         # Pools stop writing their history at the words "enqueues and puts", here and in disk_note.
         state.memory_note = {
             _Level.ROOM: "",
             _Level.SHORT: f"memory is nearly full ({worst.text}), so enqueues and puts will soon "
-                          f"be refused: {_ADVICE}",
+            f"be refused: {_ADVICE}",
             _Level.FULL: f"memory is full ({worst.text}), so enqueues and puts are refused, and "
-                         f"queues whose jobs fail are slowed down: {_ADVICE}"}[gauge.level]
+            f"queues whose jobs fail are slowed down: {_ADVICE}",
+        }[gauge.level]
         if gauge.level != before:
-            state.actions.say("memory", "%s", state.memory_note or "memory usage is back to normal "
-                              f"({worst.text})", level=WARNING if gauge.level > before else INFO)
+            state.actions.say(
+                "memory",
+                "%s",
+                state.memory_note or f"memory usage is back to normal ({worst.text})",
+                level=WARNING if gauge.level > before else INFO,
+            )
 
     def _judge_disks(self) -> None:
         state, gauge = self._state, self._disk
         known = self._shared_disks()
-        disks = known or {state.address: (0, 0, 1)}     # unknown: nothing is needed
+        disks = known or {state.address: (0, 0, 1)}  # unknown: nothing is needed
         # The limit is chosen so that full_percent is reached when `needed` equals `free`.
-        uses = [_Use(needed, (needed + free) * 50 // self._config.full_percent + 1, address)
-                for address, (free, needed, _) in disks.items()]
+        uses = [
+            _Use(needed, (needed + free) * 50 // self._config.full_percent + 1, address)
+            for address, (free, needed, _) in disks.items()
+        ]
         # Each copy of a parcel takes free space, and as much again is needed for a snapshot.
-        self._disk_room = 0 if state.disk_full else min([
-            (use.limit * self._move_percent // 100 - use.used)
-            // (_DISK_COPIES * known[use.address][2]) for use in uses if known],
-            default=UNLIMITED_BYTES)
+        self._disk_room = (
+            0
+            if state.disk_full
+            else min(
+                [
+                    (use.limit * self._move_percent // 100 - use.used)
+                    // (_DISK_COPIES * known[use.address][2])
+                    for use in uses
+                    if known
+                ],
+                default=UNLIMITED_BYTES,
+            )
+        )
         before = gauge.level
         address = gauge.judge(uses, bool(state.serving_term)).address
         text = short_disk_text(address, *disks[address])
@@ -421,11 +467,16 @@ class Memory:
         if gauge.level != _Level.ROOM:
             when = "are" if gauge.level == _Level.FULL else "will soon be"
             state.disk_note = f"{text}, so enqueues and puts {when} refused: {SHORT_DISK_ADVICE}"
-            self.disk_tables = [Table(SHORT_DISK, SHORT_DISK_COLUMNS,
-                                      [(address.encode(), disks[address])])]
+            self.disk_tables = [
+                Table(SHORT_DISK, SHORT_DISK_COLUMNS, [(address.encode(), disks[address])])
+            ]
         if gauge.level != before:
-            state.actions.say("disk space", "%s", state.disk_note or "there is enough disk space "
-                              "again", level=WARNING if gauge.level > before else INFO)
+            state.actions.say(
+                "disk space",
+                "%s",
+                state.disk_note or "there is enough disk space again",
+                level=WARNING if gauge.level > before else INFO,
+            )
 
     def _shared_disks(self) -> dict[str, tuple[int, int, int]]:
         """Return (free bytes, needed bytes, nodes) of each disk, by the address of a node on it."""
@@ -439,6 +490,9 @@ class Memory:
             free, needed, nodes = disks.get(name, (0, 0, 0))
             # The highest `free` is that of a node that knows about its running snapshot. A voter
             # that is behind will need as much as the leader.
-            disks[name] = (max(free, use.free),
-                           min(needed + max(use.needed, least), NOT_KNOWN - 1), nodes + 1)
+            disks[name] = (
+                max(free, use.free),
+                min(needed + max(use.needed, least), NOT_KNOWN - 1),
+                nodes + 1,
+            )
         return disks

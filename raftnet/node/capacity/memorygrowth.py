@@ -46,16 +46,16 @@ from raftnet.wire.fields import take_name, take_text
 from raftnet.wire.operations import LISTS, ROWS, Memory, Operation, select
 from raftnet.wire.requests import REQUEST, REQUEST_HEAD_BYTES
 
-_RECORD_FACTOR = 8      # a record needs this many times its encoded size; so does a chunk
-_ITEM_BYTES = 16        # of a command, for a message or a key, beside their own bytes
-_SPARE_BYTES = 256      # an exchange may bring so much more: a name, a longer number
-_SLICE_COMMANDS = 2_000     # take about 5 ms
+_RECORD_FACTOR = 8  # a record needs this many times its encoded size; so does a chunk
+_ITEM_BYTES = 16  # of a command, for a message or a key, beside their own bytes
+_SPARE_BYTES = 256  # an exchange may bring so much more: a name, a longer number
+_SLICE_COMMANDS = 2_000  # take about 5 ms
 _RECEIPT_BYTES = 16
 _LENGTH_BYTES = 4
 _u32 = Struct(">I").unpack_from
-_options = Struct(">BQQI").unpack_from      # priority, delay, time to live, count
+_options = Struct(">BQQI").unpack_from  # priority, delay, time to live, count
 _ENQUEUE, _SEND, _PUT = map(int, (Operation.ENQUEUE, Operation.SEND, Operation.KV_PUT))
-_CONDITION_AT = 10      # in a put, not counting its key
+_CONDITION_AT = 10  # in a put, not counting its key
 _ENQUEUES = select(lambda row: row.memory is Memory.ADDS)
 _EMPTY = Queue()
 _Head = tuple[bytes, int, int, int, bool, int]
@@ -67,24 +67,24 @@ class Growth:
 
     def __init__(self, executor: Executor, links: int = 0) -> None:
         self._executor = executor
-        self._offset, self._counted = REQUEST_HEAD_BYTES, 0     # of the next command; in this turn
-        self._made: set[object] = set()     # the queues and containers that are counted already
-        self._acks: list[bytes] = []        # decoded only if somebody asks what is removed
-        self._puts: list[bytes] = []        # likewise
-        self._takes: dict[bytes, int] = {}      # the estimate of each dequeue or lease, by command
+        self._offset, self._counted = REQUEST_HEAD_BYTES, 0  # of the next command; in this turn
+        self._made: set[object] = set()  # the queues and containers that are counted already
+        self._acks: list[bytes] = []  # decoded only if somebody asks what is removed
+        self._puts: list[bytes] = []  # likewise
+        self._takes: dict[bytes, int] = {}  # the estimate of each dequeue or lease, by command
         # Messages, their size and their extra memory, by topic, priority and being special.
         self._published: dict[tuple[bytes, int, bool], tuple[int, int, int]] = {}
         self.links = links
         self.changes_links = False
-        self.bytes = self._freed = 0        # of memory, for the data
+        self.bytes = self._freed = 0  # of memory, for the data
         # The part of the memory that is for the bodies of messages, which may be paged or shared.
         self._acknowledged = self._forwarded = 0
-        self.others = 0                     # of memory, for leases, histories, replies and sessions
-        self.brought = self.taken = 0       # bytes of users' data
-        self.largest = 0                    # the size of the largest command that brings any
-        self.parcel_limit = 0               # of a PACK
-        self.targets: dict[bytes, Queue] = {}       # the queues that get messages
-        self.zones: list[bytes] = []        # of the cron schedules that are set
+        self.others = 0  # of memory, for leases, histories, replies and sessions
+        self.brought = self.taken = 0  # bytes of users' data
+        self.largest = 0  # the size of the largest command that brings any
+        self.parcel_limit = 0  # of a PACK
+        self.targets: dict[bytes, Queue] = {}  # the queues that get messages
+        self.zones: list[bytes] = []  # of the cron schedules that are set
 
     def is_exchange(self) -> bool:
         """Return whether the commands remove about as much data as they bring."""
@@ -110,14 +110,16 @@ class Growth:
         offset, end = self._offset, len(body)
         if offset == REQUEST_HEAD_BYTES:
             _, first, acknowledged, count = REQUEST.unpack_from(body)
-            self.others += (SESSION_BYTES if first == 1
-                            else EVENT_BYTES * (acknowledged + 1 < first))
+            self.others += SESSION_BYTES if first == 1 else EVENT_BYTES * (acknowledged + 1 < first)
             try:
-                if count > 1 and (self._add_alike(body) or self._add_puts(body, count)
-                                  or self._add_takes(body, count)):
+                if count > 1 and (
+                    self._add_alike(body)
+                    or self._add_puts(body, count)
+                    or self._add_takes(body, count)
+                ):
                     return True
             except (MalformedError, LookupError, error):
-                pass        # the other commands may still be valid
+                pass  # the other commands may still be valid
         self._counted = 0
         while offset + _LENGTH_BYTES < end:
             if self._counted >= _SLICE_COMMANDS:
@@ -151,14 +153,18 @@ class Growth:
             return False
         size = len(body) - REQUEST_HEAD_BYTES
         each = _LENGTH_BYTES + _u32(body, REQUEST_HEAD_BYTES)[0]
-        command = body[start:REQUEST_HEAD_BYTES + each]
+        command = body[start : REQUEST_HEAD_BYTES + each]
         decoded = _decode_head(command)
         times, fixed = size // each, _LENGTH_BYTES + decoded[-1]
-        if size % each or len({*iter_unpack(f"{fixed}s{each - fixed}x",
-                                            body[REQUEST_HEAD_BYTES:])}) > 1:
-            starts = [start, *[end + _LENGTH_BYTES
-                               for end in commands.ends_of(body, REQUEST_HEAD_BYTES)[:-1]]]
-            if not all(map(body.startswith, repeat(command[:decoded[-1]]), starts)):
+        if (
+            size % each
+            or len({*iter_unpack(f"{fixed}s{each - fixed}x", body[REQUEST_HEAD_BYTES:])}) > 1
+        ):
+            starts = [
+                start,
+                *[end + _LENGTH_BYTES for end in commands.ends_of(body, REQUEST_HEAD_BYTES)[:-1]],
+            ]
+            if not all(map(body.startswith, repeat(command[: decoded[-1]]), starts)):
                 return False
             times = len(starts)
         if times > 1:
@@ -172,9 +178,14 @@ class Growth:
         puts = commands.split_commands(body, REQUEST_HEAD_BYTES)
         if len(puts) != count or set(map(itemgetter(0), puts)) != {_PUT}:
             return False
-        compared = {put[2:2 + put[1]] for put in puts if put[_CONDITION_AT + put[1]]}
-        self.others += sum([len(item.value)     # a conflict returns it
-                            for item in map(self._executor.kv.by_key.get, compared) if item])
+        compared = {put[2 : 2 + put[1]] for put in puts if put[_CONDITION_AT + put[1]]}
+        self.others += sum(
+            [
+                len(item.value)  # a conflict returns it
+                for item in map(self._executor.kv.by_key.get, compared)
+                if item
+            ]
+        )
         size = len(body) - REQUEST_HEAD_BYTES - _LENGTH_BYTES * count
         self.brought += size
         self.bytes += 2 * size + KEY_BYTES * count
@@ -185,10 +196,12 @@ class Growth:
     def _add_takes(self, body: bytes, count: int) -> bool:
         """Count a request at once if it repeats one dequeue or lease."""
         start = REQUEST_HEAD_BYTES + _LENGTH_BYTES
-        first = body[REQUEST_HEAD_BYTES:start + _u32(body, REQUEST_HEAD_BYTES)[0]]
-        if (_BY_OPERATION[body[start]] is not Growth._take
-                or len(first) * count != len(body) - REQUEST_HEAD_BYTES
-                or not body.endswith(first * count)):
+        first = body[REQUEST_HEAD_BYTES : start + _u32(body, REQUEST_HEAD_BYTES)[0]]
+        if (
+            _BY_OPERATION[body[start]] is not Growth._take
+            or len(first) * count != len(body) - REQUEST_HEAD_BYTES
+            or not body.endswith(first * count)
+        ):
             return False
         self._take(command := first[_LENGTH_BYTES:])
         self.others += (count - 1) * self._takes[command]
@@ -244,14 +257,15 @@ class Growth:
         config = self._executor.config
         queue = self._executor.queues.by_name.get(name) or self._queue(name)
         names, links = queue.subscribers, self.links and min(self.links, config.subscribers_max)
-        own = size + count * PLAIN_BYTES        # a subscriber has its own copy of a small body
+        own = size + count * PLAIN_BYTES  # a subscriber has its own copy of a small body
         if names or links:
             own = min(size, count * SHARED_BYTES_MIN) + count * PLAIN_BYTES
             self.bytes += size
         elif not each:
             self._forwarded += 2 * size
-        self.bytes += size + links * (own + count * (each or SPECIAL_BYTES) + QUEUE_BYTES
-                                      + INDEX_BYTES)
+        self.bytes += size + links * (
+            own + count * (each or SPECIAL_BYTES) + QUEUE_BYTES + INDEX_BYTES
+        )
         for target in names or (name,):
             queue = self._queue(target) if names else queue
             settings, more = queue.settings, each
@@ -270,7 +284,7 @@ class Growth:
                 self._queue(self._executor.deliveries.dead_letters_of(target, queue))
             if queue.waiters:
                 served = len(queue.waiters) * queue.first_waiter().count
-                self.bytes += size * bool(names)        # each subscriber's reply has its own copy
+                self.bytes += size * bool(names)  # each subscriber's reply has its own copy
                 self.others += size + min(count, served) * LEASE_BYTES
             self.targets[target] = queue
 
@@ -278,8 +292,13 @@ class Growth:
         tick = schedules.decode_tick(command)
         schedule = self._executor.schedules.by_key[tick.queue, tick.name]
         if tick.next_s:
-            self._deliver(tick.queue, 1, 2 * len(schedule.message) + _ITEM_BYTES, schedule.priority,
-                          SPECIAL_BYTES + GROUP_BYTES + len(schedule.group))
+            self._deliver(
+                tick.queue,
+                1,
+                2 * len(schedule.message) + _ITEM_BYTES,
+                schedule.priority,
+                SPECIAL_BYTES + GROUP_BYTES + len(schedule.group),
+            )
 
     def _take(self, command: bytes) -> None:
         """Count a reply with messages, their leases, and the wait."""
@@ -310,8 +329,9 @@ class Growth:
 
     def _give_back(self, command: bytes) -> None:
         """Count an event for each receipt, and a new dead-letter queue."""
-        self.others += (len(command) // _RECEIPT_BYTES * EVENT_BYTES
-                        + self._once("dead letters", QUEUE_BYTES + 2 * INDEX_BYTES))
+        self.others += len(command) // _RECEIPT_BYTES * EVENT_BYTES + self._once(
+            "dead letters", QUEUE_BYTES + 2 * INDEX_BYTES
+        )
 
     def _resume(self, command: bytes) -> None:
         self._give_back(command)
@@ -320,11 +340,17 @@ class Growth:
     def _redrive(self, command: bytes) -> None:
         name, offset = take_name(command)
         queue = self._executor.queues.by_name.get(name, _EMPTY)
-        count = min(_u32(command, take_text(command, offset)[1])[0], queue.ready(),
-                    self._executor.config.redrive_count_max)
+        count = min(
+            _u32(command, take_text(command, offset)[1])[0],
+            queue.ready(),
+            self._executor.config.redrive_count_max,
+        )
         self.taken += count
-        self._bring(b"", count, count * (SPECIAL_BYTES + EVENT_BYTES + KEY_BYTES)
-                    + QUEUE_BYTES + INDEX_BYTES)
+        self._bring(
+            b"",
+            count,
+            count * (SPECIAL_BYTES + EVENT_BYTES + KEY_BYTES) + QUEUE_BYTES + INDEX_BYTES,
+        )
 
     def _promote(self, command: bytes) -> None:
         self.others += len(command) // 8 * EVENT_BYTES + INDEX_BYTES
@@ -357,8 +383,9 @@ class Growth:
         self._bring(command, len(command), 2 * len(command) + KEY_BYTES)
         self._replace(key, value, condition, len(command))
 
-    def _replace(self, key: bytes, value: bytes, condition: kvcommands.Condition,
-                 size: int) -> None:
+    def _replace(
+        self, key: bytes, value: bytes, condition: kvcommands.Condition, size: int
+    ) -> None:
         """Count what a put of `size` bytes frees."""
         if (before := self._remove(key, condition)) is not None:
             self._freed += 2 * size + KEY_BYTES - 2 * max(0, len(value) - before)
@@ -372,15 +399,14 @@ class Growth:
         if item is None or not self._once((key, "key"), 1):
             return None
         self.taken += len(key) + len(item.value) + _ITEM_BYTES
-        self.others += len(item.value) if condition[0] else 0       # a conflict returns it
+        self.others += len(item.value) if condition[0] else 0  # a conflict returns it
         return len(item.value)
 
     def _plan(self, command: bytes) -> None:
         wanted = schedules.decode_schedule(command)
         before = self._executor.schedules.by_key.get((wanted.queue, wanted.name))
         if wanted.rule:
-            self._bring(command, len(wanted.message) + _ITEM_BYTES,
-                        2 * len(command) + RECORD_BYTES)
+            self._bring(command, len(wanted.message) + _ITEM_BYTES, 2 * len(command) + RECORD_BYTES)
             if not wanted.rule.startswith(b"every "):
                 self.zones.append(wanted.zone)
         if before is not None:
@@ -414,8 +440,9 @@ def _decode_head(command: bytes) -> _Head:
     if command[0] == _SEND:
         group, offset = take_text(command, offset)
         offset += 8
-        each = ((GROUP_BYTES + 2 * len(group) if group else 0)
-                + (KEY_BYTES + len(name) if any(command[offset - 8:offset]) else 0))
+        each = (GROUP_BYTES + 2 * len(group) if group else 0) + (
+            KEY_BYTES + len(name) if any(command[offset - 8 : offset]) else 0
+        )
     priority, delay_ms, ttl_ms, count = _options(command, offset)
     offset += 21
     if each or delay_ms or ttl_ms:
@@ -426,12 +453,24 @@ def _decode_head(command: bytes) -> _Head:
 
 # A kind that is missing here fails the import.
 _BY_KIND: dict[Memory, Callable[[Growth, bytes], None]] = {
-    Memory.NONE: Growth._nothing, Memory.ADDS: Growth._enqueue, Memory.TICKS: Growth._tick,
-    Memory.TAKES: Growth._take, Memory.READS: Growth._read, Memory.GETS: Growth._get,
-    Memory.RETURNS: Growth._give_back, Memory.RESUMES: Growth._resume,
+    Memory.NONE: Growth._nothing,
+    Memory.ADDS: Growth._enqueue,
+    Memory.TICKS: Growth._tick,
+    Memory.TAKES: Growth._take,
+    Memory.READS: Growth._read,
+    Memory.GETS: Growth._get,
+    Memory.RETURNS: Growth._give_back,
+    Memory.RESUMES: Growth._resume,
     Memory.REDRIVES: Growth._redrive,
-    Memory.PROMOTES: Growth._promote, Memory.ACKS: Growth._acknowledge,
-    Memory.STORES: Growth._store, Memory.PUTS: Growth._put, Memory.DELETES: Growth._delete,
-    Memory.PLANS: Growth._plan, Memory.LINKS: Growth._link, Memory.CONFIGURES: Growth._configure,
-    Memory.RECORDS: Growth._record, Memory.PACKS: Growth._pack}
+    Memory.PROMOTES: Growth._promote,
+    Memory.ACKS: Growth._acknowledge,
+    Memory.STORES: Growth._store,
+    Memory.PUTS: Growth._put,
+    Memory.DELETES: Growth._delete,
+    Memory.PLANS: Growth._plan,
+    Memory.LINKS: Growth._link,
+    Memory.CONFIGURES: Growth._configure,
+    Memory.RECORDS: Growth._record,
+    Memory.PACKS: Growth._pack,
+}
 _BY_OPERATION = {row.number: _BY_KIND[row.memory] for row in ROWS}

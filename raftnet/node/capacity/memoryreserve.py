@@ -8,16 +8,16 @@ queue is smaller than the remaining part. That excludes the queue with the backl
 from raftnet.machine.contents.itemmemory import PLAIN_BYTES
 from raftnet.node.capacity.memorygrowth import Growth
 
-_SMALL_BYTES = 1024         # the largest command that may use the reserve
+_SMALL_BYTES = 1024  # the largest command that may use the reserve
 
 
 class Reserve:
     """The leader's account of the reserve."""
 
     def __init__(self) -> None:
-        self.free_bytes = 0         # as last measured
-        self.keys_only_bytes = 0    # the last part, which enqueues must leave for locks
-        self._spent_bytes = 0       # admitted, and possibly not yet measured
+        self.free_bytes = 0  # as last measured
+        self.keys_only_bytes = 0  # the last part, which enqueues must leave for locks
+        self._spent_bytes = 0  # admitted, and possibly not yet measured
 
     def measured(self) -> None:
         """Forget half of the recent writes. The other half allows for nodes that lag."""
@@ -25,10 +25,20 @@ class Reserve:
 
     def admit(self, growth: Growth) -> bool:
         """Return whether a request may use the reserve, and if so, count it."""
-        must_stay = max([queue.size_bytes + queue.away_bytes + PLAIN_BYTES * queue.held()
-                         + self.keys_only_bytes for queue in growth.targets.values()], default=0)
-        if (growth.largest > _SMALL_BYTES
-                or growth.bytes + must_stay > self.free_bytes - self._spent_bytes):
+        must_stay = max(
+            [
+                queue.size_bytes
+                + queue.away_bytes
+                + PLAIN_BYTES * queue.held()
+                + self.keys_only_bytes
+                for queue in growth.targets.values()
+            ],
+            default=0,
+        )
+        if (
+            growth.largest > _SMALL_BYTES
+            or growth.bytes + must_stay > self.free_bytes - self._spent_bytes
+        ):
             return False
         self._spent_bytes += growth.bytes
         return True

@@ -13,11 +13,11 @@ from raftnet.raft.types import Role
 from raftnet.wire.operations import Operation
 from raftnet.wire.text.describe import describe_batch
 
-_DESCRIBED_BYTES_MAX = 4096     # a larger entry is not decoded
-_TEXT_MAX = 100                 # characters in an entry's summary
+_DESCRIBED_BYTES_MAX = 4096  # a larger entry is not decoded
+_TEXT_MAX = 100  # characters in an entry's summary
 _NEVER_MS = 1 << 62
-_SILENT_MS = 2_000              # a member that is silent this long is logged
-_ELECTIONS = 4                  # without a leader, nodes send only when they start an election
+_SILENT_MS = 2_000  # a member that is silent this long is logged
+_ELECTIONS = 4  # without a leader, nodes send only when they start an election
 _NO_COMMANDS = frozenset((Operation.CLOSE.name.lower(),))
 # The count of a single dequeue is omitted, to keep the line short.
 _DEQUEUE_ONE = re.compile(r"^(dequeue .+) count 1(?=$| wait \w+$)")
@@ -38,12 +38,20 @@ def executed_text(state: NodeState, entry: Entry) -> str:
         return text if entry.kind == EntryKind.BATCH else ""
     raft = _raft(state)
     voters = raft.membership.voters
-    holders = [state.address_of(node_id) if node_id != state.node_id else state.address
-               for node_id in voters if (
-                   raft.log.stable_index if node_id == state.node_id
-                   else raft.progress[node_id].match_index) >= entry.index]
-    return (f"{text}; acknowledged by {len(holders)} of {len(voters)} "
-            f"({', '.join(_short(holders))}), {raft.membership.quorum} needed")
+    holders = [
+        state.address_of(node_id) if node_id != state.node_id else state.address
+        for node_id in voters
+        if (
+            raft.log.stable_index
+            if node_id == state.node_id
+            else raft.progress[node_id].match_index
+        )
+        >= entry.index
+    ]
+    return (
+        f"{text}; acknowledged by {len(holders)} of {len(voters)} "
+        f"({', '.join(_short(holders))}), {raft.membership.quorum} needed"
+    )
 
 
 def _summary(entry: Entry) -> str:
@@ -51,8 +59,9 @@ def _summary(entry: Entry) -> str:
         return "membership change" if entry.kind == EntryKind.MEMBERSHIP else "start of a new term"
     if len(entry.payload) > _DESCRIBED_BYTES_MAX:
         return f"{len(entry.payload)} bytes of commands"
-    commands = [text for text in describe_batch(entry.payload, readable=True)
-                if text not in _NO_COMMANDS]
+    commands = [
+        text for text in describe_batch(entry.payload, readable=True) if text not in _NO_COMMANDS
+    ]
     if not commands:
         return ""
     text = commands[0] if len(commands[0]) <= _TEXT_MAX else commands[0][:_TEXT_MAX] + "..."
@@ -73,9 +82,10 @@ def _short(addresses: list[str]) -> list[str]:
 def count_answering(state: NodeState, timeouts: int = 1) -> int:
     """Count the voters heard within `timeouts` election timeouts, this node included."""
     raft = _raft(state)
-    return sum(node_id == state.node_id
-               or _silent_ms(state, node_id) < timeouts * raft.timeout_of(node_id)
-               for node_id in raft.membership.voters)
+    return sum(
+        node_id == state.node_id or _silent_ms(state, node_id) < timeouts * raft.timeout_of(node_id)
+        for node_id in raft.membership.voters
+    )
 
 
 def reachable_text(state: NodeState, timeouts: int = _ELECTIONS) -> str:
@@ -115,15 +125,20 @@ def heartbeat_text(state: NodeState) -> str:
         others = [m.node_id for m in raft.membership.members if m.node_id != state.node_id]
         if not others:
             return "single-node cluster: no heartbeats needed"
-        answering = sum(raft.progress[n].heard_within(raft.timeout_of(n), raft.now_ms)
-                        for n in others)
-        return (f"heartbeats: {_rate(raft.heartbeat_ms)} to {count_nodes(len(others))}, "
-                f"{answering} responding")
+        answering = sum(
+            raft.progress[n].heard_within(raft.timeout_of(n), raft.now_ms) for n in others
+        )
+        return (
+            f"heartbeats: {_rate(raft.heartbeat_ms)} to {count_nodes(len(others))}, "
+            f"{answering} responding"
+        )
     silent_s = state.leaderless_ms / 1_000
     if raft.leader_id:
         return f"heartbeat from {state.leader_address} {silent_s:.1f} s ago"
-    return (f"no leader for {silent_s:.0f} s: {count_answering(state, _ELECTIONS)} of "
-            f"{len(raft.membership.voters)} reachable, {raft.membership.quorum} needed")
+    return (
+        f"no leader for {silent_s:.0f} s: {count_answering(state, _ELECTIONS)} of "
+        f"{len(raft.membership.voters)} reachable, {raft.membership.quorum} needed"
+    )
 
 
 def _rate(interval_ms: int) -> str:
@@ -139,13 +154,20 @@ def log_silence(state: NodeState, told: frozenset[int]) -> frozenset[int]:
     if raft is None or raft.role is not Role.LEADER:
         return frozenset()
     silent = frozenset(
-        m.node_id for m in raft.membership.members if m.node_id != state.node_id
-        and _unanswered_ms(state, m.node_id) >= max(_SILENT_MS, raft.timeout_of(m.node_id)))
+        m.node_id
+        for m in raft.membership.members
+        if m.node_id != state.node_id
+        and _unanswered_ms(state, m.node_id) >= max(_SILENT_MS, raft.timeout_of(m.node_id))
+    )
     for node_id in sorted(silent ^ told):
         member = raft.membership.member(node_id)
         if member is not None and node_id in silent:
-            state.actions.say("reachability", "%s has not responded for %d s", member.address,
-                              _unanswered_ms(state, node_id) // 1_000)
+            state.actions.say(
+                "reachability",
+                "%s has not responded for %d s",
+                member.address,
+                _unanswered_ms(state, node_id) // 1_000,
+            )
         elif member is not None:
             state.actions.say("reachability", "%s is reachable again", member.address)
     return silent
@@ -158,8 +180,11 @@ def log_paging(state: NodeState, before: str) -> str:
     if pager.store is None or not pager.has_pages:
         return ""
     failure = pager.store.failure
-    text = ("the queues hold a backlog: message bodies are moved to page files"
-            if failure is None else f"{failure}; new message bodies stay in memory")
+    text = (
+        "the queues hold a backlog: message bodies are moved to page files"
+        if failure is None
+        else f"{failure}; new message bodies stay in memory"
+    )
     if text != before:
         state.actions.say("paging", "%s", text, level=INFO if failure is None else WARNING)
     return text

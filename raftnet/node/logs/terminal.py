@@ -9,14 +9,18 @@ import os
 import re
 from typing import TextIO
 
-_CLEAR = "\r\x1b[K"             # to the line's begin, and empty to its end
+_CLEAR = "\r\x1b[K"  # to the line's begin, and empty to its end
 _RESET = "\x1b[0m"
-_COLUMNS = 80                   # where the terminal does not say
+_COLUMNS = 80  # where the terminal does not say
 # [address] [time] role, or without the address
 _ROLE = re.compile(r"((?:\[[^ ]+\] )?\[[^\]]+\] )([a-z]+)(.*)")
-_ROLE_COLOURS = {"leader": "\x1b[1;32m", "candidate": "\x1b[33m", "follower": "\x1b[36m",
-                 "removed": "\x1b[31m"}
-_OTHER_ROLE = "\x1b[35m"        # it founds, joins or learns
+_ROLE_COLOURS = {
+    "leader": "\x1b[1;32m",
+    "candidate": "\x1b[33m",
+    "follower": "\x1b[36m",
+    "removed": "\x1b[31m",
+}
+_OTHER_ROLE = "\x1b[35m"  # it founds, joins or learns
 _LEVEL_COLOURS = {logging.WARNING: "\x1b[33m", logging.ERROR: "\x1b[1;31m"}
 
 
@@ -39,7 +43,7 @@ class TerminalHandler(logging.StreamHandler):
             text = self.format(record)
             if getattr(record, "live", False):
                 # One that is longer than the terminal is wide could not be taken back.
-                self._live = self._coloured(text[:self._columns() - 1], record.levelno)
+                self._live = self._coloured(text[: self._columns() - 1], record.levelno)
                 self.stream.write(_CLEAR + self._live)
             else:
                 self.stream.write(f"{_CLEAR}{self._coloured(text, record.levelno)}\n{self._live}")

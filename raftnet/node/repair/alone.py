@@ -28,8 +28,9 @@ def is_alone(store: Store) -> bool:
     return [member.node_id for member in members] == [store.node_id]
 
 
-def repair_alone(store: Store, config: Config, pages: PageFiles, mark: bytes,
-                 report: Report) -> None:
+def repair_alone(
+    store: Store, config: Config, pages: PageFiles, mark: bytes, report: Report
+) -> None:
     """Replace the snapshot, and close the store. `mark` is random. Raises StorageError if messages
     are lost; the data is then unchanged."""
     disk, error = store.disk, next(iter(store.damaged_pages.values()))
@@ -38,27 +39,36 @@ def repair_alone(store: Store, config: Config, pages: PageFiles, mark: bytes,
     pager = Pager(config.paging, pages, must_write=True)
     pager.losses = losses = Losses(mark)
     try:
-        rebuilt = rebuild(disk, config, whole=True, pager=pager, pages=pages,
-                          lost=store.damaged_pages)
+        rebuilt = rebuild(
+            disk, config, whole=True, pager=pager, pages=pages, lost=store.damaged_pages
+        )
         machine = rebuilt.machine
         if lost := losses.remove(machine):
             raise StorageError(
                 f"{error}; no other node has this data. To give up {lost} and save the rest, start "
-                f"with a new data directory and --restore {disk.directory} --accept-loss")
+                f"with a new data directory and --restore {disk.directory} --accept-loss"
+            )
         pages.wait()
         pages.keep()
         pages.wait()
         extents: list[Extent] = []
-        order = SnapshotOrder(RECEIVED_NAME, rebuilt.index, rebuilt.term, machine.digest,
-                              store.cluster_id)
-        Capture(order, rebuilt.membership_index, rebuilt.membership,
-                encode_state(machine, extents=extents), (each.place for each in extents)
-                ).write(disk)
+        order = SnapshotOrder(
+            RECEIVED_NAME, rebuilt.index, rebuilt.term, machine.digest, store.cluster_id
+        )
+        Capture(
+            order,
+            rebuilt.membership_index,
+            rebuilt.membership,
+            encode_state(machine, extents=extents),
+            (each.place for each in extents),
+        ).write(disk)
     finally:
-        pages.stop()        # before the machine goes, or its pages would be freed
+        pages.stop()  # before the machine goes, or its pages would be freed
     store.perform([Job(0, None, [], install=SnapshotFile.open(disk, RECEIVED_NAME).meta)])
     pages.clear_suspicion()
     store.close()
     deque(dismantle(machine, config.snapshot.slice_messages), maxlen=0)
-    report(f"{error}; repaired {len(store.damaged_pages)} damaged page(s), and nothing was lost; "
-           "check the disk")
+    report(
+        f"{error}; repaired {len(store.damaged_pages)} damaged page(s), and nothing was lost; "
+        "check the disk"
+    )

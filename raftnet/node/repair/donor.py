@@ -21,7 +21,7 @@ from raftnet.storage.pagetable import Place
 from raftnet.wire.bodies import Bodies, Wanted, decode_bodies, encode_bodies_reply
 from raftnet.wire.frames import Kind
 
-_WAITING_MAX = 64           # requests while the machine is lent; an asker retries
+_WAITING_MAX = 64  # requests while the machine is lent; an asker retries
 
 
 class Donor:
@@ -31,7 +31,7 @@ class Donor:
         self._state = state
         self.waiting: list[tuple[object, int, int, list[Wanted]]] = []
         self._ahead: Machine | None = None
-        self._built_for = (0, 0)    # the index, and the number of damaged pages then
+        self._built_for = (0, 0)  # the index, and the number of damaged pages then
 
     def asked(self, client: object, request_id: int, body: bytes) -> None:
         """Handle a BODIES frame."""
@@ -42,11 +42,19 @@ class Donor:
             state.refuse(client, request_id, ErrorCode.BAD_REQUEST, str(error))
             return
         if state.raft is None or cluster_id != state.cluster_id:
-            state.refuse(client, request_id, ErrorCode.NOT_READY,
-                         "this node has no data of that cluster: ask another member")
+            state.refuse(
+                client,
+                request_id,
+                ErrorCode.NOT_READY,
+                "this node has no data of that cluster: ask another member",
+            )
         elif len(self.waiting) >= _WAITING_MAX:
-            state.refuse(client, request_id, ErrorCode.BUSY,
-                         f"{_WAITING_MAX} requests for bodies are waiting: retry later")
+            state.refuse(
+                client,
+                request_id,
+                ErrorCode.BUSY,
+                f"{_WAITING_MAX} requests for bodies are waiting: retry later",
+            )
         else:
             self.waiting.append((client, request_id, tag, wanted))
 
@@ -60,8 +68,12 @@ class Donor:
         if self._ahead is not None:
             ahead = _look_up(self._ahead, wanted, state.damage.pages)
             bodies = [now or later for now, later in zip(bodies, ahead, strict=True)]
-        state.answer(client, request_id, Kind.BODIES_REPLY, encode_bodies_reply(
-            Bodies(tag, state.machine.applied_index, state.is_stalled, bodies)))
+        state.answer(
+            client,
+            request_id,
+            Kind.BODIES_REPLY,
+            encode_bodies_reply(Bodies(tag, state.machine.applied_index, state.is_stalled, bodies)),
+        )
         state.due_ms = 0
 
     def look_ahead(self, index: int) -> Iterator[int]:
@@ -81,17 +93,19 @@ class Donor:
             for piece in snapshot.pieces():
                 loader.feed(piece)
                 yield 0
-            loader.adopt([None if place in damaged else borrowed(place)
-                          for place in snapshot.pages])
+            loader.adopt(
+                [None if place in damaged else borrowed(place) for place in snapshot.pages]
+            )
             while machine.applied_index < index:
-                for entry in state.store.read_entries(machine.applied_index + 1,
-                                                      state.config.snapshot.slice_bytes, index):
+                for entry in state.store.read_entries(
+                    machine.applied_index + 1, state.config.snapshot.slice_bytes, index
+                ):
                     try:
                         machine.apply(entry)
                     except DamagedError:
-                        return      # another page; the next round starts again
+                        return  # another page; the next round starts again
                     if losses.packed and machine.shards.parcel is None:
-                        return      # an incomplete parcel came back, so the queues are wrong
+                        return  # an incomplete parcel came back, so the queues are wrong
                 yield 0
             self._ahead = machine
         finally:
@@ -112,8 +126,15 @@ class Donor:
 def _look_up(machine: Machine, wanted: list[Wanted], damaged: Container[Place]) -> list[bytes]:
     found = find(machine.executor.queues.by_name, (each[:2] for each in wanted))
     return read_intact(
-        (message.body if (message := found.get(each[:2])) is not None
-         and (message.sent_ms, len(message.body)) == each[2:] else b"" for each in wanted), damaged)
+        (
+            message.body
+            if (message := found.get(each[:2])) is not None
+            and (message.sent_ms, len(message.body)) == each[2:]
+            else b""
+            for each in wanted
+        ),
+        damaged,
+    )
 
 
 def read_intact(bodies: Iterable[Body], damaged: Container[Place]) -> list[bytes]:
@@ -131,4 +152,5 @@ def read_intact(bodies: Iterable[Body], damaged: Container[Place]) -> list[bytes
         except DamagedError:
             failed.add(page)
             return b""
+
     return list(map(read, bodies))

@@ -20,12 +20,14 @@ Steps = Generator[int, None, T]
 
 PART_BYTES = 256 * 1024
 POLL_MS = 20
-OLDER = Bodies(0, 1 << 64, False, [])       # the answer of a release that does not know BODIES
-_SURVEY_TIMEOUTS, _DATA_TIMEOUTS = 2, 10    # election timeouts until a request counts as lost
+OLDER = Bodies(0, 1 << 64, False, [])  # the answer of a release that does not know BODIES
+_SURVEY_TIMEOUTS, _DATA_TIMEOUTS = 2, 10  # election timeouts until a request counts as lost
 _PART_TRIES = 3
 _DECODERS: dict[int, Callable[[bytes], Any]] = {
-    Kind.BODIES_REPLY: decode_bodies_reply, Kind.SNAPSHOT_TAKEN: snapshots.decode_snapshot_taken,
-    Kind.SNAPSHOT_PART: snapshots.decode_snapshot_part}
+    Kind.BODIES_REPLY: decode_bodies_reply,
+    Kind.SNAPSHOT_TAKEN: snapshots.decode_snapshot_taken,
+    Kind.SNAPSHOT_PART: snapshots.decode_snapshot_part,
+}
 _REFUSALS = (ErrorCode.NOT_READY, ErrorCode.NO_SNAPSHOT, ErrorCode.BUSY, ErrorCode.DISK_FULL)
 
 
@@ -37,7 +39,7 @@ class Fetcher:
         self._tag = state.process
         self._frame = (0, b"")
         self._waiting: list[str] = []
-        self._arrived: list[tuple[str, Any]] = []       # decoded replies; None for a refusal
+        self._arrived: list[tuple[str, Any]] = []  # decoded replies; None for a refusal
         self._take_timeouts = _DATA_TIMEOUTS
 
     def answered(self, address: str, kind: int, body: bytes) -> bool:
@@ -63,16 +65,23 @@ class Fetcher:
         if address in self._waiting:
             self._state.links.send_frame(address, *self._frame)
 
-    def _ask(self, addresses: Iterable[str], kind: Kind, body: bytes, timeouts: int,
-             fits: Callable[[Any], bool]) -> Steps[dict[str, Any]]:
+    def _ask(
+        self,
+        addresses: Iterable[str],
+        kind: Kind,
+        body: bytes,
+        timeouts: int,
+        fits: Callable[[Any], bool],
+    ) -> Steps[dict[str, Any]]:
         """Return the replies that arrive in time, by address; None for a refusal."""
         state, replies = self._state, {}
         assert state.raft is not None
         self._frame, self._waiting = (kind, body), list(addresses)
         for address in self._waiting:
             state.links.send_frame(address, kind, body)
-        end_ms = state.now_ms + timeouts * max(map(state.raft.timeout_of,
-                                                   state.raft.membership.voters))
+        end_ms = state.now_ms + timeouts * max(
+            map(state.raft.timeout_of, state.raft.membership.voters)
+        )
         try:
             while state.now_ms < end_ms and not state.gone.issuperset(self._waiting):
                 yield end_ms
@@ -89,9 +98,12 @@ class Fetcher:
         """Return the members' replies. Without `wanted`, this only asks for their state."""
         tag = self._tag = (self._tag + 1) % (1 << 64)
         replies = yield from self._ask(
-            addresses, Kind.BODIES, encode_bodies(tag, self._state.cluster_id, wanted),
+            addresses,
+            Kind.BODIES,
+            encode_bodies(tag, self._state.cluster_id, wanted),
             _DATA_TIMEOUTS if wanted else _SURVEY_TIMEOUTS,
-            lambda reply: reply is OLDER or isinstance(reply, Bodies) and reply.tag == tag)
+            lambda reply: reply is OLDER or isinstance(reply, Bodies) and reply.tag == tag,
+        )
         return {address: reply for address, reply in replies.items() if reply is not None}
 
     def snapshot(self, address: str) -> Steps[None]:
@@ -99,10 +111,14 @@ class Fetcher:
         state, raft = self._state, self._state.raft
         assert raft is not None
         replies = yield from self._ask(
-            [address], Kind.TAKE_SNAPSHOT, snapshots.encode_take_snapshot(True),
-            self._take_timeouts, lambda reply: isinstance(reply, snapshots.Taken))
+            [address],
+            Kind.TAKE_SNAPSHOT,
+            snapshots.encode_take_snapshot(True),
+            self._take_timeouts,
+            lambda reply: isinstance(reply, snapshots.Taken),
+        )
         if not replies and address not in state.gone:
-            self._take_timeouts += _DATA_TIMEOUTS       # a large state takes longer
+            self._take_timeouts += _DATA_TIMEOUTS  # a large state takes longer
         if (taken := replies.get(address)) is None or taken.index < state.machine.applied_index:
             return
         end_ms = state.now_ms + _DATA_TIMEOUTS * raft.election_timeout_ms
@@ -110,8 +126,9 @@ class Fetcher:
             yield state.now_ms + POLL_MS
         if (incoming := install.begin_fetch(raft, SnapshotId(*taken[:4]))) is None:
             return
-        state.actions.say("fetch", "copying the snapshot up to entry %d from %s", taken.index,
-                          address)
+        state.actions.say(
+            "fetch", "copying the snapshot up to entry %d from %s", taken.index, address
+        )
         try:
             while raft.incoming is incoming:
                 if incoming.pieces or incoming.writing_job or incoming.next_offset == taken.size:
@@ -128,11 +145,16 @@ class Fetcher:
     def _part(self, address: str, taken: snapshots.Taken, offset: int) -> Steps[bytes]:
         for _ in range(_PART_TRIES):
             replies = yield from self._ask(
-                [address], Kind.READ_SNAPSHOT,
-                snapshots.encode_read_snapshot(taken.index, offset, PART_BYTES), _DATA_TIMEOUTS,
-                lambda reply: isinstance(reply, snapshots.Part)
-                and (reply.index, reply.offset) == (taken.index, offset))
+                [address],
+                Kind.READ_SNAPSHOT,
+                snapshots.encode_read_snapshot(taken.index, offset, PART_BYTES),
+                _DATA_TIMEOUTS,
+                lambda reply: (
+                    isinstance(reply, snapshots.Part)
+                    and (reply.index, reply.offset) == (taken.index, offset)
+                ),
+            )
             if replies:
                 part = replies[address]
-                return part.data[:taken.size - offset] if part and part.size == taken.size else b""
+                return part.data[: taken.size - offset] if part and part.size == taken.size else b""
         return b""

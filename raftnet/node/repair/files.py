@@ -15,7 +15,7 @@ from raftnet.raft.entry import Entry
 from raftnet.raft.log import RaftLog
 from raftnet.storage.disk import BAD_FILE_ERRORS
 
-_RECHECK_MS = 3_000     # between two readings of the entries that only the damaged log has
+_RECHECK_MS = 3_000  # between two readings of the entries that only the damaged log has
 
 
 class FileRepair:
@@ -36,8 +36,12 @@ class FileRepair:
         state = self._state
         while state.store.found_damage:
             state.damage.files_found += 1
-            state.actions.say("damage", "%s; writing the file again from memory",
-                              state.store.found_damage.popleft(), level=ERROR)
+            state.actions.say(
+                "damage",
+                "%s; writing the file again from memory",
+                state.store.found_damage.popleft(),
+                level=ERROR,
+            )
             self._steps = self._run()
         if self._steps is not None:
             due_ms = next(self._steps, None)
@@ -65,9 +69,12 @@ class FileRepair:
                 yield from self._read_unapplied()
                 recheck_ms = state.now_ms + _RECHECK_MS
             yield recheck_ms
-        state.actions.say("rewritten", "replaced the damaged files, and nothing was lost; check "
-                          "the disk", level=WARNING)
-        self._snapshots.scrub.start()       # damage seldom hits only one file
+        state.actions.say(
+            "rewritten",
+            "replaced the damaged files, and nothing was lost; check the disk",
+            level=WARNING,
+        )
+        self._snapshots.scrub.start()  # damage seldom hits only one file
 
     def _read_unapplied(self) -> Steps[None]:
         """Read the entries that only the file has. If one is lost, the error ends the node, which
@@ -76,8 +83,9 @@ class FileRepair:
         index = 0
         while True:
             index = max(index, state.machine.applied_index) + 1
-            entries = state.store.read_entries(index, state.config.raft.append_bytes_max,
-                                               self._log.memory_from - 1)
+            entries = state.store.read_entries(
+                index, state.config.raft.append_bytes_max, self._log.memory_from - 1
+            )
             if not entries:
                 return
             index = entries[-1].index

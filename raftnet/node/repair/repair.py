@@ -24,15 +24,15 @@ from raftnet.storage.pagefiles import RESTART_ADVICE, PageFiles
 from raftnet.storage.pagetable import Place
 from raftnet.wire.bodies import WANTED_MAX, Bodies, Wanted
 
-_VERIFY_PAGES = 64          # in one step
-_WALK_MESSAGES = 20_000     # in one step
-_QUEUE_WEIGHT = 20          # a queue counts as so many messages
+_VERIFY_PAGES = 64  # in one step
+_WALK_MESSAGES = 20_000  # in one step
+_QUEUE_WEIGHT = 20  # a queue counts as so many messages
 # A snapshot is faster than single bodies above so many damaged pages, and one part in so many.
 _MANY_PAGES, _MANY_PARTS = 128, 8
-_STUCK_ROUNDS = 3           # of asking all members
-_PAUSE_MS, _PAUSE_MS_MAX = 200, 5_000       # between two rounds; it doubles
+_STUCK_ROUNDS = 3  # of asking all members
+_PAUSE_MS, _PAUSE_MS_MAX = 200, 5_000  # between two rounds; it doubles
 
-_Batch = dict[tuple[bytes, int], PagedBody]     # by queue and id
+_Batch = dict[tuple[bytes, int], PagedBody]  # by queue and id
 
 
 class Repair:
@@ -44,12 +44,12 @@ class Repair:
         self.donor = Donor(state)
         self.fetcher = Fetcher(state)
         self._steps: Steps[None] | None = None
-        self._machine: object = None            # that the steps work on
-        self._is_verified = bool(state.store.damaged_pages)     # the start has read all pages
-        self._members: dict[str, Bodies] = {}   # their last answers
+        self._machine: object = None  # that the steps work on
+        self._is_verified = bool(state.store.damaged_pages)  # the start has read all pages
+        self._members: dict[str, Bodies] = {}  # their last answers
         self._hand_over_ms = 0
-        self._read_again: set[Place] = set()    # in vain; a failing disk takes long for each try
-        self._has_copies = False                # that no snapshot contains yet
+        self._read_again: set[Place] = set()  # in vain; a failing disk takes long for each try
+        self._has_copies = False  # that no snapshot contains yet
 
     @property
     def _raft(self) -> Raft:
@@ -64,8 +64,9 @@ class Repair:
     def tick(self) -> None:
         """Start or continue a repair. Raises DamagedError if only a restart can help."""
         state = self._state
-        if state.pages is not None and (state.pages.failures or state.damage.is_suspected
-                                        or self._steps is not None):
+        if state.pages is not None and (
+            state.pages.failures or state.damage.is_suspected or self._steps is not None
+        ):
             self._note_failures()
             if self._steps is None or self._machine is not state.machine:
                 if self._steps is not None:
@@ -112,8 +113,12 @@ class Repair:
         state, damage = self._state, self._state.damage
         self._pages.clear_suspicion()
         if damage.pages:
-            state.actions.say("repaired", "repaired %d damaged page(s), and nothing was lost; "
-                              "check the disk", len(damage.pages), level=WARNING)
+            state.actions.say(
+                "repaired",
+                "repaired %d damaged page(s), and nothing was lost; check the disk",
+                len(damage.pages),
+                level=WARNING,
+            )
         damage.pages.clear()
         damage.is_suspected = damage.wants_snapshot = self._is_verified = False
 
@@ -123,7 +128,7 @@ class Repair:
         state, places = self._state, self._pages.held()
         for first in range(0, len(places), _VERIFY_PAGES):
             done: list[bool] = []
-            self._pages.run(partial(self._pages.verify, places[first:first + _VERIFY_PAGES]))
+            self._pages.run(partial(self._pages.verify, places[first : first + _VERIFY_PAGES]))
             self._pages.run(partial(done.append, True))
             while not done:
                 yield state.now_ms + POLL_MS
@@ -136,7 +141,7 @@ class Repair:
         state.is_stalled = self._raft.log.is_stalled = True
         self._hand_over_ms = state.now_ms + self._raft.election_timeout_ms
         try:
-            yield 0     # until the machine is no longer lent
+            yield 0  # until the machine is no longer lent
             state.machine.compactor.sweep = None
             while missing := (yield from self._copy_bodies("")):
                 self._read_again |= missing
@@ -172,9 +177,11 @@ class Repair:
     def _ask_members(self, missing: set[Place]) -> Steps[bool]:
         """Ask each member once, and return whether all bodies were found."""
         state, log = self._state, self._raft.log
-        others = dict.fromkeys(state.address_of(member.node_id)
-                               for member in log.membership.members
-                               if member.node_id != state.node_id)
+        others = dict.fromkeys(
+            state.address_of(member.node_id)
+            for member in log.membership.members
+            if member.node_id != state.node_id
+        )
         if not others or not state.start.heals:
             raise self._stop_error(missing)
         self._members = members = yield from self.fetcher.bodies(others, [])
@@ -186,11 +193,14 @@ class Repair:
         if not self._snapshots.is_idle:
             return False
         if state.store.snapshot is None or not missing.issubset(state.store.snapshot.pages):
-            raise self._stop_error(missing)     # the log has the bodies of newer pages
+            raise self._stop_error(missing)  # the log has the bodies of newer pages
         yield from self._fetch_snapshot()
         # Once the stalled member that is furthest ahead is repaired, its snapshot repairs the rest.
-        index = min(log.commit_index, log.stable_index, max(
-            (reply.applied_index for reply in members.values() if reply.is_stalled), default=0))
+        index = min(
+            log.commit_index,
+            log.stable_index,
+            max((reply.applied_index for reply in members.values() if reply.is_stalled), default=0),
+        )
         if index > state.machine.applied_index and not self._snapshots.receiver.pinned_index:
             try:
                 yield from self.donor.look_ahead(index)
@@ -207,8 +217,11 @@ class Repair:
 
     def _sources(self) -> list[str]:
         """Return the members whose snapshot would repair this node."""
-        return [address for address, reply in self._members.items() if not reply.is_stalled
-                and reply.applied_index >= self._state.machine.applied_index]
+        return [
+            address
+            for address, reply in self._members.items()
+            if not reply.is_stalled and reply.applied_index >= self._state.machine.applied_index
+        ]
 
     def _stop_error(self, missing: set[Place]) -> DamagedError:
         return DamagedError(f"{self._state.damage.pages[min(missing)]}; {RESTART_ADVICE}")
@@ -226,9 +239,15 @@ class Repair:
             places = [body.page.extent.place for body in batch.values()]
             if address:
                 messages = find(executor.queues.by_name, batch)
-                reply = (yield from self.fetcher.bodies([address], [
-                    Wanted(*key, messages[key].sent_ms, len(body))
-                    for key, body in batch.items()])).get(address)
+                reply = (
+                    yield from self.fetcher.bodies(
+                        [address],
+                        [
+                            Wanted(*key, messages[key].sent_ms, len(body))
+                            for key, body in batch.items()
+                        ],
+                    )
+                ).get(address)
                 if reply is None or len(reply.bodies) != len(batch):
                     return set(places)
                 copies = reply.bodies
@@ -242,7 +261,7 @@ class Repair:
                     missing.add(place)
             yield 0
             while executor.pager.store is not None and executor.pager.store.failure is not None:
-                yield state.now_ms + 5 * POLL_MS        # else the copies would fill the memory
+                yield state.now_ms + 5 * POLL_MS  # else the copies would fill the memory
         return missing
 
     def _is_damaged(self, body: PagedBody) -> bool:
@@ -271,9 +290,12 @@ class Repair:
         for node_id, progress in raft.progress.items():
             reply = self._members.get(state.address_of(node_id))
             if reply and not reply.is_stalled and progress.match_index >= raft.log.commit_index:
-                with suppress(ChangeRefusedError):      # a learner, or unreachable
+                with suppress(ChangeRefusedError):  # a learner, or unreachable
                     raft.transfer(node_id)
-                    state.actions.say("transfer", "pages are damaged: transferring leadership to "
-                                      "%s", state.address_of(node_id))
+                    state.actions.say(
+                        "transfer",
+                        "pages are damaged: transferring leadership to %s",
+                        state.address_of(node_id),
+                    )
                     self._hand_over_ms = state.now_ms + 4 * raft.election_timeout_ms
                     return

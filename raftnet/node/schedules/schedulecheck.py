@@ -21,13 +21,13 @@ from raftnet.wire.statistics import Table
 from raftnet.wire.stuckschedules import COLUMNS, DELAYS, LATE_S, TABLE, TEXTS, Problem
 from raftnet.wire.text.describevalues import describe_name
 
-Plan = tuple[int, int, Cursor]      # an item of Schedules.by_next: next_s, version, key
+Plan = tuple[int, int, Cursor]  # an item of Schedules.by_next: next_s, version, key
 
-SLICE_S = 0.01          # of a turn; reading a zone or planning a rare rule takes milliseconds
-_CHECKS_MAX = 100       # schedules that one call of `run` checks
-_ROUND_MS = 10_000      # the pause after all schedules have been checked
-_NAMED_MAX = 5          # schedules in the table for each problem
-_PART_BYTES_MAX = 55    # of each of the four texts in a row's name, which has at most 255 bytes
+SLICE_S = 0.01  # of a turn; reading a zone or planning a rare rule takes milliseconds
+_CHECKS_MAX = 100  # schedules that one call of `run` checks
+_ROUND_MS = 10_000  # the pause after all schedules have been checked
+_NAMED_MAX = 5  # schedules in the table for each problem
+_PART_BYTES_MAX = 55  # of each of the four texts in a row's name, which has at most 255 bytes
 
 
 def planned(schedules: Schedules, plan: Plan) -> Schedule | None:
@@ -37,8 +37,9 @@ def planned(schedules: Schedules, plan: Plan) -> Schedule | None:
     return schedule if is_same else None
 
 
-def tick_after(schedule: Schedule, calendar: Calendar, after_s: int,
-               after_local_s: int = 0) -> TickTime | Problem:
+def tick_after(
+    schedule: Schedule, calendar: Calendar, after_s: int, after_local_s: int = 0
+) -> TickTime | Problem:
     """Return the schedule's first tick after that time, or the reason why it has none."""
     found = rule_and_zone(schedule, calendar)
     if isinstance(found, Problem):
@@ -64,15 +65,16 @@ class ScheduleCheck:
         self._clock = clock
         self._schedules: Schedules = state.machine.executor.schedules
         self._problems: dict[Plan, Problem] = {}
-        self._checked = START       # the key that was checked last
+        self._checked = START  # the key that was checked last
         self._pause_end_ms = 0
 
     def note(self, plan: Plan, problem: Problem) -> None:
         """Record the problem of a current plan, and log it if it is new."""
         if self._problems.get(plan) != problem:
             self._problems[plan] = problem
-            self._state.actions.say("schedule", _warning, self._schedules.by_key[plan[2]], problem,
-                                    level=WARNING)
+            self._state.actions.say(
+                "schedule", _warning, self._schedules.by_key[plan[2]], problem, level=WARNING
+            )
 
     def run(self, now_s: int) -> list[Table]:
         """Check some more schedules, and return the table of the stuck ones, if any."""
@@ -86,14 +88,15 @@ class ScheduleCheck:
                     break
             else:
                 self._checked, self._pause_end_ms = START, state.now_ms + _ROUND_MS
-        self._problems = {plan: problem for plan, problem in self._problems.items()
-                          if planned(schedules, plan)}
+        self._problems = {
+            plan: problem for plan, problem in self._problems.items() if planned(schedules, plan)
+        }
         return self._tables(now_s)
 
     def _check(self, key: Cursor, now_s: int) -> None:
         schedule, calendar = self._schedules.by_key[key], self._state.calendar
         if schedule.next_s <= now_s:
-            return          # the ticker has it
+            return  # the ticker has it
         plan = schedule.next_s, schedule.version, key
         # A plan is too far ahead if it skips a whole tick. One that is only somewhat later than
         # this node would make it may come from a leader with another clock or other zone data.
@@ -110,14 +113,16 @@ class ScheduleCheck:
     def _tables(self, now_s: int) -> list[Table]:
         late = takewhile(lambda plan: plan[0] < now_s - LATE_S, self._schedules.by_next.after((1,)))
         stuck = {plan: self._problems.get(plan, Problem.BUSY) for plan in late}
-        stuck |= {plan: problem for plan, problem in self._problems.items()
-                  if problem not in DELAYS}
+        stuck |= {
+            plan: problem for plan, problem in self._problems.items() if problem not in DELAYS
+        }
         rows = []
         for problem, count in sorted(Counter(stuck.values()).items()):
             for next_s, _, key in islice((p for p in stuck if stuck[p] is problem), _NAMED_MAX):
                 seconds = min(abs(next_s - now_s), 1 << 63) if next_s else 0
-                rows.append((title_of(self._schedules.by_key[key]).encode(),
-                             (problem, seconds, count)))
+                rows.append(
+                    (title_of(self._schedules.by_key[key]).encode(), (problem, seconds, count))
+                )
         return [Table(TABLE, COLUMNS, rows)] if rows else []
 
 
@@ -129,8 +134,11 @@ def _warning(schedule: Schedule, problem: Problem) -> str:
 def title_of(schedule: Schedule) -> str:
     """Return a printable text such as `report of the queue mail ("0 6 * * *", UTC)`."""
     name, queue, rule, zone = (
-        text if len(text.encode()) <= _PART_BYTES_MAX
+        text
+        if len(text.encode()) <= _PART_BYTES_MAX
         else text.encode()[:_PART_BYTES_MAX].decode(errors="ignore") + "..."
-        for text in map(describe_name, (schedule.name, schedule.queue, schedule.rule,
-                                        schedule.zone)))
+        for text in map(
+            describe_name, (schedule.name, schedule.queue, schedule.rule, schedule.zone)
+        )
+    )
     return f"{name} of the queue {queue} ({rule}, {zone})"

@@ -21,14 +21,14 @@ from raftnet.wire.stuckschedules import (
     skipped_text,
 )
 
-_KEPT_MS = 86_400_000       # after a schedule's last skip
+_KEPT_MS = 86_400_000  # after a schedule's last skip
 _NAMED_MAX = 5
 
 
 class _Skips(NamedTuple):
     ticks: int = 0
     is_estimate: bool = False
-    at_ms: int = 0          # of the last one, by the node's clock
+    at_ms: int = 0  # of the last one, by the node's clock
 
 
 class SkippedTicks:
@@ -36,7 +36,7 @@ class SkippedTicks:
 
     def __init__(self, state: NodeState) -> None:
         self._state = state
-        self._in_flight: dict[Plan, tuple[int, bool]] = {}      # results of count_ticks
+        self._in_flight: dict[Plan, tuple[int, bool]] = {}  # results of count_ticks
         self._skips: dict[Cursor, _Skips] = {}
 
     def proposed(self, plan: Plan, schedule: Schedule, until_s: int) -> None:
@@ -50,22 +50,33 @@ class SkippedTicks:
         ticks, is_estimate = self._in_flight.pop(plan, (0, False))
         if ticks and schedule is not None and schedule.last_s == plan[0]:
             old = self._skips.get(plan[2], _Skips())
-            self._skips[plan[2]] = _Skips(old.ticks + ticks, old.is_estimate or is_estimate,
-                                          self._state.now_ms)
-            self._state.actions.say("skipped ticks", _warning, schedule, ticks, is_estimate,
-                                    level=WARNING)
+            self._skips[plan[2]] = _Skips(
+                old.ticks + ticks, old.is_estimate or is_estimate, self._state.now_ms
+            )
+            self._state.actions.say(
+                "skipped ticks", _warning, schedule, ticks, is_estimate, level=WARNING
+            )
 
     def tables(self) -> list[Table]:
         """Forget old records, and return the table of the schedules that skipped most, if any."""
         now_ms, by_key = self._state.now_ms, self._state.machine.executor.schedules.by_key
-        self._skips = skips = {key: each for key, each in self._skips.items()
-                               if key in by_key and now_ms - each.at_ms < _KEPT_MS}
-        rows = [(title_of(by_key[key]).encode(),
-                 (each.ticks, each.is_estimate, (now_ms - each.at_ms) // 1000, len(skips)))
-                for key, each in heapq.nlargest(_NAMED_MAX, skips.items(), lambda item: item[1])]
+        self._skips = skips = {
+            key: each
+            for key, each in self._skips.items()
+            if key in by_key and now_ms - each.at_ms < _KEPT_MS
+        }
+        rows = [
+            (
+                title_of(by_key[key]).encode(),
+                (each.ticks, each.is_estimate, (now_ms - each.at_ms) // 1000, len(skips)),
+            )
+            for key, each in heapq.nlargest(_NAMED_MAX, skips.items(), lambda item: item[1])
+        ]
         return [Table(SKIPPED_TABLE, SKIPPED_COLUMNS, rows)] if rows else []
 
 
 def _warning(schedule: Schedule, ticks: int, is_estimate: bool) -> str:
-    return (f"{skipped_text(title_of(schedule), ticks, is_estimate)} because it was late; only the "
-            f"oldest missed tick was enqueued. {SKIPPED_ADVICE}")
+    return (
+        f"{skipped_text(title_of(schedule), ticks, is_estimate)} because it was late; only the "
+        f"oldest missed tick was enqueued. {SKIPPED_ADVICE}"
+    )

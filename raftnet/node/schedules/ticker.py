@@ -28,18 +28,24 @@ from raftnet.node.state import NodeState
 from raftnet.wire.schedules import Schedule, Tick, encode_tick
 from raftnet.wire.stuckschedules import LATE_S, Problem
 
-_TURN_MAX = 100         # plans that one turn handles; their ticks are one request
-_REQUESTS_MAX = 10      # in flight; retries may use half of them
+_TURN_MAX = 100  # plans that one turn handles; their ticks are one request
+_REQUESTS_MAX = 10  # in flight; retries may use half of them
 _RETRY_MS = 10_000
-_CHECK_MS = 1_000       # also the longest wait, because the wall clock may jump
+_CHECK_MS = 1_000  # also the longest wait, because the wall clock may jump
 
 
 class Ticker:
     """The ticks of one term. It exists only while the node serves and there are schedules.
     `clock` limits the duration of a turn, as in Replica."""
 
-    def __init__(self, state: NodeState, gateway: Gateway, memory: Memory, admission: Admission,
-                 clock: Callable[[], float]) -> None:
+    def __init__(
+        self,
+        state: NodeState,
+        gateway: Gateway,
+        memory: Memory,
+        admission: Admission,
+        clock: Callable[[], float],
+    ) -> None:
         self._state = state
         self._gateway = gateway
         self._memory = memory
@@ -49,11 +55,11 @@ class Ticker:
         self._check = ScheduleCheck(state, clock)
         self._skipped = SkippedTicks(state)
         self._check_ms = 0
-        self._waiting: list[Plan] = list(self._schedules.by_next)       # a heap
+        self._waiting: list[Plan] = list(self._schedules.by_next)  # a heap
         self._in_flight: deque[tuple[Waiter, list[Plan]]] = deque()
-        self._retries: deque[tuple[int, Plan]] = deque()        # with the node's time for each
-        self._seen_index = state.machine.applied_index          # later schedules are new
-        self.due_ms = 0         # when `tick` must be called again, by the node's clock
+        self._retries: deque[tuple[int, Plan]] = deque()  # with the node's time for each
+        self._seen_index = state.machine.applied_index  # later schedules are new
+        self.due_ms = 0  # when `tick` must be called again, by the node's clock
 
     def tick(self) -> None:
         """Propose the ticks that are due. The machine must not be lent."""
@@ -65,7 +71,7 @@ class Ticker:
         if state.now_ms >= self._check_ms:
             self._check_ms = state.now_ms + _CHECK_MS
             state.schedule_tables = self._check.run(math.floor(now_s)) + self._skipped.tables()
-            if len(self._waiting) > 2 * len(self._schedules.by_key):    # mostly removed ones
+            if len(self._waiting) > 2 * len(self._schedules.by_key):  # mostly removed ones
                 self._waiting = sorted(p for p in self._waiting if planned(self._schedules, p))
         # Nothing waits for the requests in flight: a call follows soon after each applied entry.
         self.due_ms = self._check_ms
@@ -79,7 +85,7 @@ class Ticker:
         """Add the schedules that were set since the last call. Their version is a log index."""
         were_moved = self._state.machine.shards.received_index > self._seen_index
         for plan in self._schedules.by_next.after((0, self._seen_index + 1)):
-            if plan[0] and not were_moved:      # only a schedule from another shard is planned
+            if plan[0] and not were_moved:  # only a schedule from another shard is planned
                 break
             if plan[1] > self._seen_index:
                 heapq.heappush(self._waiting, plan)
@@ -94,7 +100,7 @@ class Ticker:
                 self._skipped.applied(plan, schedule)
                 if schedule is None or schedule.version != version:
                     continue
-                if schedule.next_s == next_s:       # the enqueue was refused
+                if schedule.next_s == next_s:  # the enqueue was refused
                     self._retry_later(plan, Problem.QUEUE_FULL)
                 else:
                     heapq.heappush(self._waiting, (schedule.next_s, version, key))
@@ -109,7 +115,7 @@ class Ticker:
             schedule = planned(self._schedules, plan)
             if schedule is None:
                 continue
-            if plan[0] > now_s:     # a retry after the clock has jumped back
+            if plan[0] > now_s:  # a retry after the clock has jumped back
                 heapq.heappush(self._waiting, plan)
             elif isinstance(tick := self._tick_of(schedule, now_s), Problem):
                 self._retry_later(plan, tick)
@@ -145,8 +151,12 @@ class Ticker:
         elif self._memory.refuses_for_disk:
             return Problem.DISK_FULL
         else:
-            following = tick_after(schedule, state.calendar, max(schedule.next_s, now_s - LATE_S),
-                                   schedule.next_s + schedule.offset_s)
+            following = tick_after(
+                schedule,
+                state.calendar,
+                max(schedule.next_s, now_s - LATE_S),
+                schedule.next_s + schedule.offset_s,
+            )
         if isinstance(following, Problem):
             return following
         return Tick(schedule.queue, schedule.name, schedule.version, schedule.next_s, *following)

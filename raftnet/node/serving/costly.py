@@ -11,7 +11,7 @@ from typing import Generic, TypeVar
 from raftnet.config import GatewayConfig
 from raftnet.machine.cost import OF_A_MS
 
-_LOOK_MS = 5                # between two looks whether the next ones may go
+_LOOK_MS = 5  # between two looks whether the next ones may go
 _ABOUT_TO_BE_PROPOSED = -1
 
 Request = TypeVar("Request")
@@ -29,14 +29,14 @@ class CostlyRequests(Generic[Request]):
 
     def __init__(self, config: GatewayConfig) -> None:
         self._config = config
-        self.waiting: deque[tuple[Request, int, bytes, object]] = deque()   # as `put` got them
-        self.sessions: dict[bytes, int] = {}    # how many wait of each; one may be NO_SESSION
-        self.clients: dict[object, int] = {}    # likewise; the leader's own are None's
+        self.waiting: deque[tuple[Request, int, bytes, object]] = deque()  # as `put` got them
+        self.sessions: dict[bytes, int] = {}  # how many wait of each; one may be NO_SESSION
+        self.clients: dict[object, int] = {}  # likewise; the leader's own are None's
         # The entry that has the last ones, until it is applied; 0: none. The next ones may go then,
         # or when that much work takes no longer.
         self.index = 0
         self._from_ms = 0
-        self._shared_to_ms = 0                  # until then, others count as asking too
+        self._shared_to_ms = 0  # until then, others count as asking too
 
     def put(self, request: Request, cost: int, session: bytes, client: object) -> None:
         """Behind all that wait here."""
@@ -69,7 +69,7 @@ class CostlyRequests(Generic[Request]):
         if not waiting or now_ms < self._due_ms(now_ms):
             return []
         taken: list[Request] = []
-        costs, room = 0, self._config.apply_work_max        # more would need the other thread
+        costs, room = 0, self._config.apply_work_max  # more would need the other thread
         if now_ms < self._shared_to_ms:
             room = min(room, self._config.costly_shared_work)
         while waiting and (not costs or costs + waiting[0][1] <= room):

@@ -24,17 +24,19 @@ from raftnet.wire.statistics import Table
 
 SAMPLE_MAX = 20_000
 _SLICE = 250
-_FRESH_MS = 10_000          # a table is reused for so long, unless a tenth of the keys has changed
+_FRESH_MS = 10_000  # a table is reused for so long, unless a tenth of the keys has changed
 _KEY_BYTES, _EXPIRY_BYTES = 270, 110
-_OF_JOB = re.compile(rb".+?/(?:(jobs|django|progress)/(?=\d+\Z)|(?:steps|events)/(?=\d))",
-                     re.DOTALL)
+_OF_JOB = re.compile(
+    rb".+?/(?:(jobs|django|progress)/(?=\d+\Z)|(?:steps|events)/(?=\d))", re.DOTALL
+)
 _PREFIX = re.compile(rb".[^/:]*[/:]|.\D*", re.DOTALL)
 
 
 def _group_of(key: bytes, value: bytes) -> tuple[str, bytes]:
     if found := _OF_JOB.match(key):
-        return (STEP_KEYS if not found[1] else PENDING_KEYS if value == PENDING
-                else RESULT_KEYS), found[0]
+        return (
+            STEP_KEYS if not found[1] else PENDING_KEYS if value == PENDING else RESULT_KEYS
+        ), found[0]
     return OTHER_KEYS, found[0] if (found := _PREFIX.match(key)) else key
 
 
@@ -59,9 +61,18 @@ class LargestKeys:
                 counts[kind][row] += keys
             if not at % _SLICE:
                 yield True
-        self.tables = [Table(kind, KEY_COLUMNS, [
-            (row, (size, counts[kind][row])) for row, size in rows.most_common(LARGEST_NAMED + 1)])
-            for kind, rows in sizes.items() if rows]
+        self.tables = [
+            Table(
+                kind,
+                KEY_COLUMNS,
+                [
+                    (row, (size, counts[kind][row]))
+                    for row, size in rows.most_common(LARGEST_NAMED + 1)
+                ],
+            )
+            for kind, rows in sizes.items()
+            if rows
+        ]
         self._version, self._count, self._at_ms = version, count, now_ms
 
 
@@ -72,6 +83,6 @@ def _samples(kv: KeyValue) -> Iterator[tuple[str, bytes, int, int]]:
         if item := kv.plain.get(key):
             size = len(key) + len(item.value) + _KEY_BYTES + _EXPIRY_BYTES * bool(item.expires_ms)
             yield *_group_of(key, item.value), step * size, step
-    step = 10 * kv.packed.blocks.size // SAMPLE_MAX + 1     # blocks differ less in size
+    step = 10 * kv.packed.blocks.size // SAMPLE_MAX + 1  # blocks differ less in size
     for _, block in kv.packed.blocks.every(step):
         yield RESULT_KEYS, block.stem, step * block.memory_bytes, step * len(block.sizes)

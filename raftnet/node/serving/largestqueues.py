@@ -23,7 +23,7 @@ from raftnet.wire.statistics import Table
 _MEMORY_PLAIN, _MEMORY_SPECIAL, _MEMORY_ID = MESSAGE_BYTES, 350, DEDUP_ID_BYTES
 _DISK_PLAIN, _DISK_SPECIAL, _DISK_ID = 12, 90, 40
 _PAGED_FROM = PagingConfig().body_bytes_min
-_RANKED = 3                 # the first of LARGEST_COLUMNS
+_RANKED = 3  # the first of LARGEST_COLUMNS
 
 
 def _row(name: bytes, queue: Queue) -> tuple[int, int, int, int, bytes]:
@@ -32,9 +32,13 @@ def _row(name: bytes, queue: Queue) -> tuple[int, int, int, int, bytes]:
     special = 0 if queue.by_id is None else queue.by_id.size
     ids = 0 if queue.dedup is None else len(queue.dedup)
     in_memory = size if size < _PAGED_FROM * messages else 0
-    return (in_memory + _MEMORY_PLAIN * messages + _MEMORY_SPECIAL * special + _MEMORY_ID * ids,
-            size + _DISK_PLAIN * messages + _DISK_SPECIAL * special + _DISK_ID * ids,
-            ids, messages, name)
+    return (
+        in_memory + _MEMORY_PLAIN * messages + _MEMORY_SPECIAL * special + _MEMORY_ID * ids,
+        size + _DISK_PLAIN * messages + _DISK_SPECIAL * special + _DISK_ID * ids,
+        ids,
+        messages,
+        name,
+    )
 
 
 class LargestQueues:
@@ -46,9 +50,14 @@ class LargestQueues:
     def add(self, queues: list[tuple[bytes, Queue]]) -> None:
         """Compare these queues with the largest so far."""
         rows = self._rows + [_row(name, queue) for name, queue in queues]
-        self._rows = list(dict.fromkeys(
-            row for column in range(_RANKED)
-            for row in nlargest(LARGEST_NAMED, rows, key=itemgetter(column)) if row[column]))
+        self._rows = list(
+            dict.fromkeys(
+                row
+                for column in range(_RANKED)
+                for row in nlargest(LARGEST_NAMED, rows, key=itemgetter(column))
+                if row[column]
+            )
+        )
 
     def table(self) -> Table:
         """Return the table for the reply, after all queues were added."""

@@ -26,14 +26,14 @@ from raftnet.wire.statistics import NOT_KNOWN
 DEAD_LETTERS_NEW_MS = 24 * 3_600_000
 NO_CONSUMER_MS = CONSUMER_SEEN_MS
 LONG_JOB_MS = 3_600_000
-LOSSES_MIN = 3              # fewer expiries are no series
-NO_PROGRESS_MS = 600_000    # messages may expire for this long while a consumer runs a job
+LOSSES_MIN = 3  # fewer expiries are no series
+NO_PROGRESS_MS = 600_000  # messages may expire for this long while a consumer runs a job
 # A series has ended if its next expiry is overdue. The time allowed lies between these two.
 LOSSES_END_MS_MIN = 300_000
 LOSSES_END_MS_MAX = 25 * 3_600_000
-NAMED_MAX = 5               # queues of each kind in a reply
-_KEPT = 50                  # candidates of each kind; some may turn out to be dead-letter queues
-_EMPTY = Queue()            # never changed
+NAMED_MAX = 5  # queues of each kind in a reply
+_KEPT = 50  # candidates of each kind; some may turn out to be dead-letter queues
+_EMPTY = Queue()  # never changed
 
 
 def oldest_ready_ms(queue: Queue, now_ms: int) -> int:
@@ -57,16 +57,18 @@ def oldest_ready_ms(queue: Queue, now_ms: int) -> int:
 
 def _newest_dead_letter(queue: Queue) -> Message | None:
     """Return the newest ready message that is not plain, if it is a dead letter."""
-    newest: list[Any] = [level.special.last()
-                         for level in (queue, *(queue.levels or {}).values())
-                         if level.special is not None]
+    newest: list[Any] = [
+        level.special.last()
+        for level in (queue, *(queue.levels or {}).values())
+        if level.special is not None
+    ]
     message = max(newest)[1] if newest else None
     return message if message is not None and message.origin and message.history else None
 
 
 def _keeps_losing(queue: Queue, losses: ExpirySeries, now_ms: int) -> bool:
     """Return whether a series of expiries is long enough for a note, and is likely to continue."""
-    if is_served(queue, now_ms) and not losses.was_served:      # somebody has just repaired it
+    if is_served(queue, now_ms) and not losses.was_served:  # somebody has just repaired it
         return False
     lasts_ms_min = NO_PROGRESS_MS if losses.was_served else NO_CONSUMER_MS
     if losses.count < LOSSES_MIN or losses.last_ms - losses.first_ms < lasts_ms_min:
@@ -88,7 +90,7 @@ class _Worst:
 
     def __init__(self) -> None:
         self.names: set[bytes] = set()
-        self._kept: list[tuple[int, QueueNote]] = []        # the negative size, and the note
+        self._kept: list[tuple[int, QueueNote]] = []  # the negative size, and the note
 
     def count(self, name: bytes, size: int) -> bool:
         """Count a queue, and return whether its note is among the worst so far."""
@@ -103,8 +105,11 @@ class _Worst:
 
     def notes(self) -> list[QueueNote]:
         """Return the worst notes."""
-        return [note._replace(queues=len(self.names)) for _, note in self._kept
-                if note.queue in self.names][:NAMED_MAX]
+        return [
+            note._replace(queues=len(self.names))
+            for _, note in self._kept
+            if note.queue in self.names
+        ][:NAMED_MAX]
 
 
 class NoteFinder:
@@ -124,8 +129,12 @@ class NoteFinder:
         is_paused = queue.settings is not None and queue.settings.paused
         if is_paused and self._paused.count(name, ready):
             age_ms = oldest_ready_ms(queue, self._now_ms)
-            self._paused.add(ready, QueueNote(name, b"", b"", NoteKind.PAUSED, ready,
-                                              0 if age_ms == NOT_KNOWN else age_ms))
+            self._paused.add(
+                ready,
+                QueueNote(
+                    name, b"", b"", NoteKind.PAUSED, ready, 0 if age_ms == NOT_KNOWN else age_ms
+                ),
+            )
         if queue.leased:
             self._check_leases(name, queue, machine)
         if queue.losses is not None:
@@ -134,43 +143,86 @@ class NoteFinder:
             return
         if not queue.ordinary and (letter := _newest_dead_letter(queue)) is not None:
             self._check_dead_letter(name, letter, ready, machine)
-        elif not (has_consumer(queue, self._now_ms) or is_paused
-                  or name.endswith(DEAD_LETTER_ENDING) or name in self._configured_dead
-                  or is_celery_internal(name)):     # its owner has died, and its messages expire
+        elif not (
+            has_consumer(queue, self._now_ms)
+            or is_paused
+            or name.endswith(DEAD_LETTER_ENDING)
+            or name in self._configured_dead
+            or is_celery_internal(name)
+        ):  # its owner has died, and its messages expire
             age_ms = oldest_ready_ms(queue, self._now_ms)
             if NO_CONSUMER_MS < age_ms != NOT_KNOWN and self._idle.count(name, age_ms):
-                self._idle.add(age_ms, QueueNote(name, b"", b"", NoteKind.NO_CONSUMER, ready,
-                                                 age_ms))
+                self._idle.add(
+                    age_ms, QueueNote(name, b"", b"", NoteKind.NO_CONSUMER, ready, age_ms)
+                )
 
     def _check_leases(self, name: bytes, queue: Queue, machine: Machine) -> None:
-        lease = next(queue.leases(machine.executor.leases))     # the oldest
+        lease = next(queue.leases(machine.executor.leases))  # the oldest
         age_ms = self._now_ms - lease.taken_ms
         if age_ms > LONG_JOB_MS and self._long.count(name, age_ms):
-            self._long.add(age_ms, QueueNote(name, b"", lease.consumer, NoteKind.LONG_JOB,
-                                             len(queue.leased or ()), age_ms, lease.message.id))
+            self._long.add(
+                age_ms,
+                QueueNote(
+                    name,
+                    b"",
+                    lease.consumer,
+                    NoteKind.LONG_JOB,
+                    len(queue.leased or ()),
+                    age_ms,
+                    lease.message.id,
+                ),
+            )
 
     def _check_losses(self, name: bytes, queue: Queue) -> None:
         losses = current_losses(queue)
         if losses is None or not _keeps_losing(queue, losses, self._now_ms):
             return
         if not is_celery_internal(name) and self._losing.count(name, losses.count):
-            self._losing.add(losses.count, QueueNote(
-                name, b"", b"", NoteKind.LOSING_MESSAGES, losses.count,
-                self._now_ms - losses.first_ms, reason=_loss_cause(queue, self._now_ms)))
+            self._losing.add(
+                losses.count,
+                QueueNote(
+                    name,
+                    b"",
+                    b"",
+                    NoteKind.LOSING_MESSAGES,
+                    losses.count,
+                    self._now_ms - losses.first_ms,
+                    reason=_loss_cause(queue, self._now_ms),
+                ),
+            )
 
-    def _check_dead_letter(self, name: bytes, letter: Message, ready: int,
-                           machine: Machine) -> None:
+    def _check_dead_letter(
+        self, name: bytes, letter: Message, ready: int, machine: Machine
+    ) -> None:
         # Each failed delivery from the dead-letter queue has added an event after the arrival.
         arrival = letter.history[max(0, len(letter.history) - 1 - letter.deliveries)]
         age_ms = max(0, self._now_ms - arrival.ended_ms)
         if age_ms <= DEAD_LETTERS_NEW_MS and self._dead.count(name, ready):
             executor, origin = machine.executor, letter.origin
             is_direct = name == executor.deliveries.dead_letters_of(
-                origin, executor.queues.by_name.get(origin, _EMPTY))
-            self._dead.add(ready, QueueNote(name, origin, arrival.text, NoteKind.NEW_DEAD_LETTERS,
-                                            ready, age_ms, letter.id, arrival.reason, is_direct))
+                origin, executor.queues.by_name.get(origin, _EMPTY)
+            )
+            self._dead.add(
+                ready,
+                QueueNote(
+                    name,
+                    origin,
+                    arrival.text,
+                    NoteKind.NEW_DEAD_LETTERS,
+                    ready,
+                    age_ms,
+                    letter.id,
+                    arrival.reason,
+                    is_direct,
+                ),
+            )
 
     def notes(self) -> list[QueueNote]:
         """Return the worst notes of each kind, the most important kind first."""
-        return [*self._losing.notes(), *self._dead.notes(), *self._idle.notes(),
-                *self._long.notes(), *self._paused.notes()]
+        return [
+            *self._losing.notes(),
+            *self._dead.notes(),
+            *self._idle.notes(),
+            *self._long.notes(),
+            *self._paused.notes(),
+        ]

@@ -38,14 +38,21 @@ from raftnet.wire.statistics import (
     Table,
 )
 
-QUEUES_A_STEP = 250         # some 0.4 ms
-_COUNTED = 6                # of QUEUE_COLUMNS the first: those that make sense as sums
-_ALL_COLUMNS = ("queues", *QUEUE_COLUMNS[:_COUNTED], *EVENT_COLUMNS, BEHIND, DEAD_READY, PAUSED,
-                OTHER_DEAD_READY)
-_NOTHING_HAPPENED = (0, 0, 0)       # the arguments of eventcounts.numbers in `counts_of`
-_EMPTY = Queue()            # never changed
-RECENT_MS = 15 * 60_000     # long, so that a queue keeps its row between bursts
-_Key = tuple[int, int, bytes]       # minus the number in the order's column, dullness, name
+QUEUES_A_STEP = 250  # some 0.4 ms
+_COUNTED = 6  # of QUEUE_COLUMNS the first: those that make sense as sums
+_ALL_COLUMNS = (
+    "queues",
+    *QUEUE_COLUMNS[:_COUNTED],
+    *EVENT_COLUMNS,
+    BEHIND,
+    DEAD_READY,
+    PAUSED,
+    OTHER_DEAD_READY,
+)
+_NOTHING_HAPPENED = (0, 0, 0)  # the arguments of eventcounts.numbers in `counts_of`
+_EMPTY = Queue()  # never changed
+RECENT_MS = 15 * 60_000  # long, so that a queue keeps its row between bursts
+_Key = tuple[int, int, bytes]  # minus the number in the order's column, dullness, name
 
 
 def counts_of(queue: Queue) -> tuple[int, ...]:
@@ -54,10 +61,18 @@ def counts_of(queue: Queue) -> tuple[int, ...]:
     delayed = 0 if queue.delayed is None else queue.delayed.size
     behind = 0 if queue.groups is None else queue.groups.behind.size
     ready, waiters = queue.ready(), queue.waiters
-    return (ready, queue.size_bytes, leased, delayed, 0 if waiters is None else len(waiters),
-            queue.size_bytes + queue.away_bytes,
-            ready + leased + delayed + behind - queue.held_before,
-            leased - queue.leased_before, queue.done, behind)
+    return (
+        ready,
+        queue.size_bytes,
+        leased,
+        delayed,
+        0 if waiters is None else len(waiters),
+        queue.size_bytes + queue.away_bytes,
+        ready + leased + delayed + behind - queue.held_before,
+        leased - queue.leased_before,
+        queue.done,
+        behind,
+    )
 
 
 def _measure(name: bytes, queue: Queue) -> tuple[tuple[int, ...], list[int] | None]:
@@ -124,22 +139,23 @@ class QueuePage:
         self._limit = limit
         self._now_ms = now_ms
         self._column = QUEUE_COLUMNS.index(page.order) if page.order else None
-        self._names: list[bytes] | None = None      # of all queues, when this began
-        self._place = 0                             # of the next one to be looked at
+        self._names: list[bytes] | None = None  # of all queues, when this began
+        self._place = 0  # of the next one to be looked at
         self._breaks_ties = page.order == "ready"
         # The best so far, and some more that came since they were put in order. Those behind
         # `_worst` are not wanted.
         self._best: list[_Key] = []
         self._worst: _Key | None = None
         self._after: _Key | None = None
-        self._count = 0                             # of those that were asked for
+        self._count = 0  # of those that were asked for
         self._sums: Sequence[int] = counts_of(_EMPTY)
-        self._events: Sequence[int] = NO_EVENTS     # sums as well
+        self._events: Sequence[int] = NO_EVENTS  # sums as well
         self._dead_ready = self._paused = 0
-        self._configured_dead: set[bytes] = set()   # the queues' own dead-letter queues
-        self._seen: set[bytes] = set()              # names so far, with `fold_dead`
-        self.is_whole = not (page.prefix or page.part or page.has_ready or page.after
-                             or page.fold_dead)
+        self._configured_dead: set[bytes] = set()  # the queues' own dead-letter queues
+        self._seen: set[bytes] = set()  # names so far, with `fold_dead`
+        self.is_whole = not (
+            page.prefix or page.part or page.has_ready or page.after or page.fold_dead
+        )
         self._finder = NoteFinder(now_ms) if self.is_whole else None
         self._largest = LargestQueues()
 
@@ -147,12 +163,16 @@ class QueuePage:
         """Look at some more queues; False: all have been."""
         if self._names is None:
             self._names = self._begin(machine)
-        names = self._matching(self._names[self._place:self._place + QUEUES_A_STEP])
+        names = self._matching(self._names[self._place : self._place + QUEUES_A_STEP])
         self._place += QUEUES_A_STEP
         if self._page.fold_dead:
             # NAME.dead matches whenever NAME does, so the first filter has lost no row.
-            owners = dict.fromkeys([_owner(name, machine) if name.endswith(DEAD_LETTER_ENDING)
-                                    else name for name in names])
+            owners = dict.fromkeys(
+                [
+                    _owner(name, machine) if name.endswith(DEAD_LETTER_ENDING) else name
+                    for name in names
+                ]
+            )
             names = self._matching([name for name in owners if name not in self._seen])
             self._seen.update(names)
         self._look_at(names, machine)
@@ -187,8 +207,11 @@ class QueuePage:
     def _absent(self, name: bytes, machine: Machine) -> Queue | None:
         """Return an empty queue for a name that is listed although it does not exist."""
         queue = _vacant(name, machine, self._page.fold_dead)
-        if (queue is None and self._page.fold_dead
-                and name + DEAD_LETTER_ENDING in machine.executor.queues.by_name):
+        if (
+            queue is None
+            and self._page.fold_dead
+            and name + DEAD_LETTER_ENDING in machine.executor.queues.by_name
+        ):
             return _EMPTY
         return queue
 
@@ -242,13 +265,19 @@ class QueuePage:
             if queue.settings is not None:
                 self._paused += queue.settings.paused
                 self._configured_dead.add(queue.settings.dead_letter)
-            number = 0 if column is None else counts[column] if column < _COUNTED else (
-                _rank(self._row(name, queue, machine)[column]))
+            number = (
+                0
+                if column is None
+                else counts[column]
+                if column < _COUNTED
+                else (_rank(self._row(name, queue, machine)[column]))
+            )
             key = -number, 0, name
             if breaks_ties and (self._worst is None or key < self._worst):
                 key = -number, self._dullness(name, queue, machine), name
             if (self._worst is None or key < self._worst) and (
-                    self._after is None or key > self._after):
+                self._after is None or key > self._after
+            ):
                 self._best.append(key)
         self._add(counted, events)
         self._largest.add(checked)
@@ -258,29 +287,37 @@ class QueuePage:
     def _add(self, counted: list[tuple[int, ...]], events: list[list[int] | None]) -> None:
         """To the sums."""
         self._sums = [sum(column) for column in zip(self._sums, *counted, strict=True)]
-        self._events = [sum(column) for column in zip(self._events, *filter(None, events),
-                                                      strict=True)]
+        self._events = [
+            sum(column) for column in zip(self._events, *filter(None, events), strict=True)
+        ]
 
     def _choose(self) -> None:
         """Forget all but the best."""
         self._best.sort()
         if len(self._best) >= self._limit:
-            del self._best[self._limit:]
+            del self._best[self._limit :]
             self._worst = self._best[-1]
 
     def _row(self, name: bytes, queue: Queue, machine: Machine) -> tuple[int, ...]:
         """In the order of QUEUE_COLUMNS."""
         counts, events = _measure(name, queue)
-        return (*counts[:_COUNTED], dead_letters_of(name, queue, machine),
-                oldest_ready_ms(queue, self._now_ms),
-                *_happened(counts, events or NO_EVENTS, machine), counts[-1],
-                int(is_paused(queue)))
+        return (
+            *counts[:_COUNTED],
+            dead_letters_of(name, queue, machine),
+            oldest_ready_ms(queue, self._now_ms),
+            *_happened(counts, events or NO_EVENTS, machine),
+            counts[-1],
+            int(is_paused(queue)),
+        )
 
     def _other_dead_ready(self, machine: Machine) -> int:
         """Return the ready messages of the dead-letter queues that DEAD_READY leaves out."""
         by_name = machine.executor.queues.by_name
-        return sum(by_name[name].ready() for name in self._configured_dead
-                   if name in by_name and _owner(name, machine) == name)
+        return sum(
+            by_name[name].ready()
+            for name in self._configured_dead
+            if name in by_name and _owner(name, machine) == name
+        )
 
     def tables(self, machine: Machine) -> list[Table]:
         """Once all were looked at."""
@@ -295,13 +332,32 @@ class QueuePage:
         if column is not None:
             dullness = {name: each for _, each, name in self._best}
             rows.sort(key=lambda row: (-_rank(row[1][column]), dullness[row[0]], row[0]))
-        return [Table(QUEUES, QUEUE_COLUMNS, rows),
-                Table(ALL_QUEUES, _ALL_COLUMNS, [(b"", (
-                    self._count, *self._sums[:_COUNTED],
-                    *_happened(self._sums, self._events, machine), self._sums[-1],
-                    self._dead_ready, self._paused, self._other_dead_ready(machine)))]),
-                *([] if self._finder is None else
-                  [*note_tables(self._finder.notes()), self._largest.table()])]
+        return [
+            Table(QUEUES, QUEUE_COLUMNS, rows),
+            Table(
+                ALL_QUEUES,
+                _ALL_COLUMNS,
+                [
+                    (
+                        b"",
+                        (
+                            self._count,
+                            *self._sums[:_COUNTED],
+                            *_happened(self._sums, self._events, machine),
+                            self._sums[-1],
+                            self._dead_ready,
+                            self._paused,
+                            self._other_dead_ready(machine),
+                        ),
+                    )
+                ],
+            ),
+            *(
+                []
+                if self._finder is None
+                else [*note_tables(self._finder.notes()), self._largest.table()]
+            ),
+        ]
 
 
 def _happened(counts: Sequence[int], events: Sequence[int], machine: Machine) -> tuple[int, ...]:

@@ -22,9 +22,9 @@ from raftnet.wire.surveys import POOL_FOLDER, POOL_KEPT_MS, ROWS_MAX
 Scan = Generator[None, None, list[Table]]
 _SLICE = 1_000
 _POOL_KEY = re.compile(POOL_FIGURES.pattern.encode())
-_FEW_KEYS = 20_000          # so many are scanned for every question
-_KEYS_PER_MS, _REUSE_MS_MAX = 20, 20_000        # how long the scan of more keys is reused
-_COUNTED_MAX, _CANDIDATES = 20_000, 2_000       # groups
+_FEW_KEYS = 20_000  # so many are scanned for every question
+_KEYS_PER_MS, _REUSE_MS_MAX = 20, 20_000  # how long the scan of more keys is reused
+_COUNTED_MAX, _CANDIDATES = 20_000, 2_000  # groups
 
 
 class PoolFinder:
@@ -45,13 +45,16 @@ class PoolFinder:
             keys = kv.plain_names.from_prefix(name + POOL_FOLDER)
             for key in islice(keys, ROWS_MAX if name.startswith(prefix) else 0):
                 if (item := kv.plain[key]).expires_ms > now_ms and _POOL_KEY.fullmatch(key):
-                    rows.append((key, (max(0, now_ms + POOL_KEPT_MS - item.expires_ms),
-                                       item.version)))
+                    rows.append(
+                        (key, (max(0, now_ms + POOL_KEPT_MS - item.expires_ms), item.version))
+                    )
             if len(rows) > ROWS_MAX:
                 rows = sorted(rows, key=lambda row: row[1])[:ROWS_MAX]
             yield
-        return [Table(surveys.POOLS, ("age_ms", "version"), rows),
-                *(yield from _consumers(machine, queue, prefix))]
+        return [
+            Table(surveys.POOLS, ("age_ms", "version"), rows),
+            *(yield from _consumers(machine, queue, prefix)),
+        ]
 
 
 def _queues_with_pools(kv: KeyValue) -> Generator[None, None, list[bytes]]:
@@ -72,8 +75,9 @@ def _consumers(machine: Machine, wanted: bytes, prefix: bytes) -> Scan:
         # Flower and health checks wait in Celery's own queues, and have no figures to publish.
         if queue is not None and name.startswith(prefix) and not is_celery_internal(name):
             if queue.leased:
-                found.update(each.consumer
-                             for each in islice(queue.leases(executor.leases), _SLICE))
+                found.update(
+                    each.consumer for each in islice(queue.leases(executor.leases), _SLICE)
+                )
             if queue.waiters:
                 found.update(each.consumer for each in islice(queue.waiters.values(), _SLICE))
             if len(found) >= ROWS_MAX:

@@ -11,8 +11,8 @@ from raftnet.machine.snapshot.state import PAGES_SINCE
 from raftnet.node.state import NodeState
 from raftnet.storage.snapshot import SnapshotFile
 
-_QUIET_BYTES = 64 << 10     # of log between two updates
-_QUIET_PARTS = 4            # a quiet node takes the snapshot so many times earlier
+_QUIET_BYTES = 64 << 10  # of log between two updates
+_QUIET_PARTS = 4  # a quiet node takes the snapshot so many times earlier
 
 
 class Backlog:
@@ -21,17 +21,20 @@ class Backlog:
     def __init__(self, state: NodeState) -> None:
         self._state = state
         self._config = state.config.snapshot
-        self._saved_bytes = 0       # of the live pages, when the last snapshot was ordered
-        self._seen_index = 0        # applied at the last update
-        self._next_page = 0         # to verify
-        self._verify_ms = 0         # not before
+        self._saved_bytes = 0  # of the live pages, when the last snapshot was ordered
+        self._seen_index = 0  # applied at the last update
+        self._next_page = 0  # to verify
+        self._verify_ms = 0  # not before
         self.wants_snapshot = False
 
     def may_refer(self) -> bool:
         """Return whether a snapshot that is ordered now may refer to the page files."""
         state = self._state
-        return (state.pages is not None and state.machine.state_version >= PAGES_SINCE
-                and state.pages.keep())
+        return (
+            state.pages is not None
+            and state.machine.state_version >= PAGES_SINCE
+            and state.pages.keep()
+        )
 
     @property
     def paged_bytes(self) -> int:

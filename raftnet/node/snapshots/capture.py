@@ -27,12 +27,22 @@ class Capture:
         """Write and verify the file, and make it and its pages durable. Raises StorageError, or
         DamagedError if the node must stop."""
         order = self.order
-        write_snapshot(disk, order.name, order.index, order.term, self.membership_index,
-                       self.membership, order.digest, order.cluster_id, self.pieces, self.pages)
+        write_snapshot(
+            disk,
+            order.name,
+            order.index,
+            order.term,
+            self.membership_index,
+            self.membership,
+            order.digest,
+            order.cluster_id,
+            self.pieces,
+            self.pages,
+        )
         try:
             with closing(SnapshotFile.open(disk, order.name)) as made:
                 made.verify_checksum()
-        except DamagedError as error:       # only the new file is bad, so the node can try again
+        except DamagedError as error:  # only the new file is bad, so the node can try again
             raise StorageError(str(error)) from error
         if made.pages:
             sync_pages(disk, {place.file for place in made.pages})
@@ -50,8 +60,9 @@ def sync_pages(disk: Disk, numbers: set[int]) -> None:
                 disk.sync(handle)
             disk.sync_directory()
         except StorageError as error:
-            raise DamagedError(f"{error}; this node is stopping: fix the disk, then restart the "
-                               "node") from error
+            raise DamagedError(
+                f"{error}; this node is stopping: fix the disk, then restart the node"
+            ) from error
     finally:
         for handle in handles:
             disk.close(handle)

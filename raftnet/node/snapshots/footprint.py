@@ -13,10 +13,10 @@ proportional to the work. If the estimate of the state was too low, the real siz
 from raftnet.node.snapshots.statesize import StateSize
 from raftnet.node.state import NodeState
 
-_FALL_PARTS = 16        # the state is still shrinking if it loses one part in so many
-_FREE_PARTS = 4         # obsolete bytes may take one part in so many of the free space,
-_TAIL_PARTS = 8         # and the log's tail must take clearly less
-_FREEING_MS = 2_000     # after a snapshot, until the measured space shows the deleted files
+_FALL_PARTS = 16  # the state is still shrinking if it loses one part in so many
+_FREE_PARTS = 4  # obsolete bytes may take one part in so many of the free space,
+_TAIL_PARTS = 8  # and the log's tail must take clearly less
+_FREEING_MS = 2_000  # after a snapshot, until the measured space shows the deleted files
 
 
 class Footprint:
@@ -26,16 +26,16 @@ class Footprint:
         self._state = state
         self._config = state.config.snapshot
         self._size = StateSize()
-        self._ordered_bytes = 0     # the estimate when the last snapshot was ordered
-        self._was_wanted = False    # whether this class asked for that snapshot
-        self._held_bytes = 0        # the same estimate, once the snapshot is made
-        self._correction = 0, 0     # an estimate, and the real size that belonged to it
-        self._lowest: tuple[int, int] | None = None     # state bytes and time; None: not oversized
+        self._ordered_bytes = 0  # the estimate when the last snapshot was ordered
+        self._was_wanted = False  # whether this class asked for that snapshot
+        self._held_bytes = 0  # the same estimate, once the snapshot is made
+        self._correction = 0, 0  # an estimate, and the real size that belonged to it
+        self._lowest: tuple[int, int] | None = None  # state bytes and time; None: not oversized
         # Free bytes, state bytes and index when the running snapshot was ordered.
         self._before: tuple[int, int, int] | None = None
-        self._busy_ms = 0           # when a snapshot was last seen running
+        self._busy_ms = 0  # when a snapshot was last seen running
         self.state_bytes = 0
-        self.free_bytes: int | None = None      # including the space that a snapshot has borrowed
+        self.free_bytes: int | None = None  # including the space that a snapshot has borrowed
         self.wants_snapshot = False
 
     @property
@@ -72,7 +72,7 @@ class Footprint:
         self._held_bytes = self._ordered_bytes
         if self._was_wanted:
             self._correction = self._ordered_bytes, size
-        else:       # the estimate may have been old, so it says nothing about its error
+        else:  # the estimate may have been old, so it says nothing about its error
             self._correction = self._correction[0], min(self._correction[1], size)
 
     def installed(self) -> None:
@@ -92,8 +92,12 @@ class Footprint:
         base = self._config.obsolete_bytes_min
         self.state_bytes = max(estimate, min(real, real * (estimate + base) // (estimated + base)))
         self._measure_free(is_idle)
-        self.wants_snapshot = (is_idle and self._size.is_known and not state.machine.is_lent
-                               and self._is_worthwhile(paged_bytes))
+        self.wants_snapshot = (
+            is_idle
+            and self._size.is_known
+            and not state.machine.is_lent
+            and self._is_worthwhile(paged_bytes)
+        )
 
     def _measure_free(self, is_idle: bool) -> None:
         """A running snapshot uses the space that was kept for it, which is no new shortage. So only
@@ -112,20 +116,28 @@ class Footprint:
     def _is_worthwhile(self, paged_bytes: int) -> bool:
         state, config, size = self._state, self._config, self.state_bytes
         store, free = state.store, self.free_bytes
-        index, snapshot_bytes = ((0, 0) if store.snapshot is None
-                                 else (store.snapshot.meta.index, store.snapshot.meta.size))
+        index, snapshot_bytes = (
+            (0, 0)
+            if store.snapshot is None
+            else (store.snapshot.meta.index, store.snapshot.meta.size)
+        )
         unapplied = store.bytes_behind(state.machine.applied_index)
         if free is not None:
             if free < size - paged_bytes:
                 return False
             obsolete = snapshot_bytes + store.log_bytes - unapplied - size
-            if obsolete > max(free // _FREE_PARTS, (size - paged_bytes) // 2,
-                              config.obsolete_bytes_min):
+            if obsolete > max(
+                free // _FREE_PARTS, (size - paged_bytes) // 2, config.obsolete_bytes_min
+            ):
                 return True
         # A snapshot stores equal bodies once, so its state may have been larger than its file.
         held = max(snapshot_bytes, self._held_bytes) - config.small_state_bytes
-        files = (snapshot_bytes + store.bytes_behind(index) - unapplied
-                 - max(config.log_bytes_min, config.small_state_bytes))
+        files = (
+            snapshot_bytes
+            + store.bytes_behind(index)
+            - unapplied
+            - max(config.log_bytes_min, config.small_state_bytes)
+        )
         if max(held, files) <= config.shrink_factor * size:
             self._lowest = None
             return False

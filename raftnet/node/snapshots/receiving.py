@@ -30,8 +30,8 @@ class Receiver:
         self._config = state.config.snapshot
         self._building: Iterator[int] | None = None
         self._built: tuple[SnapshotMeta, Machine, list[Place]] | None = None
-        self._replaced: Iterator[None] | None = None    # a machine that is given back in slices
-        self.pinned_index = 0       # of the snapshot whose pages must stay until it is installed
+        self._replaced: Iterator[None] | None = None  # a machine that is given back in slices
+        self.pinned_index = 0  # of the snapshot whose pages must stay until it is installed
 
     @property
     def is_busy(self) -> bool:
@@ -65,7 +65,7 @@ class Receiver:
         loader = StateLoader(state.config.machine, state.config.wire, state.new_pager())
         try:
             yield from self._load(loader, identity)
-        finally:        # also if the next snapshot replaces this generator
+        finally:  # also if the next snapshot replaces this generator
             if self._built is None or self._built[1] is not loader.loaded:
                 self._discard(loader.loaded)
 
@@ -86,13 +86,16 @@ class Receiver:
             for offset, head, piece in file.blocks():
                 if not raft.wants_snapshot(identity):
                     return
-                if places or (loader.awaits_pages and pages is not None
-                              and 1 - offset / meta.size >= pages.RECEIVED_SHARE_MIN):
+                if places or (
+                    loader.awaits_pages
+                    and pages is not None
+                    and 1 - offset / meta.size >= pages.RECEIVED_SHARE_MIN
+                ):
                     places.append(file.page_place(offset, head, piece))
                 else:
                     loader.feed(piece)
                 yield len(piece)
-            if not raft.wants_snapshot(identity):       # the next one may be arriving in its file
+            if not raft.wants_snapshot(identity):  # the next one may be arriving in its file
                 return
             if places and pages is not None:
                 extents = pages.take_over(RECEIVED_NAME, meta.index, places)
@@ -134,6 +137,6 @@ class Receiver:
         replaced = dismantle(before, self._config.slice_messages)
         if not before.is_lent:
             self._replaced = replaced
-        else:       # the background uses it still
+        else:  # the background uses it still
             background.run(lambda: deque(replaced, maxlen=0))
         return machine, places

@@ -9,7 +9,7 @@ from raftnet.storage.disk import BAD_FILE_ERRORS
 from raftnet.storage.logfile import LogFile
 from raftnet.storage.snapshot import SnapshotFile
 
-_PAUSE_MS = 5       # between two slices, for the node's other work
+_PAUSE_MS = 5  # between two slices, for the node's other work
 
 
 class Scrub:
@@ -18,7 +18,7 @@ class Scrub:
     def __init__(self, state: NodeState) -> None:
         self._state = state
         self._config = state.config.snapshot
-        self._sizes: Iterator[int] | None = None    # of the blocks and records that it reads
+        self._sizes: Iterator[int] | None = None  # of the blocks and records that it reads
         self._due_ms = state.now_ms + self._config.check_ms
 
     def start(self) -> None:
@@ -29,8 +29,12 @@ class Scrub:
         """Handle a follower's report that it received a damaged snapshot."""
         current = self._state.store.snapshot
         if self._sizes is None and current is not None and current.meta.identity == identity:
-            self._state.actions.say("install", "a follower rejected the snapshot up to entry %d: "
-                                    "verifying this node's copy", identity.index, level=WARNING)
+            self._state.actions.say(
+                "install",
+                "a follower rejected the snapshot up to entry %d: verifying this node's copy",
+                identity.index,
+                level=WARNING,
+            )
             self.start()
 
     def tick(self) -> None:
@@ -65,7 +69,7 @@ class Scrub:
     def _read(self, file: LogFile | SnapshotFile, sizes: Iterator[int]) -> Iterator[int]:
         """Read one file, until it is replaced or turns out to be damaged."""
         store = self._state.store
-        store.disk.drop_cache(file.handle)      # a cached copy would hide a bad sector
+        store.disk.drop_cache(file.handle)  # a cached copy would hide a bad sector
         try:
             for size in sizes:
                 yield size

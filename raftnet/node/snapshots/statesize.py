@@ -10,7 +10,7 @@ from itertools import islice
 from raftnet.machine.contents.queue import Queue
 from raftnet.machine.machine import Machine
 
-SLICE_ITEMS = 2_048     # queues, and keys, that one call of `update` visits
+SLICE_ITEMS = 2_048  # queues, and keys, that one call of `update` visits
 # Approximate bytes of an item in a snapshot, in addition to its name and body.
 _PLAIN_BYTES, _SPECIAL_BYTES, _SMALL_BYTES = 16, 100, 32
 _ANY_BYTES = 1 << 62
@@ -24,10 +24,10 @@ class _Sum:
 
     def __init__(self, sum_slice: _Slice) -> None:
         self._sum_slice = sum_slice
-        self._complete = 0      # the result of the last pass
+        self._complete = 0  # the result of the last pass
         self._partial = 0
-        self._after = b""       # where the running pass continues; empty between passes
-        self._version: object = None     # of the items, when the last pass began
+        self._after = b""  # where the running pass continues; empty between passes
+        self._version: object = None  # of the items, when the last pass began
         self.is_known = False
 
     def update(self, machine: Machine, version: object) -> int:
@@ -64,11 +64,15 @@ class StateSize:
         parcels = machine.shards.parcel, *machine.shards.incoming.values()
         if executor.pager.has_pages:
             self.messages = self._messages.update(machine, machine.applied_index)
-        self.bytes = (self._queues.update(machine, machine.applied_index)
-                      + self._keys.update(machine, (executor.kv.version, len(executor.kv.by_key)))
-                      + executor.kv.packed.data_bytes
-                      + sum(len(chunk) for parcel in parcels if parcel for chunk in parcel.chunks)
-                      + sessions.kept_bytes + _SMALL_BYTES * small + _SPECIAL_BYTES * special)
+        self.bytes = (
+            self._queues.update(machine, machine.applied_index)
+            + self._keys.update(machine, (executor.kv.version, len(executor.kv.by_key)))
+            + executor.kv.packed.data_bytes
+            + sum(len(chunk) for parcel in parcels if parcel for chunk in parcel.chunks)
+            + sessions.kept_bytes
+            + _SMALL_BYTES * small
+            + _SPECIAL_BYTES * special
+        )
 
 
 def _sum_queues(machine: Machine, after: bytes) -> tuple[int, bytes]:
@@ -84,8 +88,9 @@ def _queue_bytes(name: bytes, queue: Queue) -> int:
     return len(name) + queue.size_bytes + queue.away_bytes + each * queue.held()
 
 
-def _sum_over_queues(machine: Machine, after: bytes,
-                     measure: Callable[[bytes, Queue], int]) -> tuple[int, bytes]:
+def _sum_over_queues(
+    machine: Machine, after: bytes, measure: Callable[[bytes, Queue], int]
+) -> tuple[int, bytes]:
     queues = machine.executor.queues
     if not queues.by_name:
         return 0, b""

@@ -6,7 +6,7 @@ from raftnet.server.network.connection import Connection
 from raftnet.wire.statistics import OUTDATED_CALLERS, Table
 
 _ROWS_MAX = 100
-_KEPT_MS = 3_600_000        # so that a program that runs now and then is noticed too
+_KEPT_MS = 3_600_000  # so that a program that runs now and then is noticed too
 
 _Caller = tuple[str, bool]  # its name, and whether it is plain
 
@@ -16,7 +16,7 @@ class OutdatedCallers:
 
     def __init__(self) -> None:
         self._open: dict[Connection, _Caller] = {}
-        self._ended_ms: dict[_Caller, int] = {}         # oldest first
+        self._ended_ms: dict[_Caller, int] = {}  # oldest first
 
     def opened(self, connection: Connection, token_name: str, is_plain: bool) -> None:
         """Record a connection. `token_name` is "" for root."""
@@ -34,14 +34,16 @@ class OutdatedCallers:
 
     def table(self, now_ms: int) -> Table:
         """Return the connected callers, and then the most recent others."""
-        counts = Counter(caller if connection.greeting is None
-                         else (connection.greeting.address, caller[1])
-                         for connection, caller in self._open.items())
+        counts = Counter(
+            caller if connection.greeting is None else (connection.greeting.address, caller[1])
+            for connection, caller in self._open.items()
+        )
         rows: dict[bytes, tuple[int, int, int]] = {}
         for (name, is_plain), count in counts.items():
             rows.setdefault(name.encode()[:255], (is_plain, count, 0))
         for (name, is_plain), ended_ms in reversed(self._ended_ms.items()):
             if now_ms - ended_ms < _KEPT_MS:
                 rows.setdefault(name.encode(), (is_plain, 0, now_ms - ended_ms))
-        return Table(OUTDATED_CALLERS, ("plain", "connections", "silent_ms"),
-                     list(rows.items())[:_ROWS_MAX])
+        return Table(
+            OUTDATED_CALLERS, ("plain", "connections", "silent_ms"), list(rows.items())[:_ROWS_MAX]
+        )

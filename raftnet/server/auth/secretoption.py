@@ -10,7 +10,7 @@ from raftnet.storage.disk import Disk
 if TYPE_CHECKING:
     from raftnet.server.network.security import Security
 
-SECURED_NAME = "secured"        # an empty file
+SECURED_NAME = "secured"  # an empty file
 
 
 def secret_paths(given: list[str] | None) -> list[str]:
@@ -23,11 +23,14 @@ def load_security(paths: list[str], is_insecure: bool, directory: str) -> "Secur
     directory needs one."""
     if not paths:
         if not is_insecure and os.path.exists(os.path.join(directory, SECURED_NAME)):
-            raise RaftnetError(f"{directory} was previously used with a secret: add --secret FILE, "
-                               "or add --insecure to allow access without authentication")
+            raise RaftnetError(
+                f"{directory} was previously used with a secret: add --secret FILE, "
+                "or add --insecure to allow access without authentication"
+            )
         return None
     from raftnet.security.secret import read_secret
     from raftnet.server.network.security import Security
+
     secrets = {secret.pin: secret for secret in map(read_secret, paths)}
     return Security(list(secrets.values()), is_insecure)
 

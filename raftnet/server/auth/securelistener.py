@@ -25,18 +25,30 @@ from raftnet.wire.durations import Durations
 from raftnet.wire.frames import Kind, encode_frame
 
 _EXPIRY_CHECK_MS = 500
-_ROOM_CHECK_MS = 20         # while the strangers' queue is full: room may come at any time
+_ROOM_CHECK_MS = 20  # while the strangers' queue is full: room may come at any time
 
 
 class SecureListener(Listener):
     """The arguments after `security` are Listener's."""
 
-    def __init__(self, security: Security, server: ServerInterface, loop: Loop,
-                 listeners: list[socket.socket], dirty: set[Connection],
-                 handover: ForeignProtocol | None) -> None:
+    def __init__(
+        self,
+        security: Security,
+        server: ServerInterface,
+        loop: Loop,
+        listeners: list[socket.socket],
+        dirty: set[Connection],
+        handover: ForeignProtocol | None,
+    ) -> None:
         config = server.config.net
-        super().__init__(server, loop, listeners, dirty, handover,
-                         config.strangers_max + config.strangers_queued_max)
+        super().__init__(
+            server,
+            loop,
+            listeners,
+            dirty,
+            handover,
+            config.strangers_max + config.strangers_queued_max,
+        )
         self._security = security
         self._access = server.replica.access
         self._strangers = Strangers(server, loop, security, self._places.strangers_max, self._admit)
@@ -48,12 +60,19 @@ class SecureListener(Listener):
 
     def numbers(self, disk_free_bytes: int | None, syncs: Durations) -> ServerNumbers:
         """Return the server's numbers, with those about security."""
-        return super().numbers(disk_free_bytes, syncs)._replace(
-            security={"secrets": len(self._security.secrets),
-                      "accepts_plain": int(self._security.allows_plain),
-                      "unauthenticated_connections": len(self._strangers.waiting)
-                      + len(self._strangers.queued)},
-            outdated_callers=lambda: self._outdated.table(self._server.now_ms()))
+        return (
+            super()
+            .numbers(disk_free_bytes, syncs)
+            ._replace(
+                security={
+                    "secrets": len(self._security.secrets),
+                    "accepts_plain": int(self._security.allows_plain),
+                    "unauthenticated_connections": len(self._strangers.waiting)
+                    + len(self._strangers.queued),
+                },
+                outdated_callers=lambda: self._outdated.table(self._server.now_ms()),
+            )
+        )
 
     def close(self) -> None:
         """Close the strangers too."""
@@ -62,8 +81,11 @@ class SecureListener(Listener):
 
     def deadlines_ms(self) -> list[int]:
         """Return the times at which `tick` has something to do."""
-        return [*super().deadlines_ms(), *self._strangers.deadlines_ms(),
-                self._server.now_ms() + _EXPIRY_CHECK_MS]
+        return [
+            *super().deadlines_ms(),
+            *self._strangers.deadlines_ms(),
+            self._server.now_ms() + _EXPIRY_CHECK_MS,
+        ]
 
     def tick(self, now_ms: int) -> None:
         """Close overdue connections, including those whose token has expired."""
@@ -79,8 +101,10 @@ class SecureListener(Listener):
         return super()._accept_at(listener)
 
     def _next_accept_ms(self) -> int:
-        return max(super()._next_accept_ms(),
-                   min(self._strangers.next_accept_ms(), self._server.now_ms() + _ROOM_CHECK_MS))
+        return max(
+            super()._next_accept_ms(),
+            min(self._strangers.next_accept_ms(), self._server.now_ms() + _ROOM_CHECK_MS),
+        )
 
     def _accepted(self, sock: socket.socket, name: str) -> None:
         send_promptly(sock)
@@ -96,8 +120,9 @@ class SecureListener(Listener):
             name = "" if caller.token_id == ROOT_ID else caller.token_name
             self._outdated.opened(connection, name, is_plain=secure is None)
         if secure is not None:
-            secure.send_bytes(encode_frame(Kind.AUTH_REPLY, caller.request_id,
-                                           encode_auth_reply(caller.grant)))
+            secure.send_bytes(
+                encode_frame(Kind.AUTH_REPLY, caller.request_id, encode_auth_reply(caller.grant))
+            )
             secure.take_early(caller.early)
         elif self._handover is not None:
             self._handover.watch(connection)

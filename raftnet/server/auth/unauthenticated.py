@@ -28,43 +28,57 @@ _HANDSHAKE_BYTES_MAX = 16 * 1024
 _BYTES_MAX = _HANDSHAKE_BYTES_MAX + RECORD_BYTES + 1024
 _FIRST_FRAME_BYTES_MAX = 1024
 _READ_BYTES = 4096
-_RECORD_HEAD_BYTES = 5          # the last two are the length of the rest
-_HEARD_HANDSHAKE = 6_000        # as Loop.heard counts: about ten handshakes in a turn
-_NO_TOKEN = ("this cluster requires a token: set RAFTNET_URL to a URL from `raftnet token create`, "
-             "or use --secret FILE (upgrade raftnet if your version supports neither)")
-_WRONG_TOKEN = ("the token is not valid for this cluster: check RAFTNET_URL for typos, or the "
-                "--secret file for damage; `raftnet token url NAME` prints the URL again")
+_RECORD_HEAD_BYTES = 5  # the last two are the length of the rest
+_HEARD_HANDSHAKE = 6_000  # as Loop.heard counts: about ten handshakes in a turn
+_NO_TOKEN = (
+    "this cluster requires a token: set RAFTNET_URL to a URL from `raftnet token create`, "
+    "or use --secret FILE (upgrade raftnet if your version supports neither)"
+)
+_WRONG_TOKEN = (
+    "the token is not valid for this cluster: check RAFTNET_URL for typos, or the "
+    "--secret file for damage; `raftnet token url NAME` prints the URL again"
+)
 
 
 class Caller(NamedTuple):
     """An authenticated connection."""
 
     sock: socket.socket
-    name: str                       # its address
-    tls: Tls | None = None          # None: a plain connection, of which nothing has been read
+    name: str  # its address
+    tls: Tls | None = None  # None: a plain connection, of which nothing has been read
     grant: Grant = ROOT_GRANT
     token_name: str = ROOT_NAME
     token_id: int = ROOT_ID
     has_old_secret: bool = False
-    request_id: int = 0             # of its AUTH
-    early: bytes = b""              # decrypted bytes after AUTH
+    request_id: int = 0  # of its AUTH
+    early: bytes = b""  # decrypted bytes after AUTH
 
 
 class Stranger:
     """One connection. To the loop it is a busy client, so connected clients are heard first."""
 
-    __slots__ = ("_read", "data", "is_refused", "name", "received_bytes", "since_ms", "sock", "tls",
-                 "uses_tls")
+    __slots__ = (
+        "_read",
+        "data",
+        "is_refused",
+        "name",
+        "received_bytes",
+        "since_ms",
+        "sock",
+        "tls",
+        "uses_tls",
+    )
     is_free = False
 
-    def __init__(self, sock: socket.socket, name: str, now_ms: int,
-                 read: Callable[["Stranger"], None]) -> None:
+    def __init__(
+        self, sock: socket.socket, name: str, now_ms: int, read: Callable[["Stranger"], None]
+    ) -> None:
         self.sock, self.name, self.since_ms, self._read = sock, name, now_ms, read
         self.uses_tls = False
-        self.tls: Tls | None = None     # made once its first record is complete
+        self.tls: Tls | None = None  # made once its first record is complete
         self.received_bytes = 0
-        self.data = b""             # the start of its first record, and later of its first frame
-        self.is_refused = False     # its input is discarded, because closing could lose the ERROR
+        self.data = b""  # the start of its first record, and later of its first frame
+        self.is_refused = False  # its input is discarded, because closing could lose the ERROR
 
     def hear(self, events: int, bytes_max: int = 0) -> None:
         """Read from the socket once."""
@@ -78,8 +92,14 @@ class Strangers:
     If all slots are taken, new sockets are queued unread, and the newest gets the next slot. In the
     kernel's backlog a client would wait behind all idle connections, longer than its time limit."""
 
-    def __init__(self, host: ServerInterface, loop: Loop, security: Security, sockets_max: int,
-                 admit: Callable[[Caller], None]) -> None:
+    def __init__(
+        self,
+        host: ServerInterface,
+        loop: Loop,
+        security: Security,
+        sockets_max: int,
+        admit: Callable[[Caller], None],
+    ) -> None:
         self._host, self._loop, self._security = host, loop, security
         self._config = host.config.net
         self._slots = min(self._config.strangers_max, max(1, sockets_max // 2))
@@ -87,8 +107,8 @@ class Strangers:
         self._admit = admit
         # One eviction a millisecond. After a burst of them, no slot would be freed for a second.
         self._eviction_ms = 0
-        self.waiting: dict[Stranger, None] = {}     # those with a slot, oldest first
-        self.queued: deque[Stranger] = deque()      # oldest first
+        self.waiting: dict[Stranger, None] = {}  # those with a slot, oldest first
+        self.queued: deque[Stranger] = deque()  # oldest first
 
     def next_accept_ms(self) -> int:
         """Return when another connection may be added; 0 if there is room."""
@@ -105,7 +125,7 @@ class Strangers:
         self.queued.append(Stranger(sock, name, now_ms, self._read))
         if now_ms >= self._next_slot_ms():
             self._give_slot(now_ms)
-        self._loop.stirred = True       # for the new deadline
+        self._loop.stirred = True  # for the new deadline
 
     def _give_slot(self, now_ms: int) -> None:
         """Start reading the newest queued connection, in place of the oldest one if necessary."""
@@ -120,8 +140,9 @@ class Strangers:
     def _next_slot_ms(self) -> int:
         if len(self.waiting) < self._slots:
             return 0
-        return max(next(iter(self.waiting)).since_ms + self._config.stranger_ms_min,
-                   self._eviction_ms)
+        return max(
+            next(iter(self.waiting)).since_ms + self._config.stranger_ms_min, self._eviction_ms
+        )
 
     def tick(self, now_ms: int) -> None:
         """Close the strangers whose time is over, and give slots to queued ones."""
@@ -139,8 +160,10 @@ class Strangers:
     def deadlines_ms(self) -> list[int]:
         """Return the times at which `tick` has something to do."""
         oldest = [next(iter(group)) for group in (self.waiting, self.queued) if group]
-        return [*(stranger.since_ms + self._config.stranger_ms_max for stranger in oldest),
-                *([self._next_slot_ms()] if self.queued else [])]
+        return [
+            *(stranger.since_ms + self._config.stranger_ms_max for stranger in oldest),
+            *([self._next_slot_ms()] if self.queued else []),
+        ]
 
     def close(self) -> None:
         """Close all strangers."""
@@ -157,8 +180,9 @@ class Strangers:
         self._remove(stranger)
         stranger.sock.close()
         if not stranger.is_refused:
-            self._host.actions.say("accept", "unauthenticated connection from %s ended: %s",
-                                   stranger.name, reason)
+            self._host.actions.say(
+                "accept", "unauthenticated connection from %s ended: %s", stranger.name, reason
+            )
 
     # --- reading
 
@@ -220,8 +244,9 @@ class Strangers:
             _send(stranger.sock, answer)
         return stranger.tls.is_established
 
-    def _authenticate(self, stranger: Stranger, kind: int, request_id: int,
-                      body: bytes) -> Caller | None:
+    def _authenticate(
+        self, stranger: Stranger, kind: int, request_id: int, body: bytes
+    ) -> Caller | None:
         if stranger.tls is None or kind != Kind.AUTH:
             self._refuse(stranger, request_id, ErrorCode.UNAUTHENTICATED, _NO_TOKEN)
             return None
@@ -231,14 +256,24 @@ class Strangers:
         if token is None:
             self._refuse(stranger, request_id, ErrorCode.UNAUTHENTICATED, _WRONG_TOKEN)
             return None
-        grant = (ROOT_GRANT if token == (ROOT_NAME, ROOT_ID)
-                 else self._host.replica.access.check_token(*token, unix_ms()))
+        grant = (
+            ROOT_GRANT
+            if token == (ROOT_NAME, ROOT_ID)
+            else self._host.replica.access.check_token(*token, unix_ms())
+        )
         if not isinstance(grant, Grant):
             self._refuse(stranger, request_id, *grant)
             return None
-        return Caller(stranger.sock, stranger.name, stranger.tls, grant, *token,
-                      secret.pin != self._security.secrets[0].pin, request_id,
-                      stranger.data[HEADER_BYTES + len(body):])
+        return Caller(
+            stranger.sock,
+            stranger.name,
+            stranger.tls,
+            grant,
+            *token,
+            secret.pin != self._security.secrets[0].pin,
+            request_id,
+            stranger.data[HEADER_BYTES + len(body) :],
+        )
 
     def _refuse(self, stranger: Stranger, request_id: int, code: ErrorCode, text: str) -> None:
         self._count_refusal(stranger, code, text)

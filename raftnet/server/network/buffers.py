@@ -17,9 +17,9 @@ from raftnet.wire.frames import HEADER_BYTES
 from raftnet.wire.requests import encode_error
 
 Client = TypeVar("Client")
-_SMALL_BYTES = 4 * 1024         # a greeting, a question, a short message
-_LARGE_BYTES = 512 * 1024       # a full request of raftnet's own client has half of it
-_NEEDLESS_BYTES = WireConfig().request_bytes_max + HEADER_BYTES     # no client needs a larger frame
+_SMALL_BYTES = 4 * 1024  # a greeting, a question, a short message
+_LARGE_BYTES = 512 * 1024  # a full request of raftnet's own client has half of it
+_NEEDLESS_BYTES = WireConfig().request_bytes_max + HEADER_BYTES  # no client needs a larger frame
 
 
 class Pool(Generic[Client]):
@@ -50,11 +50,13 @@ class Buffers(Generic[Client]):
     def __init__(self, bytes_max: int):
         self.frames: Pool[Client] = Pool(bytes_max // 2)
         self.answers: Pool[Client] = Pool(bytes_max // 2)
-        self.wanted = 0     # the largest frame that found no room; 0 once somebody has made some
+        self.wanted = 0  # the largest frame that found no room; 0 once somebody has made some
         self.busy = encode_error(
-            ErrorCode.BUSY, "this node's receive buffers are full (they may use half of "
+            ErrorCode.BUSY,
+            "this node's receive buffers are full (they may use half of "
             f"buffer_bytes_max, which is {bytes_max / MIB:g} MiB): retry later, or send less at "
-            "once; a request can have at most 2 MiB")
+            "once; a request can have at most 2 MiB",
+        )
 
     def admit(self, size: int) -> bool:
         """Whether a frame of that size may be held."""
@@ -76,5 +78,5 @@ class Buffers(Generic[Client]):
     @property
     def is_over(self) -> bool:
         """Whether too much is held in either half."""
-        answers, frames = self.answers, self.frames     # asked each turn: no calls
+        answers, frames = self.answers, self.frames  # asked each turn: no calls
         return answers.total > answers.bytes_max or frames.total > frames.bytes_max

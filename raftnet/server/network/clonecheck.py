@@ -30,7 +30,7 @@ def runs_at(address: str, node_id: int, limit_s: float, security: "Security | No
             return runs_at(address, node_id, limit_s)
         raise
     except (OSError, UnicodeError, RaftnetError):
-        return False    # nothing listens there, or another program does
+        return False  # nothing listens there, or another program does
 
 
 def _ask_node_id(sock: socket.socket, address: str, security: "Security | None") -> int:

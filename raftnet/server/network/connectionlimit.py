@@ -15,8 +15,8 @@ from raftnet.config import NetConfig
 from raftnet.server.network.connection import Connection
 from raftnet.server.system.descriptors import allow_descriptors
 
-_OWN_DESCRIPTORS = 64           # files, listener, connections to peers
-_PART_KEPT = 4                  # with few slots, members and guests each get a quarter
+_OWN_DESCRIPTORS = 64  # files, listener, connections to peers
+_PART_KEPT = 4  # with few slots, members and guests each get a quarter
 
 
 class ConnectionLimit:
@@ -30,8 +30,9 @@ class ConnectionLimit:
         self.strangers_max = min(strangers_max, max(1, allowed // _PART_KEPT))
         self.total = min(wanted, allowed - self.strangers_max)
         self.guests_max = min(config.guests_max, self.total // _PART_KEPT)
-        self.clients_max = (self.total - self.guests_max
-                            - min(config.member_connections, self.total // _PART_KEPT))
+        self.clients_max = (
+            self.total - self.guests_max - min(config.member_connections, self.total // _PART_KEPT)
+        )
         # When each guest was last heard, the longest silent first.
         self._guests: dict[Connection, int] = {}
 

@@ -18,30 +18,36 @@ from raftnet.server.childprocess import module_command
 from raftnet.server.network.connection import Connection
 from raftnet.server.network.loop import READ, Loop
 
-_RESTART_MS = 200           # the minimum time between two starts of the process
+_RESTART_MS = 200  # the minimum time between two starts of the process
 _CLOSE_WAIT_S = 1.0
 
 
 class Foreign(NamedTuple):
     """The description of a foreign protocol."""
 
-    name: str                       # for the log
-    first_bytes: frozenset[int]     # every connection begins with one of these
-    module: str                     # run with this node's addresses; its stdin is the pair
+    name: str  # for the log
+    first_bytes: frozenset[int]  # every connection begins with one of these
+    module: str  # run with this node's addresses; its stdin is the pair
 
 
 class _Process(NamedTuple):
     """The process that serves the protocol."""
 
     child: subprocess.Popen[bytes]
-    pair: socket.socket             # our end
+    pair: socket.socket  # our end
 
 
 class ForeignProtocol:
     """The handover for one protocol. `addresses` returns this node's addresses as seen locally."""
 
-    def __init__(self, foreign: Foreign, loop: Loop, actions: ActionLog, now_ms: Callable[[], int],
-                 addresses: Callable[[], list[str]]):
+    def __init__(
+        self,
+        foreign: Foreign,
+        loop: Loop,
+        actions: ActionLog,
+        now_ms: Callable[[], int],
+        addresses: Callable[[], list[str]],
+    ):
         self._foreign = foreign
         self._loop = loop
         self._actions = actions
@@ -61,7 +67,7 @@ class ForeignProtocol:
         except BlockingIOError:
             return
         except OSError:
-            first = b""         # the connection will see the error itself
+            first = b""  # the connection will see the error itself
         if first and first[0] in self._foreign.first_bytes:
             connection.close(self._hand_over(connection.sock))
         else:
@@ -73,13 +79,20 @@ class ForeignProtocol:
         try:
             if self._process is None:
                 if self._now_ms() < self._not_before_ms:
-                    return (f"it uses the {name} protocol, and the process for that protocol has "
-                            "just exited")
+                    return (
+                        f"it uses the {name} protocol, and the process for that protocol has "
+                        "just exited"
+                    )
                 self._process = self._start()
             socket.send_fds(self._process.pair, [b"\0"], [sock.fileno()])
         except OSError as error:
-            self._actions.say("handover", "cannot pass a %s connection to its process: %s",
-                              name, error.strerror or error, level=WARNING)
+            self._actions.say(
+                "handover",
+                "cannot pass a %s connection to its process: %s",
+                name,
+                error.strerror or error,
+                level=WARNING,
+            )
             return f"it uses the {name} protocol"
         return f"it uses the {name} protocol and was passed to another process"
 
@@ -89,23 +102,29 @@ class ForeignProtocol:
         ours, theirs = socket.socketpair()
         with theirs:
             try:
-                child = subprocess.Popen(command, env=environment, stdin=theirs.fileno(),
-                                         stdout=subprocess.DEVNULL)
+                child = subprocess.Popen(
+                    command, env=environment, stdin=theirs.fileno(), stdout=subprocess.DEVNULL
+                )
             except BaseException:
                 ours.close()
                 raise
         ours.setblocking(False)
         self._loop.watch(ours, READ, lambda events: self._ended())
-        self._actions.say("helper start", "started process %d to serve %s clients", child.pid,
-                          self._foreign.name)
+        self._actions.say(
+            "helper start", "started process %d to serve %s clients", child.pid, self._foreign.name
+        )
         return _Process(child, ours)
 
     def _ended(self) -> None:
         """Handle the process's exit. It never writes, so a readable pair means that it closed."""
         child = self._detach()
         if child is not None:
-            self._actions.say("helper exit", "the process for %s clients has exited; the next "
-                              "connection starts a new one", self._foreign.name, level=WARNING)
+            self._actions.say(
+                "helper exit",
+                "the process for %s clients has exited; the next connection starts a new one",
+                self._foreign.name,
+                level=WARNING,
+            )
             threading.Thread(target=child.wait, name="handover end", daemon=True).start()
 
     def _detach(self) -> subprocess.Popen[bytes] | None:

@@ -19,28 +19,32 @@ from raftnet.server.network.sockets import (
     unanswered_ms,
 )
 
-_SCAN_MS = 1_000            # between two scans; a node's turns are no further apart
+_SCAN_MS = 1_000  # between two scans; a node's turns are no further apart
 _CHECKS_A_TURN = 1_000
-ENDS_A_TURN = 50            # closing is costly: all of the node's state for it is removed
-_STALLED_MS = 2_000         # a connection that holds memory and stalls this long may be closed
-_RANKED = 500               # how many of the largest holders of memory are ranked
+ENDS_A_TURN = 50  # closing is costly: all of the node's state for it is removed
+_STALLED_MS = 2_000  # a connection that holds memory and stalls this long may be closed
+_RANKED = 500  # how many of the largest holders of memory are ranked
 
 
 class IdleCheck:
     """The check of the open `connections`, whose memory is counted in `buffers`.
     `refuse(connection, code, text)` closes one with an ERROR."""
 
-    def __init__(self, config: NetConfig, connections: Collection[Connection],
-                 buffers: Buffers[Connection],
-                 refuse: Callable[[Connection, ErrorCode, str], None]):
+    def __init__(
+        self,
+        config: NetConfig,
+        connections: Collection[Connection],
+        buffers: Buffers[Connection],
+        refuse: Callable[[Connection, ErrorCode, str], None],
+    ):
         self._config = config
         self._connections = connections
         self._buffers = buffers
         self._refuse = refuse
-        self.election_timeout_ms = 0            # peers may be silent longer if elections are slow
-        self._scan_ms = 0                       # when the next scan begins
-        self._unchecked: list[Connection] = []     # in the current scan
-        self._idle: list[Connection] = []       # idle when scanned, perhaps no longer
+        self.election_timeout_ms = 0  # peers may be silent longer if elections are slow
+        self._scan_ms = 0  # when the next scan begins
+        self._unchecked: list[Connection] = []  # in the current scan
+        self._idle: list[Connection] = []  # idle when scanned, perhaps no longer
 
     @property
     def is_busy(self) -> bool:
@@ -70,16 +74,22 @@ class IdleCheck:
         if self._has_vanished(connection):
             # Messages that it waits for must go to other clients.
             connection.close("the remote machine is unreachable")
-        elif not connection.identity:           # peers detect stalls themselves
+        elif not connection.identity:  # peers detect stalls themselves
             config, stalled_ms = self._config, self._stalled_ms(connection, now_ms)
             if connection.reader.held and not connection.is_paused:
                 if stalled_ms >= config.unfinished_frame_ms:
-                    self._refuse(connection, ErrorCode.BAD_FRAME, "the rest of the frame did not "
-                                 f"arrive within {config.unfinished_frame_ms / 1000:g} s")
+                    self._refuse(
+                        connection,
+                        ErrorCode.BAD_FRAME,
+                        "the rest of the frame did not "
+                        f"arrive within {config.unfinished_frame_ms / 1000:g} s",
+                    )
             elif connection.out_bytes:
                 if stalled_ms >= config.untaken_ms:
-                    connection.close(f"the client read nothing for {config.untaken_ms / 1000:g} s "
-                                     f"while {connection.out_bytes} bytes were waiting")
+                    connection.close(
+                        f"the client read nothing for {config.untaken_ms / 1000:g} s "
+                        f"while {connection.out_bytes} bytes were waiting"
+                    )
             elif stalled_ms >= config.idle_ms and connection.is_free:
                 self._idle.append(connection)
 
@@ -101,7 +111,7 @@ class IdleCheck:
     def _has_vanished(self, connection: Connection) -> bool:
         """Return whether the remote machine neither acknowledges data nor sends anything."""
         if connection.arrived_bytes == connection.sent_bytes:
-            return False        # TCP keepalive covers this case
+            return False  # TCP keepalive covers this case
         silent_ms = unanswered_ms(connection.sock)
         if silent_ms is None:
             connection.arrived_bytes = connection.sent_bytes
@@ -117,24 +127,36 @@ class IdleCheck:
         buffers = self._buffers
         for pool in (buffers.frames, buffers.answers):
             sizes = pool.sizes
-            stalled_ms = {connection: self._stalled_ms(connection, now_ms)
-                          for connection in heapq.nlargest(_RANKED, sizes, key=sizes.__getitem__)}
+            stalled_ms = {
+                connection: self._stalled_ms(connection, now_ms)
+                for connection in heapq.nlargest(_RANKED, sizes, key=sizes.__getitem__)
+            }
             worst = sorted(stalled_ms, key=lambda one: -sizes[one] * (_SCAN_MS + stalled_ms[one]))
             for connection in worst[:ENDS_A_TURN]:
-                if pool.is_over or (pool is buffers.frames and stalled_ms[connection] >= _STALLED_MS
-                                    and not buffers.has_room(buffers.wanted)):
-                    self._refuse(connection, ErrorCode.BUSY, "this connection uses "
-                                 f"{sizes[connection] / MIB:.1f} MiB of buffers that other clients "
-                                 "need (buffer_bytes_max): reconnect, read replies promptly, and "
-                                 "send each frame without pausing")
+                if pool.is_over or (
+                    pool is buffers.frames
+                    and stalled_ms[connection] >= _STALLED_MS
+                    and not buffers.has_room(buffers.wanted)
+                ):
+                    self._refuse(
+                        connection,
+                        ErrorCode.BUSY,
+                        "this connection uses "
+                        f"{sizes[connection] / MIB:.1f} MiB of buffers that other clients "
+                        "need (buffer_bytes_max): reconnect, read replies promptly, and "
+                        "send each frame without pausing",
+                    )
         buffers.wanted = 0
 
     def end_idle(self, now_ms: int) -> bool:
         """Close a long-idle client with no request in flight. Returns False if there is none."""
         while self._idle:
             connection = self._idle.pop()
-            if (not connection.closed and connection.is_free
-                    and self._stalled_ms(connection, now_ms) >= self._config.idle_ms):
+            if (
+                not connection.closed
+                and connection.is_free
+                and self._stalled_ms(connection, now_ms) >= self._config.idle_ms
+            ):
                 connection.close("it was idle, and another client needs its connection slot")
                 return True
         return False

@@ -35,8 +35,9 @@ class PathProbe:
 
     def _finish(self, on_open: Callable[[], None]) -> None:
         sock = self._sock
-        is_open = sock is not None and not (sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
-                                            or is_connected_to_itself(sock))
+        is_open = sock is not None and not (
+            sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR) or is_connected_to_itself(sock)
+        )
         self.close()
         if is_open:
             on_open()

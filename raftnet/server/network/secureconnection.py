@@ -21,7 +21,7 @@ class _EncryptingSocket:
     def __init__(self, sock: socket.socket, tls: Tls) -> None:
         self._sock, self._tls = sock, tls
         self.recv_into = sock.recv_into
-        self.unsent = b""           # the rest of a record whose data was reported as sent
+        self.unsent = b""  # the rest of a record whose data was reported as sent
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._sock, name)
@@ -32,7 +32,7 @@ class _EncryptingSocket:
         while not self.unsent or self._send_unsent():
             if taken == len(data):
                 break
-            piece = data[taken:taken + RECORD_BYTES]
+            piece = data[taken : taken + RECORD_BYTES]
             taken += len(piece)
             try:
                 self.unsent = self._tls.encrypt(piece)
@@ -42,7 +42,7 @@ class _EncryptingSocket:
 
     def _send_unsent(self) -> bool:
         try:
-            self.unsent = self.unsent[self._sock.send(self.unsent):]
+            self.unsent = self.unsent[self._sock.send(self.unsent) :]
         except BlockingIOError:
             return False
         return not self.unsent
@@ -62,7 +62,7 @@ class _DecryptingReader(FrameReader):
         try:
             data = self.tls.decrypt(data)
         except FrameError as error:
-            self.error = self.error or FrameError(str(error))   # no traceback, which is a cycle
+            self.error = self.error or FrameError(str(error))  # no traceback, which is a cycle
             return []
         return FrameReader.feed(self, data) if data else []
 

@@ -18,7 +18,8 @@ class BackgroundThread:
     def __init__(self, wake: Callable[[], None]) -> None:
         self._wake = wake
         self._tasks: queue.SimpleQueue[tuple[Callable[[], object], Task] | None] = (
-            queue.SimpleQueue())
+            queue.SimpleQueue()
+        )
         self._is_started = False
 
     def run(self, work: Callable[[], object]) -> Task:
@@ -45,5 +46,5 @@ class BackgroundThread:
             except BaseException as error:  # noqa: BLE001  # the loop raises it
                 task.error = error
             task.done = True
-            del given, work, task               # what they hold may be large
+            del given, work, task  # what they hold may be large
             self._wake()

@@ -3,7 +3,7 @@ that. For nodes and web processes."""
 
 import resource
 
-_DESCRIPTORS_SURE = 8_192       # as many as the system's default lets every program have
+_DESCRIPTORS_SURE = 8_192  # as many as the system's default lets every program have
 
 
 def allow_descriptors(wanted: int) -> int:

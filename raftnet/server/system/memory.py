@@ -22,12 +22,12 @@ from collections.abc import Iterator
 
 from raftnet.config import Config
 
-_SYSTEM_SHARE = 2               # a node uses one part in so many
-_BLOCK_BYTES = 64               # that a small object takes at least, on average
-_FREE_PARTS = 4                 # one part in so many of what is resident may count as free, no more
-_MUCH_PARTS = 50                # one part in so many of what is resident is much to return at once
-_REST = 50                      # returning memory takes time: so many times as long, none is
-_M_ARENA_MAX = -8               # of mallopt
+_SYSTEM_SHARE = 2  # a node uses one part in so many
+_BLOCK_BYTES = 64  # that a small object takes at least, on average
+_FREE_PARTS = 4  # one part in so many of what is resident may count as free, no more
+_MUCH_PARTS = 50  # one part in so many of what is resident is much to return at once
+_REST = 50  # returning memory takes time: so many times as long, none is
+_M_ARENA_MAX = -8  # of mallopt
 _STATM_BYTES = 200
 
 
@@ -35,11 +35,11 @@ class ProcessMemory:
     """What this process has in use."""
 
     def __init__(self) -> None:
-        self._statm = os.open("/proc/self/statm", os.O_RDONLY)      # open as long as the process
+        self._statm = os.open("/proc/self/statm", os.O_RDONLY)  # open as long as the process
         self._page_bytes = os.sysconf("SC_PAGE_SIZE")
-        self._most_blocks = 0           # small objects, since little was in use
-        self._return_s = 0.0            # when memory may be returned again
-        self._is_draining = False       # much was free, the last time
+        self._most_blocks = 0  # small objects, since little was in use
+        self._return_s = 0.0  # when memory may be returned again
+        self._is_draining = False  # much was free, the last time
 
     def in_use(self, near_bytes: int) -> int:
         """Bytes. From `near_bytes` on it returns to the system what is free, and looks closely."""
@@ -55,7 +55,7 @@ class ProcessMemory:
             before, resident = resident, self._resident()
             self._is_draining = (before - resident) * _MUCH_PARTS >= before
         elif not near_bytes:
-            self._is_draining = True    # the caller has freed much: return it after the rest
+            self._is_draining = True  # the caller has freed much: return it after the rest
         blocks = sys.getallocatedblocks()
         self._most_blocks = max(self._most_blocks, blocks)
         free = (self._most_blocks - blocks) * _BLOCK_BYTES
@@ -74,19 +74,21 @@ def _call_c(name: str, *arguments: int) -> None:
     """A function of the C library, where that has it: only glibc does."""
     try:
         function = getattr(_c_library(), name, None)
-    except OSError:     # no descriptor is left to import ctypes; the next call tries again
+    except OSError:  # no descriptor is left to import ctypes; the next call tries again
         return
     if function is not None:
         function(*arguments)
 
 
-@functools.cache        # each CDLL is a reference cycle, and nodes run without the cyclic collector
+@functools.cache  # each CDLL is a reference cycle, and nodes run without the cyclic collector
 def _c_library() -> object:
     import ctypes  # slow to load, seldom needed
+
     return ctypes.CDLL(None)
 
 
 # --- limits
+
 
 def limit_memory(config: Config, wanted_bytes: int | None) -> None:
     """Give the node that limit, or its share of what the system gives, and fit what else takes much
@@ -100,8 +102,10 @@ def limit_memory(config: Config, wanted_bytes: int | None) -> None:
     paging = config.paging
     paging.share_bytes = min(paging.share_bytes, memory.limit_bytes // paging.limit_divisor)
     # Large frames may have half of it, and each that is allowed must find room.
-    net.buffer_bytes_max = min(net.buffer_bytes_max, max(
-        memory.limit_bytes // memory.clients_divisor, 2 * config.wire.frame_bytes_max))
+    net.buffer_bytes_max = min(
+        net.buffer_bytes_max,
+        max(memory.limit_bytes // memory.clients_divisor, 2 * config.wire.frame_bytes_max),
+    )
     if resource.getrlimit(resource.RLIMIT_AS)[0] != resource.RLIM_INFINITY:
         # Each thread would reserve 64 MiB of addresses, and most of it is never used.
         _call_c("mallopt", _M_ARENA_MAX, 1)
@@ -112,8 +116,11 @@ def available_bytes(root: str = "/") -> int:
     process. `root`: where /proc and /sys are."""
     found = [os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")]
     # In LXC only /proc/meminfo shows the container's limit; sysconf reports the host's memory.
-    found += [int(total[1]) * 1024 for line in _lines(os.path.join(root, "proc/meminfo"))
-              if (total := re.fullmatch(r"MemTotal:\s*([1-9]\d*) kB", line))]
+    found += [
+        int(total[1]) * 1024
+        for line in _lines(os.path.join(root, "proc/meminfo"))
+        if (total := re.fullmatch(r"MemTotal:\s*([1-9]\d*) kB", line))
+    ]
     for kind in (resource.RLIMIT_AS, resource.RLIMIT_DATA):
         limit = resource.getrlimit(kind)[0]
         if limit != resource.RLIM_INFINITY:
@@ -137,7 +144,7 @@ def _container_limits(root: str) -> Iterator[int]:
         for depth in range(len(parts) + 1):
             for name in names:
                 for limit in _lines(os.path.join(top, *parts[:depth], name)):
-                    if limit.isdigit():         # else "max"
+                    if limit.isdigit():  # else "max"
                         yield int(limit)
 
 

@@ -5,7 +5,7 @@ from datetime import tzinfo
 
 from raftnet.input.timetable import load_zone
 
-_MISSING_S = 5.0        # how long a zone counts as missing before its file is looked for again
+_MISSING_S = 5.0  # how long a zone counts as missing before its file is looked for again
 
 
 class SystemCalendar:

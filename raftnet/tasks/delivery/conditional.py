@@ -15,8 +15,9 @@ def digest(value: object) -> str:
     return base64.urlsafe_b64encode(sha256)[:DIGEST_LENGTH].decode()
 
 
-def execute_if(client: Client, condition: Operation,
-               operations: list[Operation]) -> list[Any] | None:
+def execute_if(
+    client: Client, condition: Operation, operations: list[Operation]
+) -> list[Any] | None:
     """Run a transaction, and return its results. Returns None if the condition is false."""
     try:
         return client.execute(operations, when=[condition])

@@ -25,8 +25,8 @@ from raftnet.tasks.delivery.conditional import digest
 from raftnet.tasks.origins import Origin
 from raftnet.wire import reservedkeys
 
-_DECLARED_PREFIX = "task:"      # starts the name of every declared schedule
-_OWNER_FIELD = "raftnet_app"    # the field of a schedule's message that names its app
+_DECLARED_PREFIX = "task:"  # starts the name of every declared schedule
+_OWNER_FIELD = "raftnet_app"  # the field of a schedule's message that names its app
 
 
 class Rule(NamedTuple):
@@ -46,7 +46,7 @@ class _ScheduleId(NamedTuple):
 class _DeclaredSchedule(NamedTuple):
     task: str
     origin: Origin
-    arguments: dict[str, Any]       # of Queue.schedule
+    arguments: dict[str, Any]  # of Queue.schedule
 
 
 class _RetryNeed(NamedTuple):
@@ -62,9 +62,9 @@ class Deployment:
 
     def __init__(self, get_owner: Callable[[], str]) -> None:
         self._get_owner = get_owner
-        self.is_complete = True     # false if a module with declarations could not be imported
-        self._settings: dict[str, dict[str, Any]] = {}          # by queue
-        self._retry_needs: dict[str, _RetryNeed] = {}           # by task
+        self.is_complete = True  # false if a module with declarations could not be imported
+        self._settings: dict[str, dict[str, Any]] = {}  # by queue
+        self._retry_needs: dict[str, _RetryNeed] = {}  # by task
         self._schedules: dict[_ScheduleId, _DeclaredSchedule] = {}
 
     @property
@@ -106,15 +106,19 @@ class Deployment:
 
     def forget_schedules_of(self, task: str) -> None:
         """Drop the schedules of a redefined task, whose calls have its old options."""
-        self._schedules = {schedule: declared for schedule, declared in self._schedules.items()
-                           if declared.task != task}
+        self._schedules = {
+            schedule: declared
+            for schedule, declared in self._schedules.items()
+            if declared.task != task
+        }
 
     def _schedule_arguments(self, call: Call[Any], name: str, rule: Rule) -> dict[str, Any]:
         """Return the keyword arguments of Queue.schedule."""
         options = call.options
         if call.delay(now=0) or options.get("dedup") is not None:
-            raise MalformedError(f"the schedule {name} cannot have a delay or a dedup id: remove "
-                                 "that option")
+            raise MalformedError(
+                f"the schedule {name} cannot have a delay or a dedup id: remove that option"
+            )
         fields = {_OWNER_FIELD: self._get_owner()}
         if rule.skip_missed:
             fields[skipmissed.FIELD] = name
@@ -122,9 +126,15 @@ class Deployment:
         body = call.body(**fields).replace(b"{tick}", b"\\u007btick}")
         # Then add the field `tick` to the JSON object, with the only placeholder.
         message = body.removesuffix(b"}") + b', "tick": "{tick}"}'
-        return {"message": message, "every_s": rule.every, "cron": rule.cron, "zone": rule.zone,
-                "group": options.get("group") or name, "priority": options.get("priority", 0),
-                "ttl_s": options.get("ttl", 0)}
+        return {
+            "message": message,
+            "every_s": rule.every,
+            "cron": rule.cron,
+            "zone": rule.zone,
+            "group": options.get("group") or name,
+            "priority": options.get("priority", 0),
+            "ttl_s": options.get("ttl", 0),
+        }
 
     # --- runtime schedules
 
@@ -148,8 +158,10 @@ class Deployment:
     def _runtime_key(self, name: str) -> str:
         """Return the key that names a runtime schedule's queue. Raises MalformedError."""
         if not isinstance(name, str) or name.startswith(_DECLARED_PREFIX):
-            raise MalformedError(f"a schedule's name must be a string, and {_DECLARED_PREFIX!r} "
-                                 f"starts only those of app.schedule: replace {name!r:.100}")
+            raise MalformedError(
+                f"a schedule's name must be a string, and {_DECLARED_PREFIX!r} "
+                f"starts only those of app.schedule: replace {name!r:.100}"
+            )
         return reservedkeys.RUNTIME_SCHEDULE.key(self._get_owner(), digest(name))
 
     def _read_queue(self, client: Client, key: str) -> str:
@@ -172,7 +184,10 @@ class Deployment:
                 logging.getLogger("raftnet").warning(
                     "%s, but the delivery limit of its queue allows fewer: add "
                     "app.configure(%r, delivery_limit=%d)",
-                    need.description, queue, need.retries + 1)
+                    need.description,
+                    queue,
+                    need.retries + 1,
+                )
 
     def _highest_retry_needs(self) -> dict[str, _RetryNeed]:
         """Return the highest need in each queue that has a task with retries."""
@@ -195,8 +210,10 @@ class Deployment:
         for schedule in self._schedules:
             owner = owners.get(schedule)
             if owner is not None and owner != app_name:
-                warn(f"the schedule {schedule.name!r} of {schedule.queue} replaces that of the app "
-                     f"{owner!r:.100}: if you need both, give one of them name=")
+                warn(
+                    f"the schedule {schedule.name!r} of {schedule.queue} replaces that of the app "
+                    f"{owner!r:.100}: if you need both, give one of them name="
+                )
             if not self._create(client, schedule):
                 without_room.append(schedule)
 
@@ -206,11 +223,13 @@ class Deployment:
             if new_queues != old_queues:
                 _store_queues(client, key, new_queues)
 
-        for schedule in without_room:       # a removal may have made room
+        for schedule in without_room:  # a removal may have made room
             if not self._create(client, schedule):
-                warn(f"the schedule {schedule.name!r} of {schedule.queue} does not run, because "
-                     "the cluster has its maximum number of schedules: remove some, and restart a "
-                     "pool")
+                warn(
+                    f"the schedule {schedule.name!r} of {schedule.queue} does not run, because "
+                    "the cluster has its maximum number of schedules: remove some, and restart a "
+                    "pool"
+                )
 
     def _create(self, client: Client, schedule: _ScheduleId) -> bool:
         """Create or replace a declared schedule. Returns False if there is no room for it."""
@@ -225,8 +244,9 @@ class Deployment:
             return False
         return True
 
-    def _remove_undeclared(self, client: Client, owners: dict[_ScheduleId, object],
-                           old_queues: list[str]) -> None:
+    def _remove_undeclared(
+        self, client: Client, owners: dict[_ScheduleId, object], old_queues: list[str]
+    ) -> None:
         """Remove the app's schedules that the code no longer declares.
 
         `owners` comes from `_read_owners`, and `old_queues` from the key `APP/schedules`.
@@ -234,8 +254,9 @@ class Deployment:
         app_name = self._get_owner()
         # A schedule of 0.1.0 names no app. It is ours if we had schedules in its queue, and none of
         # that queue's schedules names us.
-        queues_naming_us = {schedule.queue for schedule, owner in owners.items()
-                            if owner == app_name}
+        queues_naming_us = {
+            schedule.queue for schedule, owner in owners.items() if owner == app_name
+        }
         queues_of_0_1_0 = set(old_queues) - queues_naming_us
         for schedule, owner in owners.items():
             if owner is None:
@@ -244,8 +265,10 @@ class Deployment:
                 is_ours = owner == app_name
             if is_ours and schedule not in self._schedules:
                 client.queue(schedule.queue).unschedule(schedule.name)
-                warn(f"removed the schedule {schedule.name!r} of {schedule.queue}, which the app "
-                     "no longer declares")
+                warn(
+                    f"removed the schedule {schedule.name!r} of {schedule.queue}, which the app "
+                    "no longer declares"
+                )
 
 
 def _read_owners(client: Client, queues: list[str]) -> dict[_ScheduleId, object]:

@@ -32,10 +32,10 @@ from raftnet.tasks.workflows.checkpoints import DELAY_MAX_S
 from raftnet.tasks.workflows.children import MARKER_S
 from raftnet.wire.reservedkeys import HELD
 
-TIMER = "raftnet.promote"       # the name of a built-in task
-_TIMER_PRIORITY = 7             # the highest
+TIMER = "raftnet.promote"  # the name of a built-in task
+_TIMER_PRIORITY = 7  # the highest
 _IDS_MAX = MachineConfig().ids_per_command_max
-_PAUSE_S = 1.0                  # between two rounds of retries
+_PAUSE_S = 1.0  # between two rounds of retries
 
 
 class _Route(NamedTuple):
@@ -51,8 +51,8 @@ class _Batch(NamedTuple):
 
     queue: str
     ids: list[int]
-    delay_s: float      # the calls' own delay
-    due: float          # the Unix time at which that delay ends
+    delay_s: float  # the calls' own delay
+    due: float  # the Unix time at which that delay ends
 
     def promote_operation(self) -> Operation:
         """Return the operation that gives the messages their own delay back."""
@@ -61,22 +61,30 @@ class _Batch(NamedTuple):
     def timer_operation(self, now: float) -> Operation:
         """Return the enqueue of a timer that promotes these messages when they are due."""
         left_s = min(max(self.due - now, 0), DELAY_MAX_S)
-        options = {"queue": self.queue, "priority": _TIMER_PRIORITY, "ttl": DELAY_MAX_S,
-                   "delay": left_s}
+        options = {
+            "queue": self.queue,
+            "priority": _TIMER_PRIORITY,
+            "ttl": DELAY_MAX_S,
+            "delay": left_s,
+        }
         return Call(TIMER, self.ids, {}, options).operation(now)
 
 
 def hold(connection: Connection, calls: list[Call[Any]]) -> "Held":
     """Enqueue the calls so that they do not run before `commit` is called on the result."""
     if any(call.is_unique or call.options.get("dedup") is not None for call in calls):
-        raise TypeError("a call with unique or dedup cannot wait for the commit: write "
-                        "transaction.on_commit(lambda: task.using(...).enqueue(...))")
+        raise TypeError(
+            "a call with unique or dedup cannot wait for the commit: write "
+            "transaction.on_commit(lambda: task.using(...).enqueue(...))"
+        )
     now = connection.now()
     queue = calls[0].options["queue"]
     marker = HELD.key(queue, os.urandom(10).hex())
     enqueues = merged(call.operation(now, parent=marker) for call in calls)
-    own_delays_s = [bounded_milliseconds(enqueue["delay"], "delay", "delay_ms_max") / 1000
-                    for enqueue in enqueues]
+    own_delays_s = [
+        bounded_milliseconds(enqueue["delay"], "delay", "delay_ms_max") / 1000
+        for enqueue in enqueues
+    ]
 
     operations: list[Operation] = [{"put": marker, "json": [now, len(calls)], "ttl": MARKER_S}]
     operations += [enqueue | {"delay": DELAY_MAX_S} for enqueue in enqueues]
@@ -85,7 +93,7 @@ def hold(connection: Connection, calls: list[Call[Any]]) -> "Held":
     batches = []
     for enqueue, ids, delay_s in zip(enqueues, id_lists, own_delays_s, strict=True):
         for start in range(0, len(ids), _IDS_MAX):
-            batch_ids = ids[start:start + _IDS_MAX]
+            batch_ids = ids[start : start + _IDS_MAX]
             batches.append(_Batch(enqueue["enqueue"], batch_ids, delay_s, due=now + delay_s))
     return Held(_Route(connection, queue), marker, batches)
 
@@ -98,10 +106,10 @@ class Held:
         self.ids: list[int] = []
         for batch in batches:
             self.ids += batch.ids
-        self.error: RaftnetError | None = None      # of the last attempt to release them
+        self.error: RaftnetError | None = None  # of the last attempt to release them
         self._marker = marker
         self._batches = batches
-        self._is_disturbed = False      # someone has cancelled or promoted one of the messages
+        self._is_disturbed = False  # someone has cancelled or promoted one of the messages
 
     def commit(self) -> None:
         """Let the calls run. The database has already committed, so an outage raises no exception:
@@ -112,7 +120,11 @@ class Held:
             logging.getLogger(NAME).error(
                 "job %d of %s is committed but still held (%s); this process keeps trying. If it "
                 "exits first, delete the key %s and promote the messages that contain this name",
-                self.ids[0], self.route.queue, self.error, self._marker)
+                self.ids[0],
+                self.route.queue,
+                self.error,
+                self._marker,
+            )
             retries.add(self)
         self.route.connection.enqueued()
 
@@ -174,7 +186,7 @@ def marker_of(body: dict[str, Any]) -> str | None:
     if not isinstance(marker, str):
         return None
     start, slash, _ = marker.rpartition("/")
-    if (start + slash).endswith(HELD.folder):       # the children of a gather use `parent` too
+    if (start + slash).endswith(HELD.folder):  # the children of a gather use `parent` too
         return marker
     return None
 
@@ -183,7 +195,7 @@ class _Retries:
     """The committed calls whose release has failed. One thread for each route retries in order."""
 
     def __init__(self) -> None:
-        self._waiting: dict[_Route, dict[Held, None]] = {}      # the inner dict is an ordered set
+        self._waiting: dict[_Route, dict[Held, None]] = {}  # the inner dict is an ordered set
         self._lock = threading.Lock()
         self._process = this_process()
 
@@ -195,7 +207,7 @@ class _Retries:
                 error = held.error
                 if isinstance(error, NoAnswerError):
                     return error
-                if error is not None:       # a refusal, so the nodes do answer
+                if error is not None:  # a refusal, so the nodes do answer
                     return None
         return None
 
@@ -213,11 +225,11 @@ class _Retries:
             with self._lock:
                 waiting = list(self._waiting.get(route, ()))
                 if not waiting:
-                    self._waiting.pop(route, None)      # missing if `add` was interrupted
+                    self._waiting.pop(route, None)  # missing if `add` was interrupted
                     return
             for held in waiting:
                 held.error = held.try_release()
-                if isinstance(held.error, NoAnswerError):       # the others would time out too
+                if isinstance(held.error, NoAnswerError):  # the others would time out too
                     break
                 if held.error is None:
                     with self._lock:

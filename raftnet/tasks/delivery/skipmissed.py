@@ -20,8 +20,8 @@ from raftnet.tasks.workflows.checkpoints import DAY_S, Checkpoints
 from raftnet.wire import reservedkeys
 from raftnet.wire.schedules import Schedule
 
-FIELD = "raftnet_skip_missed"       # of the message; its value is the schedule's name
-_SUCCESSORS_MAX = 20                # to look at; other jobs may share the schedule's group
+FIELD = "raftnet_skip_missed"  # of the message; its value is the schedule's name
+_SUCCESSORS_MAX = 20  # to look at; other jobs may share the schedule's group
 
 
 def tick_of(body: dict[str, Any]) -> int | None:
@@ -48,18 +48,18 @@ def skip_if_outdated(store: Checkpoints, schedule_name: str, tick: int) -> None:
         if stored_tick is not None:
             tick_to_run = stored_tick.json()
         elif schedule := stored_schedule(client, message.queue, schedule_name):
-            tick_to_run = schedule.last_s       # its newest tick
-        else:       # the schedule was removed, or its ticks come from another queue
+            tick_to_run = schedule.last_s  # its newest tick
+        else:  # the schedule was removed, or its ticks come from another queue
             if _has_successor(message, schedule_name, tick) and not store.is_workflow:
                 _skip(store)
             return
 
-        if tick >= tick_to_run or store.is_workflow:        # this job runs
+        if tick >= tick_to_run or store.is_workflow:  # this job runs
             if stored_tick is not None:
                 store.request([{"delete": key}])
             return
         if stored_tick is None:
-            with contextlib.suppress(RefusedError):     # skipping must work with full memory
+            with contextlib.suppress(RefusedError):  # skipping must work with full memory
                 client.execute([{"put": key, "json": tick_to_run, "ttl": DAY_S}])
         _skip(store)
 
@@ -67,7 +67,7 @@ def skip_if_outdated(store: Checkpoints, schedule_name: str, tick: int) -> None:
 def _has_successor(message: LeasedMessage, schedule_name: str, tick: int) -> bool:
     """Return whether a newer tick of the schedule is waiting in the message's group."""
     queue = message.client.queue(message.queue)
-    for state in "behind", "ready":     # "behind": waiting for an earlier message of its group
+    for state in "behind", "ready":  # "behind": waiting for an earlier message of its group
         _, listing = queue.inspect(_SUCCESSORS_MAX, state=state, group=message.group)
         for listed in listing:
             body = read_body(listed.message) or {}

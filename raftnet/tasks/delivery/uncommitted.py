@@ -35,22 +35,28 @@ def settle_if_held(store: Checkpoints, marker: str) -> None:
     held_since, call_count = marker_item.json()
     name = f"job {message.id} of {message.queue}"
     is_held: Operation = {"kv": marker, "present": True}
-    with contextlib.suppress(Conflict):     # the commit has just happened, so the job runs
+    with contextlib.suppress(Conflict):  # the commit has just happened, so the job runs
         if store.now() - held_since >= DAY_S:
             operations: list[Operation] = [{"ack": message}, {"delete": store.keys.result}]
-            if call_count == 1:     # else the other calls still need the marker
+            if call_count == 1:  # else the other calls still need the marker
                 operations.append({"delete": marker})
             store.execute(operations, is_held)
-            warn(f"{name} is dropped, because its database transaction was rolled back or never "
-                 "reported its commit")
+            warn(
+                f"{name} is dropped, because its database transaction was rolled back or never "
+                "reported its commit"
+            )
         elif message.group or can_expire(store):
             store.execute([{"reject": message, "reason": _REASON}], is_held)
-            warn(f"{name} is a dead letter until its database transaction commits: to run it "
-                 f"anyway, delete the key {marker} and redrive it")
+            warn(
+                f"{name} is a dead letter until its database transaction commits: to run it "
+                f"anyway, delete the key {marker} and redrive it"
+            )
         else:
             store.execute([{"release": message, "delay": DELAY_MAX_S}], is_held)
-            warn(f"{name} does not run, because its database transaction has not committed: to "
-                 f"run it anyway, delete the key {marker} and promote it again")
+            warn(
+                f"{name} does not run, because its database transaction has not committed: to "
+                f"run it anyway, delete the key {marker} and promote it again"
+            )
 
 
 def redrive(client: Client, queue: str, ids: list[int]) -> None:

@@ -18,14 +18,14 @@ from raftnet.tasks.delivery.conditional import digest, execute_if
 from raftnet.tasks.workflows.checkpoints import DELAY_MAX_S
 from raftnet.wire.reservedkeys import UNIQUE, JobKeys
 
-FIELD = "raftnet_unique"        # of the message; its value is DIGEST/TOKEN
-_KEPT_S = 2 * DELAY_MAX_S       # unless a worker deletes the key
+FIELD = "raftnet_unique"  # of the message; its value is DIGEST/TOKEN
+_KEPT_S = 2 * DELAY_MAX_S  # unless a worker deletes the key
 
 
 class _Hint(NamedTuple):
     """The key of a unique call. Its value is `TOKEN` at first, and then `TOKEN ID`."""
 
-    version: int = 0        # 0 if the key does not exist
+    version: int = 0  # 0 if the key does not exist
     token: str = ""
     job_id: str = ""
 
@@ -50,7 +50,7 @@ def enqueue(client: Client, call: Call[Any], now: float) -> int:
         if not lacks_id:
             operations.append(_put(key, token))
         results = execute_if(client, {"kv": key, "version": hint.version}, operations)
-        if results is None:     # another producer was faster
+        if results is None:  # another producer was faster
             continue
 
         ids = results[0]
@@ -93,8 +93,10 @@ def _has_not_started(client: Client, job: JobKeys) -> bool:
 def _looks_new(client: Client, job: JobKeys) -> bool:
     """Return whether the job's message is in its queue, and shows no sign of a delivery."""
     _, listing = client.queue(job.queue).inspect(1, id=job.id, preview=1)
-    return any(listed.state != "leased" and not listed.deliveries and not listed.waiting
-               for listed in listing)
+    return any(
+        listed.state != "leased" and not listed.deliveries and not listed.waiting
+        for listed in listing
+    )
 
 
 def forget(message: LeasedMessage, field: object) -> None:
@@ -103,6 +105,6 @@ def forget(message: LeasedMessage, field: object) -> None:
     name, _, token = str(field).partition("/")
     key = UNIQUE.key(message.queue, name)
     with contextlib.suppress(RaftnetError):
-        for value in (token, f"{token} {message.id}"):      # in the order of the producer's writes
+        for value in (token, f"{token} {message.id}"):  # in the order of the producer's writes
             if execute_if(message.client, {"kv": key, "equals": value}, [{"delete": key}]):
                 return

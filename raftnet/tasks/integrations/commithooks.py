@@ -10,7 +10,7 @@ from collections.abc import Callable
 from typing import Any
 
 Hook = tuple[Any, ...]
-_CALLBACK = 1       # the index of the callback in a hook
+_CALLBACK = 1  # the index of the callback in a hook
 
 
 class StepCallback:

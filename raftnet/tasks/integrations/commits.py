@@ -23,11 +23,14 @@ from raftnet.tasks.integrations.commithooks import (
 )
 from raftnet.tasks.workflows.checkpoints import Checkpoints, Leaving
 
-_WRITING_SQL = re.compile(r"""
+_WRITING_SQL = re.compile(
+    r"""
     (?: [\s(] | --[^\n]* | /\*.*?\*/ )*+        # leading spaces, parentheses and comments
     (?: (?:insert|update|delete|replace|merge|truncate|create|alter|drop|call) \b
       | with\b .*? [()] \s*+ (?:insert|update|delete|merge) \s      # in or after a WITH clause
-    )""", re.IGNORECASE | re.DOTALL | re.VERBOSE)
+    )""",
+    re.IGNORECASE | re.DOTALL | re.VERBOSE,
+)
 
 
 class Commits:

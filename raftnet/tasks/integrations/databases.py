@@ -76,9 +76,11 @@ def _clean_up_after_job() -> None:
 
 def _roll_back(connection: Any) -> None:
     """Warn, and leave each open atomic block of the connection as if the block had raised."""
-    warn(f"a job has left a transaction of the database {connection.alias!r} open, so it "
-         "is rolled back: use transaction.atomic only with `with`, or as a decorator")
-    open_blocks = len(connection.savepoint_ids) + 1     # the outermost block has no savepoint
+    warn(
+        f"a job has left a transaction of the database {connection.alias!r} open, so it "
+        "is rolled back: use transaction.atomic only with `with`, or as a decorator"
+    )
+    open_blocks = len(connection.savepoint_ids) + 1  # the outermost block has no savepoint
     for _ in range(open_blocks):
         with contextlib.suppress(Exception):
             transaction.atomic(connection.alias).__exit__(Exception, None, None)

@@ -14,8 +14,10 @@ else:
 
     _version_numbers = [int(digits) for digits in re.findall(r"\d+", _version)]
     if _version_numbers < [0, 12]:
-        raise ImproperlyConfigured(f"raftnet needs django-tasks 0.12 or later, but {_version} is "
-                                   'installed: run pip install "django-tasks>=0.12"')
+        raise ImproperlyConfigured(
+            f"raftnet needs django-tasks 0.12 or later, but {_version} is "
+            'installed: run pip install "django-tasks>=0.12"'
+        )
     from django_tasks import base, exceptions, signals, task_backends
     from django_tasks.backends.base import BaseTaskBackend
     from django_tasks.utils import normalize_json

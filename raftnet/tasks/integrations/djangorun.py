@@ -37,9 +37,15 @@ from raftnet.tasks.workflows.checkpoints import DELAY_MAX_S, TaskError
 from raftnet.wire.reservedkeys import JobKeys
 
 # The modules whose frames lie between a worker and the function of a Django task.
-_CALLERS = (*TASK_CALLERS, "django.tasks.", "django.utils.json.", "django_tasks.", "asgiref.",
-            "concurrent.futures.")
-_DELAY_MIN_S = 0.001        # the cluster counts delays in milliseconds
+_CALLERS = (
+    *TASK_CALLERS,
+    "django.tasks.",
+    "django.utils.json.",
+    "django_tasks.",
+    "asgiref.",
+    "concurrent.futures.",
+)
+_DELAY_MIN_S = 0.001  # the cluster counts delays in milliseconds
 _HOST_NAME_CHARACTERS_MAX = 50
 
 
@@ -50,13 +56,14 @@ class _BadResult(TaskError):
 class DjangoRun:
     """One run of a message. It keeps the record, sends the signals, and settles a failure."""
 
-    def __init__(self, message: LeasedMessage, body: dict[str, Any], app: Owner,
-                 backend: Any) -> None:
+    def __init__(
+        self, message: LeasedMessage, body: dict[str, Any], app: Owner, backend: Any
+    ) -> None:
         self._message = message
         self._backend = backend
         self._record = new_record(body)
         self._key = JobKeys(message.queue, message.id).django_record
-        self._task: Any = None      # Django's Task; stays None if this worker cannot find the task
+        self._task: Any = None  # Django's Task; stays None if this worker cannot find the task
         self._return_value = None
         definition = Definition(self._perform, UNTYPED, is_async=False, policy=backend.policy)
         self._run = Run(definition, message, body, app, {})
@@ -130,7 +137,7 @@ class DjangoRun:
             counts_as_return = is_clean_exit(error) and run.control.is_undisturbed
             if not counts_as_return:
                 raise
-        except Exception as error:      # noqa: BLE001  # raised again with a shorter traceback
+        except Exception as error:  # noqa: BLE001  # raised again with a shorter traceback
             # `_check_arguments` skips a decorated task, so wrong arguments show up only here.
             run.is_unable = is_refused_call(self._task.func, error)
             raise error.with_traceback(_skip_callers(error.__traceback__))
@@ -179,18 +186,18 @@ class DjangoRun:
         """
         message = self._message
         ending = self._run.control.ending(message, error)
-        if ending.verb == "release" or message.settled:     # a release is not a failed attempt
+        if ending.verb == "release" or message.settled:  # a release is not a failed attempt
             return
-        if not self._record["attempt"]:     # the run has failed before it has read the record
+        if not self._record["attempt"]:  # the run has failed before it has read the record
             return
 
         if isinstance(error, _BadResult) and error.__cause__:
-            note_error(self._record, error.__cause__)       # the conversion's own exception
+            note_error(self._record, error.__cause__)  # the conversion's own exception
         else:
             note_error(self._record, error)
         self._record["ended"] = self._run.connection.now()
         ttl_s = KEPT_S
-        if ending.verb == "reject":     # this was the last attempt
+        if ending.verb == "reject":  # this was the last attempt
             ttl_s = self._keep_s
         # The cluster refuses this if the record is too large or the lease is lost. Settle anyway.
         with contextlib.suppress(RefusedError):
@@ -214,10 +221,10 @@ class DjangoRun:
 
 def _check_arguments(task: Any, args: tuple[Any, ...], kwargs: dict[str, Any]) -> None:
     """Raise TypeError if the arguments do not fit this worker's version of the task."""
-    if hasattr(task.func, "__wrapped__"):       # a decorator may add or consume arguments
+    if hasattr(task.func, "__wrapped__"):  # a decorator may add or consume arguments
         return
     if task.takes_context:
-        args = (None, *args)        # None stands for the TaskContext
+        args = (None, *args)  # None stands for the TaskContext
     try:
         signature_of(task.func).bind(*args, **kwargs)
     except TypeError as error:

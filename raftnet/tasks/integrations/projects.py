@@ -35,8 +35,11 @@ def task_modules() -> list[str]:
     """Return the name of each installed app's module `tasks`."""
     for config in apps.get_app_configs():
         report_search(config.path)
-    return [f"{config.name}.tasks" for config in apps.get_app_configs()
-            if module_has_submodule(config.module, "tasks")]
+    return [
+        f"{config.name}.tasks"
+        for config in apps.get_app_configs()
+        if module_has_submodule(config.module, "tasks")
+    ]
 
 
 def check_module(path: str, modules: Sequence[str], alias: str) -> None:
@@ -49,7 +52,8 @@ def check_module(path: str, modules: Sequence[str], alias: str) -> None:
     if not _is_allowed(path, modules):
         raise ImproperlyConfigured(
             f"the task {path!r:.200} is not in a module of an installed app: move it there, or add "
-            f"its module to the option MODULES of TASKS[{alias!r}]")
+            f"its module to the option MODULES of TASKS[{alias!r}]"
+        )
 
 
 def _is_allowed(path: str, modules: Sequence[str]) -> bool:
@@ -89,7 +93,7 @@ def find_task(path: str, modules: Sequence[str], task_class: Any) -> Any:
         if isinstance(attribute, task_class):
             return attribute
 
-    for variable in list(variables.values()):       # the case of `mail_task = task(mail)`
+    for variable in list(variables.values()):  # the case of `mail_task = task(mail)`
         if issubclass(type(variable), task_class) and variable.module_path == path:
             return variable
     return None

@@ -50,8 +50,12 @@ def django_field(task: Any, backend_alias: str, sent: float | None) -> dict[str,
     run_after = task.run_after
     if run_after:
         run_after = run_after.timestamp()
-    return {"backend": backend_alias, "priority": task.priority, "run_after": run_after,
-            "sent": sent}
+    return {
+        "backend": backend_alias,
+        "priority": task.priority,
+        "run_after": run_after,
+        "sent": sent,
+    }
 
 
 def new_record(body: dict[str, Any]) -> Record:

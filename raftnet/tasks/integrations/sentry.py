@@ -35,7 +35,7 @@ def _job_scope(job: RunningJob) -> Iterator[Any]:
     with contextlib.ExitStack() as stack:
         if hasattr(sentry_sdk, "isolation_scope"):
             scope = stack.enter_context(sentry_sdk.isolation_scope())
-        else:       # sentry-sdk 1
+        else:  # sentry-sdk 1
             hub = stack.enter_context(sentry_sdk.Hub(sentry_sdk.Hub.current))
             scope = hub.scope
         scope.clear_breadcrumbs()

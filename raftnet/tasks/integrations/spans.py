@@ -20,8 +20,9 @@ def inject(fields: dict[str, str]) -> None:
 
 
 @contextlib.contextmanager
-def span(job: RunningJob, fields: dict[str, Any],
-         is_error: Callable[[BaseException], bool]) -> Iterator[None]:
+def span(
+    job: RunningJob, fields: dict[str, Any], is_error: Callable[[BaseException], bool]
+) -> Iterator[None]:
     """Run the block in a span for the job, which continues the trace in the message's `fields`.
 
     An exception marks the span as failed only if `is_error` accepts the exception.
@@ -34,8 +35,13 @@ def span(job: RunningJob, fields: dict[str, Any],
         "messaging.message.id": str(job.id),
     }
     with tracer.start_as_current_span(
-            job.task, parent_context, trace.SpanKind.CONSUMER, attributes,
-            record_exception=False, set_status_on_exception=False) as job_span:
+        job.task,
+        parent_context,
+        trace.SpanKind.CONSUMER,
+        attributes,
+        record_exception=False,
+        set_status_on_exception=False,
+    ) as job_span:
         try:
             yield
         except BaseException as error:

@@ -22,7 +22,7 @@ from raftnet.tasks.integrations.commithooks import (
 # `await in_database_thread(f)(...)` calls f in the thread that runs the async caller's queries.
 in_database_thread = sync_to_async
 
-_blocks_around_testing: list[Any] = []      # the atomic blocks that enclose an app.testing()
+_blocks_around_testing: list[Any] = []  # the atomic blocks that enclose an app.testing()
 
 
 def open_ones(is_testing: bool) -> list[Any]:

@@ -23,13 +23,14 @@ from raftnet.tasks.serialization.signatures import UNTYPED
 
 NAMES = (NOTICE, TIMER)
 _NEVER_CALLED = Definition(lambda: None, UNTYPED, is_async=False)
-_ABORTS_MAX = 2     # crashes or time limits of an on_failure function, before it is given up
+_ABORTS_MAX = 2  # crashes or time limits of an on_failure function, before it is given up
 # A message's history has only the reason of each attempt. These start the reasons of an abort.
 _ABORT_REASONS = (CRASH.encode(), ending_of(Cause.TIME_LIMIT).reason.encode())
 
 
-def run_of(message: LeasedMessage, body: dict[str, Any], app: Owner,
-           app_tasks: Mapping[str, Definition]) -> Run:
+def run_of(
+    message: LeasedMessage, body: dict[str, Any], app: Owner, app_tasks: Mapping[str, Definition]
+) -> Run:
     """Return the run of a message whose task the app does not declare."""
     if body["task"] == NOTICE:
         return _FailureRun(message, body, app, app_tasks)
@@ -58,8 +59,13 @@ class _FailureRun(Run):
     """A call of `on_failure`, in which `current()` is the job that has failed. It never becomes a
     dead letter itself, because a redrive would then report the failure of a job that succeeds."""
 
-    def __init__(self, message: LeasedMessage, body: dict[str, Any], app: Owner,
-                 app_tasks: Mapping[str, Definition]) -> None:
+    def __init__(
+        self,
+        message: LeasedMessage,
+        body: dict[str, Any],
+        app: Owner,
+        app_tasks: Mapping[str, Definition],
+    ) -> None:
         failed_body = checked_fields(body.get("job"))
         if list(map(type, body["args"])) != [int, int, str]:
             raise Reject(f"the args of {NOTICE} must be an id, an attempt and a reason")
@@ -72,8 +78,8 @@ class _FailureRun(Run):
         super().__init__(definition, message, failed_body, app, app_tasks)
         self._job_id, self._attempt, self._reason = body["args"]
         self._hooks = None
-        self._marker = None     # the failed job may be a child, but this notice is not
-        self._may_be_skipped = message.deliveries > _ABORTS_MAX     # see `_settle_if_skipped`
+        self._marker = None  # the failed job may be a child, but this notice is not
+        self._may_be_skipped = message.deliveries > _ABORTS_MAX  # see `_settle_if_skipped`
 
     def _call_function(self) -> Any:
         return interruptibly(self.task.function, self.job, self._reason)
@@ -86,8 +92,10 @@ class _FailureRun(Run):
             aborts = sum(event.text.startswith(_ABORT_REASONS) for event in listed.history)
             if aborts >= _ABORTS_MAX:
                 message.ack()
-                warn(f"on_failure of job {self.job.id} is given up after {_ABORTS_MAX} crashes or "
-                     "time limits")
+                warn(
+                    f"on_failure of job {self.job.id} is given up after {_ABORTS_MAX} crashes or "
+                    "time limits"
+                )
 
     def _fail(self, error: BaseException) -> None:
         """Acknowledge the notice, so that a function that has raised is not called again.

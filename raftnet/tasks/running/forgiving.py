@@ -32,7 +32,7 @@ def count_failure(store: Checkpoints, error: BaseException) -> None:
     If a step was stored in attempt 4, for example, a failure of that attempt counts as the first.
     """
     control = store.control
-    with contextlib.suppress(Leaving):      # if the read fails, nothing is forgiven
+    with contextlib.suppress(Leaving):  # if the read fails, nothing is forgiven
         if is_request(error) and ending_after(error).verb == "nack":
             control.forgiven = _count_retry_request(store)
         else:
@@ -45,7 +45,7 @@ def count_failure(store: Checkpoints, error: BaseException) -> None:
 def delete_counts(store: Checkpoints) -> None:
     """Delete the key of a job that becomes a dead letter, unless a redrive needs its steps."""
     if store.is_used and not store.is_workflow:
-        with contextlib.suppress(Leaving):      # the key expires by itself
+        with contextlib.suppress(Leaving):  # the key expires by itself
             store.execute(store.deletes())
 
 

@@ -35,9 +35,11 @@ class Hooks:
                 else:
                     self.postponed.append(manager)
             yield
-            if self.postponed:      # the function returned no coroutine, so they were never entered
-                warn("an async hook does not run around a plain task: use "
-                     "contextlib.contextmanager for a hook that all tasks need")
+            if self.postponed:  # the function returned no coroutine, so they were never entered
+                warn(
+                    "an async hook does not run around a plain task: use "
+                    "contextlib.contextmanager for a hook that all tasks need"
+                )
 
     @contextlib.asynccontextmanager
     async def around_async(self, job: RunningJob) -> AsyncIterator[None]:
@@ -58,10 +60,12 @@ class Hooks:
         for hook in self._hooks:
             manager = hook(job)
             if inspect.iscoroutine(manager):
-                manager.close()     # avoids the warning that it was never awaited
+                manager.close()  # avoids the warning that it was never awaited
             if not (hasattr(manager, "__enter__") or hasattr(manager, "__aenter__")):
-                raise TypeError(f"the hook {getattr(hook, '__name__', hook)!s:.100} must return a "
-                                "context manager: use contextlib.contextmanager, or its async form")
+                raise TypeError(
+                    f"the hook {getattr(hook, '__name__', hook)!s:.100} must return a "
+                    "context manager: use contextlib.contextmanager, or its async form"
+                )
             yield manager
 
     def _restore_fault(self, _type: object, error: BaseException | None, _trace: object) -> None:

@@ -16,7 +16,7 @@ from raftnet.tasks.workflows.checkpoints import DAY_S
 from raftnet.wire.reservedkeys import JobKeys
 
 _DOUBLINGS_MAX = 63
-_UNCOUNTED_DELAY_S = FULL_DELAY_S       # as short as the delay when the nodes' memory is full
+_UNCOUNTED_DELAY_S = FULL_DELAY_S  # as short as the delay when the nodes' memory is full
 _UNKNOWN_TASK_MARK = "raftnet_unknown_task"
 
 
@@ -41,13 +41,13 @@ def ending_without_start(message: LeasedMessage, error: BaseException) -> Ending
     The job is released with the queue's backoff, which uses no attempt. These releases are counted
     in a key, and at the queue's delivery limit the job is rejected. None means that the usual rules
     apply instead."""
-    usual_ending = ending_after(error, with_place=True)     # its reason names the file and line
-    if usual_ending.verb != "nack":     # only a nack would use an attempt
+    usual_ending = ending_after(error, with_place=True)  # its reason names the file and line
+    if usual_ending.verb != "nack":  # only a nack would use an attempt
         return None
     try:
         return _count_unstarted(message, usual_ending.reason)
     except RaftnetError as request_error:
-        if may_heal(request_error):     # an outage, for example: release it without counting
+        if may_heal(request_error):  # an outage, for example: release it without counting
             return Ending("release", _UNCOUNTED_DELAY_S, usual_ending.reason)
         # The key can never be written, for example because its name is too long. Use an attempt,
         # or the job would be released for ever.

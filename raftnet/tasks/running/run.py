@@ -74,11 +74,17 @@ class Run:
     `body` is the parsed message, and `app_tasks` has the app's tasks by name. With a `fault`, the
     run fails with that error instead of calling the function."""
 
-    in_process: ClassVar[set["Run"]] = set()        # the runs that have not ended
+    in_process: ClassVar[set["Run"]] = set()  # the runs that have not ended
 
-    def __init__(self, task: Definition, message: LeasedMessage, body: dict[str, Any],
-                 app: Owner, app_tasks: Mapping[str, Definition],
-                 fault: Exception | None = None) -> None:
+    def __init__(
+        self,
+        task: Definition,
+        message: LeasedMessage,
+        body: dict[str, Any],
+        app: Owner,
+        app_tasks: Mapping[str, Definition],
+        fault: Exception | None = None,
+    ) -> None:
         self.task = task
         self.message = message
         self.body = body
@@ -93,26 +99,27 @@ class Run:
         self.inbox = Inbox(self.store)
         self.control = self.store.control
         self.control.policy = task.policy
-        self._loops: list[Loops] = []           # see `loops`
-        self._thread: int | None = None         # in which a plain task is called
-        self._commits: Commits | None = None    # only with Django
-        self._can_expire: bool | None = None    # read only at a shutdown
+        self._loops: list[Loops] = []  # see `loops`
+        self._thread: int | None = None  # in which a plain task is called
+        self._commits: Commits | None = None  # only with Django
+        self._can_expire: bool | None = None  # read only at a shutdown
         self._hooks = None
         if app.around:
             self._hooks = Hooks(app.around, lambda: self._fault)
 
         # For the transaction that acknowledges the message:
-        self.follow_ups: list[Operation] = []   # the enqueues of `then`
-        self.with_ack: list[Operation] = []     # any other operations
-        self.reported = b""                     # the newest value of `report`
+        self.follow_ups: list[Operation] = []  # the enqueues of `then`
+        self.with_ack: list[Operation] = []  # any other operations
+        self.reported = b""  # the newest value of `report`
         self._result = _NOT_ENCODED
 
         # The children of a gather, and held calls, name a marker key in their field `parent`.
         self._marker: str | None = None
         if isinstance(body.get("parent"), str):
             self._marker = body["parent"]
-        self._may_be_skipped = (bool(self._marker) or unique.FIELD in body
-                                or skipmissed.FIELD in body)
+        self._may_be_skipped = (
+            bool(self._marker) or unique.FIELD in body or skipmissed.FIELD in body
+        )
 
         # A fault is raised later, inside the hooks, so that they see it.
         self._fault: Exception | None = fault
@@ -121,13 +128,14 @@ class Run:
             if notes.FIELD in body:
                 note = notes.unpack(body[notes.FIELD])
             self._args, self._kwargs = task.signature.decode_arguments(
-                body["args"], body["kwargs"], note)
+                body["args"], body["kwargs"], note
+            )
         except Exception as error:  # noqa: BLE001  # it becomes the fault
             self._args = body["args"]
             self._kwargs = body["kwargs"]
             self._fault = fault or error
-        self.is_unable = self._fault is not None        # this worker cannot start the task
-        self.is_preparing = False       # while DjangoRun sets this, an exception uses no retry
+        self.is_unable = self._fault is not None  # this worker cannot start the task
+        self.is_preparing = False  # while DjangoRun sets this, an exception uses no retry
 
     @property
     def loops(self) -> "Loops":
@@ -135,6 +143,7 @@ class Run:
         # Several threads may append at once. They all get the first item, without a lock.
         if not self._loops:
             from raftnet.tasks.workflows.aio.loops import Loops
+
             self._loops.append(Loops(self.state, self.inbox, self.connection, self._thread))
         return self._loops[0]
 
@@ -145,8 +154,13 @@ class Run:
     @property
     def job(self) -> RunningJob:
         """The job as `current()` and the hooks see it."""
-        job = RunningJob(self.body["task"], self._job_id, self.message.queue, self._attempt,
-                         skipmissed.tick_of(self.body))
+        job = RunningJob(
+            self.body["task"],
+            self._job_id,
+            self.message.queue,
+            self._attempt,
+            skipmissed.tick_of(self.body),
+        )
         return job._with_details(self.message, self._args, self._kwargs, self.headers)
 
     def warn_once(self, text: str) -> None:
@@ -173,9 +187,9 @@ class Run:
                     hooks = self._hooks.around_plain(self.job, self.warn_once)
                 with hooks:
                     value = None
-                    try:        # for speed, this is `_catching_leaving` without a context manager
+                    try:  # for speed, this is `_catching_leaving` without a context manager
                         value = self._call_function()
-                        if type(value) is CoroutineType:    # a decorator hides an async function
+                        if type(value) is CoroutineType:  # a decorator hides an async function
                             value = self._run_coroutine(value, event_loop)
                     except BaseException as error:  # noqa: BLE001  # raised unless it is Leaving
                         self._raise_unless_leaving(error)
@@ -192,13 +206,14 @@ class Run:
     async def call_async(self) -> object:
         """Run an async task in the same way. Blocking requests are sent from threads."""
         import asyncio
+
         if self._may_be_skipped and await asyncio.to_thread(self._skip_if_needed):
             return None
         token = active.set(self)
         self.in_process.add(self)
         try:
             with self._integrations():
-                if "django.db" in sys.modules and len(self.in_process) == 1:    # no other job runs
+                if "django.db" in sys.modules and len(self.in_process) == 1:  # no other job runs
                     await surroundings.before_async_job(self.connection.is_testing)
                 if self.message.deliveries > 1:
                     self._check_attempts()
@@ -210,7 +225,7 @@ class Run:
                     with self._catching_leaving():
                         value = await self.loops.supervise(self._call_function())
                     self._check_outcome(value)
-                if self._pool_acknowledges:     # so `_finish` sends no request
+                if self._pool_acknowledges:  # so `_finish` sends no request
                     return self._finish(value)
                 return await asyncio.to_thread(self._finish, value)
         except BaseException as error:
@@ -218,7 +233,7 @@ class Run:
                 # After a cancel or a time limit, `_fail` sends no request for a job without steps.
                 # Thousands of jobs may be stopped at once, so use no thread.
                 self._fail(error)
-            elif not isinstance(error, GeneratorExit):      # a closed coroutine must not await
+            elif not isinstance(error, GeneratorExit):  # a closed coroutine must not await
                 await asyncio.to_thread(self._fail, error)
             raise
         finally:
@@ -238,7 +253,7 @@ class Run:
         key here."""
         held_marker = oncommit.marker_of(self.body)
         if held_marker:
-            self._marker = None         # the job is not the child of a gather
+            self._marker = None  # the job is not the child of a gather
             uncommitted.settle_if_held(self.store, held_marker)
         elif self._marker and children.is_orphan(self.store, self._marker):
             children.drop(self.store)
@@ -268,14 +283,16 @@ class Run:
             raise self._fault
         return interruptibly(self.task.function, *self._args, **self._kwargs)
 
-    def _run_coroutine(self, coroutine: Awaitable[Any],
-                       event_loop: Callable[[], "AbstractEventLoop"] | None) -> object:
+    def _run_coroutine(
+        self, coroutine: Awaitable[Any], event_loop: Callable[[], "AbstractEventLoop"] | None
+    ) -> object:
         """Run the coroutine that a plain task has returned, and return its result."""
         loop = None
         if event_loop is not None:
             loop = event_loop()
         return self.connection.run_loop(
-            functools.partial(_run_on_loop, self.supervise(coroutine), loop))
+            functools.partial(_run_on_loop, self.supervise(coroutine), loop)
+        )
 
     async def supervise(self, coroutine: Awaitable[Any]) -> Any:
         """Await a coroutine on behalf of a plain task, and return its result. The async hooks could
@@ -307,14 +324,17 @@ class Run:
         has_own_transaction = self.store.is_used or self.follow_ups or self.with_ack
         if isinstance(error, SystemExit) and has_own_transaction:
             # After sys.exit(0), the pool would acknowledge the message without that transaction.
-            raise RuntimeError("a task with steps or follow-ups called sys.exit(): return instead"
-                               ) from error
+            raise RuntimeError(
+                "a task with steps or follow-ups called sys.exit(): return instead"
+            ) from error
         if self.state.waits or self.store.failure:
             if _comes_from_leaving(error):
                 return
         elif isinstance(error, Leaving):
-            raise RuntimeError("the task has awaited a step or wait of a run that has ended: do "
-                               "not share their asyncio tasks between jobs") from error
+            raise RuntimeError(
+                "the task has awaited a step or wait of a run that has ended: do "
+                "not share their asyncio tasks between jobs"
+            ) from error
         raise error
 
     def _raise_checkpoint_failure(self) -> None:
@@ -331,7 +351,7 @@ class Run:
             try:
                 self._result = self._encode_result(value)
             except TaskError as error:
-                self._fault = error     # so that no hook can suppress it
+                self._fault = error  # so that no hook can suppress it
                 raise
 
     # --- around a step
@@ -351,10 +371,10 @@ class Run:
         causes = self.control.causes
         if not causes:
             return
-        if sys.exception() is not None:     # the step cleans up after an exception, so let it run
+        if sys.exception() is not None:  # the step cleans up after an exception, so let it run
             return
         if Cause.CANCELLED in causes:
-            if not is_async:                # an async job gets the exception from its event loop
+            if not is_async:  # an async job gets the exception from its event loop
                 self._raise_pending_exception()
         elif Cause.SHUTDOWN in causes:
             is_in_transaction = self._commits is not None and self._commits.are_open
@@ -389,6 +409,7 @@ class Run:
         in a transaction that is still open. `key` names the step's UNCOMMITTED entry."""
         if self._commits is None and "django.db" in sys.modules:
             from raftnet.tasks.integrations.commits import Commits
+
             self._commits = Commits(self.store)
         if self._commits is None:
             return _NO_CONTEXT
@@ -397,10 +418,13 @@ class Run:
     def fail_uncommitted(self, key: str) -> NoReturn:
         """Reject the job, because a stored step's database writes may be lost. `key` names the
         step's UNCOMMITTED entry."""
-        self.store.fail(TaskError(
-            f"the step {key.removeprefix(UNCOMMITTED)!r:.60} is stored, but its database "
-            "transaction was rolled back or never reported a commit: move transaction.atomic into "
-            "the step, and rename the step to run it again"))
+        self.store.fail(
+            TaskError(
+                f"the step {key.removeprefix(UNCOMMITTED)!r:.60} is stored, but its database "
+                "transaction was rolled back or never reported a commit: move transaction.atomic "
+                "into the step, and rename the step to run it again"
+            )
+        )
 
     # --- after the function has returned, or has left for a wait
 
@@ -427,7 +451,7 @@ class Run:
         result = None
         if self._result is not _NOT_ENCODED:
             result = self._result
-        elif self.message.is_job:       # only then does the cluster keep a result
+        elif self.message.is_job:  # only then does the cluster keep a result
             result = self._encode_result(value)
         if self.reported:
             self.connection.report(Report(self.message, self.reported, is_final=True))
@@ -454,7 +478,7 @@ class Run:
             operations.append({"ack": self.message, "result": result})
             operations += self.with_ack
             operations += merged(self.follow_ups)
-            if self.store.is_used and not self.reported:    # delete the report of an earlier run
+            if self.store.is_used and not self.reported:  # delete the report of an earlier run
                 operations.append({"delete": self.store.keys.progress})
             results = settling.succeed(self.store, self.inbox, operations)
             if self._marker:
@@ -466,12 +490,14 @@ class Run:
         try:
             result = self.task.signature.encode_result(value, note)
             if result is not None:
-                as_json(result)         # checks its size
+                as_json(result)  # checks its size
         except (TypeError, RaftnetError) as error:
             raise TaskError(str(error)) from None
         if note and notes.has_zone(note):
-            self.warn_once("a model in its result loses the name of a time zone: return a "
-                           "dataclass, or convert the time to datetime.UTC")
+            self.warn_once(
+                "a model in its result loses the name of a time zone: return a "
+                "dataclass, or convert the time to datetime.UTC"
+            )
         return result
 
     # --- after an exception
@@ -538,6 +564,7 @@ def _comes_from_leaving(error: BaseException) -> bool:
     """Return whether the error is Leaving, or its effect on the parallel branches of a task."""
     import asyncio
     from concurrent import futures
+
     if isinstance(error, Leaving | asyncio.CancelledError | futures.CancelledError):
         return True
     # A TaskGroup may raise Leaving together with a real failure. The task's handlers have not seen
@@ -545,10 +572,12 @@ def _comes_from_leaving(error: BaseException) -> bool:
     return isinstance(error, BaseExceptionGroup) and error.subgroup(Leaving) is not None
 
 
-def _run_on_loop(coroutine: Coroutine[Any, Any, object],
-                 loop: "AbstractEventLoop | None") -> object:
+def _run_on_loop(
+    coroutine: Coroutine[Any, Any, object], loop: "AbstractEventLoop | None"
+) -> object:
     """Run a coroutine on the worker's loop, which may be running in another thread."""
     import asyncio
+
     if loop is None:
         with asyncio.Runner(loop_factory=asyncio.new_event_loop) as runner:
             return runner.run(coroutine)

@@ -26,12 +26,17 @@ def are_needed(body: dict[str, Any]) -> bool:
     """Return whether `enter` has any effect: the message has a trace context, or the program has
     imported one of the packages."""
     modules = sys.modules
-    return ("traceparent" in body or tracing.PACKAGE in modules or "sentry_sdk" in modules
-            or "django.db" in modules)
+    return (
+        "traceparent" in body
+        or tracing.PACKAGE in modules
+        or "sentry_sdk" in modules
+        or "django.db" in modules
+    )
 
 
-def enter(job: RunningJob, message: LeasedMessage, body: dict[str, Any],
-          is_testing: bool) -> contextlib.ExitStack:
+def enter(
+    job: RunningJob, message: LeasedMessage, body: dict[str, Any], is_testing: bool
+) -> contextlib.ExitStack:
     """Enter the contexts around a whole run, including its hooks and its last transaction.
     Returns the stack that leaves them."""
     control = control_of(message)
@@ -51,23 +56,28 @@ def enter(job: RunningJob, message: LeasedMessage, body: dict[str, Any],
         trace_fields = _enter_harmlessly(stack, tracing.incoming(body))
         if sys.modules.get(tracing.PACKAGE):
             from raftnet.tasks.integrations import spans
+
             _enter_harmlessly(stack, spans.span(job, trace_fields, is_error))
         if sys.modules.get("sentry_sdk"):
             from raftnet.tasks.integrations import sentry
+
             _enter_harmlessly(stack, sentry.capturing(job, is_error_for_sentry))
         if sys.modules.get("django.db") and not is_testing:
             from raftnet.tasks.integrations import databases
+
             _enter_harmlessly(stack, databases.renewing())
         return stack.pop_all()
 
 
-def _enter_harmlessly(stack: contextlib.ExitStack,
-                      manager: contextlib.AbstractContextManager[Any]) -> Any:
+def _enter_harmlessly(
+    stack: contextlib.ExitStack, manager: contextlib.AbstractContextManager[Any]
+) -> Any:
     """Do the same as `stack.enter_context(manager)`, but never let the manager's exit suppress or
     replace the job's exception.
 
     Even a correct manager can replace it: contextlib assigns to the exception's `__traceback__`,
     which raises if the exception is a frozen dataclass."""
+
     def leave(kind: Any, error: Any, trace: Any) -> None:
         with contextlib.suppress(Exception):
             manager.__exit__(kind, error, trace)
@@ -82,6 +92,7 @@ async def before_async_job(is_testing: bool) -> None:
     process has no other job."""
     if sys.modules.get("django.db") and not is_testing:
         from raftnet.tasks.integrations import databases
+
         await databases.close_shared()
 
 
@@ -89,4 +100,5 @@ def note_aborted(job: RunningJob, reason: str) -> None:
     """Tell Sentry about an attempt that a crash or a time limit has ended."""
     if sys.modules.get("sentry_sdk"):
         from raftnet.tasks.integrations import sentry
+
         sentry.capture_reason(job, reason)

@@ -27,8 +27,12 @@ from raftnet.tasks.serialization.scalars import Form, JsonNumber, whole_number
 
 # The classes of JSON's own single values, with their descriptions for errors.
 PLAIN: dict[type, str] = {
-    NoneType: "null", bool: "true or false", int: "a whole number", float: "a number",
-    str: "a string"}
+    NoneType: "null",
+    bool: "true or false",
+    int: "a whole number",
+    float: "a number",
+    str: "a string",
+}
 
 
 def plain_converter(kind: type, mode: Mode) -> Convert:
@@ -81,7 +85,7 @@ def _form_writer(kind: type, mode: Mode, form: Form, inner: Convert) -> Convert:
     """Return a writer of `kind`. The extended rules add its subclasses and `form.similar`."""
     exact_class = kind
     if kind is Path:
-        exact_class = type(Path())      # PosixPath or WindowsPath
+        exact_class = type(Path())  # PosixPath or WindowsPath
 
     def write(value: Any, place: Place) -> Any:
         if type(value) is not exact_class:
@@ -91,7 +95,7 @@ def _form_writer(kind: type, mode: Mode, form: Form, inner: Convert) -> Convert:
             place[CONVERSION].allow(value, kind)
         try:
             return inner(form.write(value), place)
-        except Exception as error:      # noqa: BLE001  # user code may raise anything
+        except Exception as error:  # noqa: BLE001  # user code may raise anything
             raise as_misfit(value, place, error) from None
 
     return write
@@ -108,7 +112,7 @@ def _form_reader(kind: type, mode: Mode, form: Form, inner: Convert) -> Convert:
             if not isinstance(data, form.json_types):
                 raise mismatch(data, place, f"the JSON form of type {kind.__name__}", advice)
             return form.read(inner(data, place))
-        except Exception as error:      # noqa: BLE001  # user code may raise anything
+        except Exception as error:  # noqa: BLE001  # user code may raise anything
             if mode.extended and form.read_foreign:
                 # If no foreign form fits either, the error is about raftnet's own form.
                 with contextlib.suppress(Exception):
@@ -129,6 +133,7 @@ def subclass_form(kind: Any, base: Any, args: tuple[Any, ...]) -> Form:
 
     The constructor of the class must take an instance of the base. `args` are the type arguments.
     """
+
     def from_base(base_value: Any) -> Any:
         if kind is not defaultdict:
             return kind(base_value)
@@ -141,7 +146,7 @@ def subclass_form(kind: Any, base: Any, args: tuple[Any, ...]) -> Form:
 
     def to_base(value: Any) -> Any:
         if base is str:
-            base_value = str.__str__(value)     # the subclass may override __str__
+            base_value = str.__str__(value)  # the subclass may override __str__
         else:
             base_value = base(value)
         received = from_base(base_value)
@@ -170,8 +175,12 @@ def model_converter(kind: Any, mode: Mode) -> Convert:
 def _model_lookalike_form(kind: Any) -> Form:
     """Return the form of a class that has a model's two methods, but is not pydantic's."""
     options = {}
-    takes_options = len(inspect.signature(kind.model_dump).parameters) > 1      # besides self
+    takes_options = len(inspect.signature(kind.model_dump).parameters) > 1  # besides self
     if takes_options:
         options["mode"] = "json"
-    return Form(lambda model: model.model_dump(**options), kind.model_validate, json_types=object,
-                expected="")
+    return Form(
+        lambda model: model.model_dump(**options),
+        kind.model_validate,
+        json_types=object,
+        expected="",
+    )

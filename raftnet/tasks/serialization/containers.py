@@ -36,53 +36,81 @@ ARRIVES_AS: dict[type, type] = {
 }
 
 
-def collection_converter(kind: type, annotated: type, item_converters: list[Convert], mode: Mode,
-                         *, has_fixed_length: bool) -> Convert:
+def collection_converter(
+    kind: type,
+    annotated: type,
+    item_converters: list[Convert],
+    mode: Mode,
+    *,
+    has_fixed_length: bool,
+) -> Convert:
     """Return the converter of a collection that arrives as the class `kind`.
 
     A tuple with a fixed length has a converter for each item. Any other collection has one
     converter for all items.
     """
+
     def convert_items(items: Any, place: Place) -> list[Any]:
         if type(items) not in ARRIVES_AS:
             is_text_or_mapping = isinstance(items, str | bytes | abc.Mapping)
-            if is_text_or_mapping or not isinstance(items, abc.Sized):      # such as a generator
+            if is_text_or_mapping or not isinstance(items, abc.Sized):  # such as a generator
                 raise mismatch(items, place, "a list of items", advice="convert it with list()")
         if has_fixed_length:
             if len(items) != len(item_converters):
                 raise mismatch(items, place, f"a tuple of {len(item_converters)} items")
-            converted = [item_converters[index](item, descend(place, index))
-                         for index, item in checked_enumerate(items, place)]
+            converted = [
+                item_converters[index](item, descend(place, index))
+                for index, item in checked_enumerate(items, place)
+            ]
         else:
             convert_item = item_converters[0]
-            converted = [convert_item(item, descend(place, index))
-                         for index, item in checked_enumerate(items, place)]
+            converted = [
+                convert_item(item, descend(place, index))
+                for index, item in checked_enumerate(items, place)
+            ]
         if isinstance(items, (set, frozenset)) and len(converted) > 1:
-            converted.sort(key=repr)        # so equal sets give equal messages, in every process
+            converted.sort(key=repr)  # so equal sets give equal messages, in every process
         return converted
 
     read_foreign = None
     if not has_fixed_length:
         read_foreign = functools.partial(_read_foreign_empty, kind)
-    form = Form(write=unchanged, read=kind, json_types=list, expected="an array",
-                read_foreign=read_foreign, similar=annotated)
+    form = Form(
+        write=unchanged,
+        read=kind,
+        json_types=list,
+        expected="an array",
+        read_foreign=read_foreign,
+        similar=annotated,
+    )
     return form_converter(kind, mode, form, convert_items)
 
 
-def mapping_converter(annotated: type, convert_key: Convert, convert_value: Convert,
-                      mode: Mode) -> Convert:
+def mapping_converter(
+    annotated: type, convert_key: Convert, convert_value: Convert, mode: Mode
+) -> Convert:
     """Return the converter of a mapping, which arrives as a dict."""
-    def convert_items(mapping: Any, place: Place) -> dict[Any, Any]:
-        return {convert_key(key, place): convert_value(value, descend(place, key))
-                for key, value in checked_items(mapping, place)}
 
-    form = Form(write=unchanged, read=unchanged, json_types=dict, expected="an object",
-                read_foreign=functools.partial(_read_foreign_empty, dict), similar=annotated)
+    def convert_items(mapping: Any, place: Place) -> dict[Any, Any]:
+        return {
+            convert_key(key, place): convert_value(value, descend(place, key))
+            for key, value in checked_items(mapping, place)
+        }
+
+    form = Form(
+        write=unchanged,
+        read=unchanged,
+        json_types=dict,
+        expected="an object",
+        read_foreign=functools.partial(_read_foreign_empty, dict),
+        similar=annotated,
+    )
     return form_converter(dict, mode, form, convert_items)
 
 
 def key_writer(write: Convert) -> Convert:
     """Return a writer of a dict's keys, which must be strings in JSON: the key 1 becomes "1"."""
+
     def write_key(key: Any, place: Place) -> str:
         data = write(key, place)
         if type(data) is str:

@@ -20,7 +20,7 @@ class Layout:
     """Says how to find the fields of a class's instances."""
 
     is_model: bool
-    dataclass_fields: list[str] | None      # the names, or None if the class is not a dataclass
+    dataclass_fields: list[str] | None  # the names, or None if the class is not a dataclass
 
 
 @functools.lru_cache(maxsize=1024)

@@ -20,16 +20,16 @@ from typing import Any, Final, NamedTuple
 
 # The limit is fixed, so that a worker's stack has room for any value that was enqueued.
 DEPTH_MAX = 100
-_SHOWN_KEYS_MAX = 8     # in the path that an error shows
+_SHOWN_KEYS_MAX = 8  # in the path that an error shows
 
 
 class Mode(NamedTuple):
     """The options with which a converter is built."""
 
     writing: bool
-    skips_unknown: bool = False     # ignore the fields that a record does not declare
-    extended: bool = True           # use the extended rules
-    self_type: Any = None           # the record that typing.Self stands for
+    skips_unknown: bool = False  # ignore the fields that a record does not declare
+    extended: bool = True  # use the extended rules
+    self_type: Any = None  # the record that typing.Self stands for
 
     @property
     def basic(self) -> "Mode":
@@ -50,7 +50,7 @@ class Conversion(dict[tuple[int, Any], Any]):
     """
 
     adaptations = 0
-    has_models = False      # whether a pydantic model was written, so the value may need a note
+    has_models = False  # whether a pydantic model was written, so the value may need a note
 
     def allow(self, value: Any, kind: type) -> None:
         """Let `roundtrip.compare` accept the value as this class, and count an adaptation."""
@@ -72,8 +72,11 @@ def descend(place: Place, key: Any) -> Place:
     """Return the place of the item or field `key`. Raises Misfit if it is nested too deeply."""
     conversion, depth, _, _ = place
     if depth >= DEPTH_MAX:
-        raise Misfit(key, place, f"is nested more than {DEPTH_MAX} levels deep, or in a cycle; "
-                                 "flatten the value")
+        raise Misfit(
+            key,
+            place,
+            f"is nested more than {DEPTH_MAX} levels deep, or in a cycle; flatten the value",
+        )
     return conversion, depth + 1, key, place
 
 
@@ -116,8 +119,12 @@ def as_misfit(value: Any, place: Place, error: Exception, advice: str = "correct
     """Return the error for an exception that was raised while the value was converted."""
     if isinstance(error, Misfit):
         return error
-    return Misfit(value, place, f"cannot be converted ({type(error).__name__}: {error!s:.300}); "
-                                f"{advice}, or change the annotation")
+    return Misfit(
+        value,
+        place,
+        f"cannot be converted ({type(error).__name__}: {error!s:.300}); "
+        f"{advice}, or change the annotation",
+    )
 
 
 def show(value: Any) -> str:
@@ -128,5 +135,5 @@ def show(value: Any) -> str:
     short.maxother = 120
     try:
         return short.repr(value)
-    except Exception:       # noqa: BLE001  # user code may raise anything
+    except Exception:  # noqa: BLE001  # user code may raise anything
         return f"a value of type {type(value).__name__}"

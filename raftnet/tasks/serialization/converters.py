@@ -48,7 +48,7 @@ _SENT_AS: dict[type, Any] = {
     deque: list,
     bytearray: bytes,
     numbers.Integral: int,
-    numbers.Rational: None,     # a Fraction has no JSON form, although it is a Real
+    numbers.Rational: None,  # a Fraction has no JSON form, although it is a Real
     numbers.Real: float,
 }
 
@@ -60,8 +60,12 @@ class Unsupported:
     name: str
 
     def __call__(self, value: Any, place: Place) -> Any:
-        raise Misfit(value, place, f"has the annotation {self.name}, which has no JSON form; use a "
-                                   "dataclass or an id instead, or correct the annotation")
+        raise Misfit(
+            value,
+            place,
+            f"has the annotation {self.name}, which has no JSON form; use a "
+            "dataclass or an id instead, or correct the annotation",
+        )
 
 
 def for_parameter(annotation: Any, mode: Mode, default: Any) -> Convert:
@@ -93,7 +97,7 @@ def for_annotation(annotation: Any, mode: Mode) -> Convert:
         if not isinstance(annotation, type):
             spelling = repr(annotation)
         return _build_cached(annotation, mode, spelling)
-    except TypeError:       # the annotation is not hashable
+    except TypeError:  # the annotation is not hashable
         return _build(annotation, mode)
 
 
@@ -108,7 +112,7 @@ def _build(annotation: Any, mode: Mode) -> Convert:
     args = typing.get_args(annotation)
     name = getattr(kind, "__name__", "")
     if kind is Any or kind is object or isinstance(kind, str | typing.ForwardRef):
-        return convert_untyped      # the type is unknown, or is a name that was not resolved
+        return convert_untyped  # the type is unknown, or is a name that was not resolved
     if kind is None:
         return plain_converter(NoneType, mode)
     if kind is typing.LiteralString:
@@ -121,7 +125,7 @@ def _build(annotation: Any, mode: Mode) -> Convert:
         return for_annotation(kind.__bound__ or Any, mode)
     if kind is typing.Self and mode.self_type:
         return for_annotation(mode.self_type, mode)
-    if type(kind).__name__ == "TypeAliasType":      # from a statement such as `type Id = int`
+    if type(kind).__name__ == "TypeAliasType":  # from a statement such as `type Id = int`
         return _for_type_alias(kind, args, mode)
     if kind is typing.Union or kind is UnionType:
         return _for_union(args, mode)
@@ -157,8 +161,9 @@ def _for_basic_class(kind: type, args: tuple[Any, ...], mode: Mode) -> Convert |
     return None
 
 
-def _for_extended_class(annotation: Any, kind: type, args: tuple[Any, ...],
-                        mode: Mode) -> Convert | None:
+def _for_extended_class(
+    annotation: Any, kind: type, args: tuple[Any, ...], mode: Mode
+) -> Convert | None:
     """Return the converter of a class that only the extended rules know, or None."""
     form = models.field_form(annotation) or extended_form(kind)
     if form is not None:
@@ -215,8 +220,9 @@ def _for_union(annotations: abc.Sequence[Any], mode: Mode) -> Convert:
 
 def _member_converters(annotations: abc.Sequence[Any], mode: Mode) -> tuple[Convert, ...]:
     """Return the distinct converters of a union's members, except for None."""
-    members = [for_annotation(annotation, mode) for annotation in annotations
-               if annotation is not NoneType]
+    members = [
+        for_annotation(annotation, mode) for annotation in annotations if annotation is not NoneType
+    ]
     return tuple(dict.fromkeys(members))
 
 
@@ -236,9 +242,13 @@ def _for_literal(choices: tuple[Any, ...], mode: Mode) -> Convert:
 
 def _for_enum(kind: type[enum.Enum], mode: Mode) -> Convert:
     values = [member.value for member in kind.__members__.values()]
-    form = Form(write=lambda member: member.value, read=kind, json_types=object,
-                expected=f"one of {show(values)}",
-                read_foreign=lambda name: kind.__members__[name])       # Java writes the name
+    form = Form(
+        write=lambda member: member.value,
+        read=kind,
+        json_types=object,
+        expected=f"one of {show(values)}",
+        read_foreign=lambda name: kind.__members__[name],
+    )  # Java writes the name
     convert_value = _for_union([type(value) for value in values], mode)
     return form_converter(kind, mode, form, convert_value)
 
@@ -252,8 +262,9 @@ def _for_collection(kind: type, annotated: type, args: tuple[Any, ...], mode: Mo
         item_converters = [for_annotation(args[0], mode)]
     else:
         item_converters = [for_annotation(Any, mode)]
-    return containers.collection_converter(kind, annotated, item_converters, mode,
-                                           has_fixed_length=has_fixed_length)
+    return containers.collection_converter(
+        kind, annotated, item_converters, mode, has_fixed_length=has_fixed_length
+    )
 
 
 def _for_mapping(annotated: type, args: tuple[Any, ...], mode: Mode) -> Convert:
@@ -264,9 +275,9 @@ def _for_mapping(annotated: type, args: tuple[Any, ...], mode: Mode) -> Convert:
     convert_basic_key = for_annotation(key_annotation, mode.basic)
     if mode.writing:
         convert_key = containers.key_writer(convert_key)
-    elif isinstance(convert_basic_key, Unsupported):    # the key needs the extended rules
+    elif isinstance(convert_basic_key, Unsupported):  # the key needs the extended rules
         convert_key = containers.key_reader([convert_key])
-    elif key_annotation is not str:     # a str key is read as it is
+    elif key_annotation is not str:  # a str key is read as it is
         # As in a union, the basic rules come first.
         convert_key = containers.key_reader([convert_basic_key, convert_key])
     return containers.mapping_converter(annotated, convert_key, convert_value, mode)
@@ -281,11 +292,11 @@ def _for_subclass(kind: type, args: tuple[Any, ...], mode: Mode) -> Convert | No
             break
     if base is None:
         return None
-    if kind is Counter:     # its only argument is for the keys
+    if kind is Counter:  # its only argument is for the keys
         args = (*args, Any)
     base_annotation = base
     if args and issubclass(base, list | abc.Set | dict):
-        base_annotation = base[args]        # deque[int] is sent as list[int]
+        base_annotation = base[args]  # deque[int] is sent as list[int]
     form = classes.subclass_form(kind, base, args)
     return form_converter(kind, mode, form, for_annotation(base_annotation, mode))
 
@@ -315,8 +326,9 @@ def _for_record(kind: type, args: tuple[Any, ...], mode: Mode) -> Convert:
     return records.record_converter(record_class, field_converter, mode)
 
 
-def _for_field(record_class: records.RecordClass, args: tuple[Any, ...], name: str,
-               annotation: Any, mode: Mode) -> Convert:
+def _for_field(
+    record_class: records.RecordClass, args: tuple[Any, ...], name: str, annotation: Any, mode: Mode
+) -> Convert:
     """Return the converter of a record's field. `args` are the type arguments of the record."""
     if mode.extended and "typing.Self" in repr(annotation):
         self_type = record_class.kind

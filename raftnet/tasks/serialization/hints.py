@@ -24,8 +24,9 @@ def signature_of(function: Any, **options: Any) -> inspect.Signature:
     return inspect.signature(function, **options)
 
 
-def resolve(annotation: Any, module_names: dict[str, Any], owner: Any,
-            problems: list[str] | None = None) -> Any:
+def resolve(
+    annotation: Any, module_names: dict[str, Any], owner: Any, problems: list[str] | None = None
+) -> Any:
     """Evaluate an annotation of the function or class `owner`. Return Any if that fails.
 
     `module_names` are the global variables of the module that defines the owner.
@@ -38,7 +39,7 @@ def resolve(annotation: Any, module_names: dict[str, Any], owner: Any,
         # get_type_hints evaluates all annotations of an object, so give it an object with only one.
         holder = SimpleNamespace(__annotations__={"only": annotation})
         return typing.get_type_hints(holder, module_names, local_names, include_extras=True)["only"]
-    except Exception as error:      # noqa: BLE001  # user code may raise anything
+    except Exception as error:  # noqa: BLE001  # user code may raise anything
         # A ClassVar is not a field, so it is never converted and needs no report.
         if problems is not None and "ClassVar" not in str(annotation):
             problem = f"{error!s:.200}"
@@ -52,8 +53,7 @@ def is_record(kind: Any) -> bool:
     """Return whether `kind` is the class of a dataclass, a NamedTuple or a TypedDict."""
     if not isinstance(kind, type):
         return False
-    return (hasattr(kind, "__dataclass_fields__") or hasattr(kind, "_fields")
-            or is_typed_dict(kind))
+    return hasattr(kind, "__dataclass_fields__") or hasattr(kind, "_fields") or is_typed_dict(kind)
 
 
 def is_typed_dict(kind: type) -> bool:
@@ -98,8 +98,11 @@ def specialized_hints(kind: type) -> dict[str, Any]:
     # copies the annotations of its bases, so that all its fields look like its own.
     if is_typed_dict(kind):
         return specialized
-    return {name: annotation for name, annotation in specialized.items()
-            if name not in _own_annotations(kind)}
+    return {
+        name: annotation
+        for name, annotation in specialized.items()
+        if name not in _own_annotations(kind)
+    }
 
 
 def _own_annotations(kind: type) -> dict[str, Any]:
@@ -133,7 +136,7 @@ def check_fields(annotation: Any, problems: list[str], skipped: abc.Iterable[typ
     """
     annotations = [annotation]
     seen = set(skipped)
-    for current in annotations:     # the list grows during the loop
+    for current in annotations:  # the list grows during the loop
         annotations += typing.get_args(current)
         kind = typing.get_origin(current) or current
         if is_record(kind) and kind not in seen:

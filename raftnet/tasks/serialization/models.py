@@ -31,15 +31,21 @@ from raftnet.tasks.serialization.roundtrip import compare
 from raftnet.tasks.serialization.scalars import FORMS, Form, has_json_number
 from raftnet.tasks.serialization.unions import Fit, unambiguous_best
 
-_HAS_BACKSLASHES = os.sep != "/"        # in the paths of this system
+_HAS_BACKSLASHES = os.sep != "/"  # in the paths of this system
 # The default factories that always return the same value.
 _CONSTANT_FACTORIES = (list, dict, set)
 # The types of pydantic's validation errors for a field that the model does not have.
 _UNKNOWN_FIELD_ERRORS = ("extra_forbidden", "unexpected_keyword_argument")
 # The empty value that pydantic accepts, by the type of its error for another empty value.
 _EMPTY_VALUES: dict[str, Any] = {
-    "dict_type": {}, "bytes_type": "", "list_type": [], "tuple_type": [], "set_type": [],
-    "frozen_set_type": [], "deque_type": []}
+    "dict_type": {},
+    "bytes_type": "",
+    "list_type": [],
+    "tuple_type": [],
+    "set_type": [],
+    "frozen_set_type": [],
+    "deque_type": [],
+}
 
 
 # --- field types and dataclasses
@@ -51,7 +57,7 @@ def field_form(annotation: Any) -> Form | None:
         return None
     try:
         adapter = sys.modules["pydantic"].TypeAdapter(annotation)
-    except (AttributeError, TypeError, RuntimeError):       # pydantic 1, or a type without a schema
+    except (AttributeError, TypeError, RuntimeError):  # pydantic 1, or a type without a schema
         return None
     # Refuse pydantic's ImportString, with which a message could make the worker import any module.
     if "import_string" in repr(adapter.core_schema):
@@ -59,8 +65,9 @@ def field_form(annotation: Any) -> Form | None:
     if adapter.core_schema["type"] == "datetime":
         # pydantic's JSON omits the zone's name, so use our own form, and let pydantic validate it.
         form = FORMS[datetime]
-        return form._replace(read=lambda data: adapter.validate_python(form.read(data)),
-                             similar=datetime)
+        return form._replace(
+            read=lambda data: adapter.validate_python(form.read(data)), similar=datetime
+        )
 
     # A string is validated, but is passed on as it is, because EmailStr would change its case.
     def write_field(value: Any) -> Any:
@@ -94,8 +101,11 @@ def constructor_aliases(kind: type) -> dict[str, str]:
     if not config.get("validate_by_alias", True):
         return {}
     field_infos = getattr(kind, "__pydantic_fields__", {})
-    return {name: info.validation_alias for name, info in field_infos.items()
-            if isinstance(info.validation_alias, str)}
+    return {
+        name: info.validation_alias
+        for name, info in field_infos.items()
+        if isinstance(info.validation_alias, str)
+    }
 
 
 # --- writing
@@ -108,7 +118,7 @@ def write(kind: Any, model: Any, place: Place) -> Any:
     A dump that leaves a field to a default factory is only used if there is no other, because the
     factory may return another value in the worker.
     """
-    place[CONVERSION].has_models = True     # tells the caller to attach a note
+    place[CONVERSION].has_models = True  # tells the caller to attach a note
     errors: list[Exception] = []
     incomplete_dumps = []
     for dump in _candidate_dumps(model):
@@ -123,7 +133,7 @@ def write(kind: Any, model: Any, place: Place) -> Any:
             if is_complete:
                 return data
             incomplete_dumps.append(data)
-        except Exception as error:      # noqa: BLE001  # user code may raise anything
+        except Exception as error:  # noqa: BLE001  # user code may raise anything
             errors.append(error)
     if incomplete_dumps:
         return incomplete_dumps[0]
@@ -139,7 +149,7 @@ def _has_generated_default(model: Any) -> bool:
     anything that it contains. In the worker, that factory could return another value."""
     all_parts = [model]
     seen = set()
-    for part in all_parts:      # the list grows during the loop
+    for part in all_parts:  # the list grows during the loop
         if type(part) in ATOMS or id(part) in seen:
             continue
         seen.add(id(part))
@@ -211,7 +221,7 @@ class _DumpRewriter:
         else:
             field_infos = getattr(type(value), "__pydantic_fields__", {})
         names_by_alias = {}
-        if not self._uses_input_aliases:        # otherwise, the dump has no aliases
+        if not self._uses_input_aliases:  # otherwise, the dump has no aliases
             names_by_alias = {info.serialization_alias: name for name, info in field_infos.items()}
 
         new_dump: dict[str, Any] = {}
@@ -248,7 +258,7 @@ def _put(container: Any, path: list[Any], item: Any) -> Any:
     key, *rest = path
     if isinstance(key, int):
         container = container or []
-        needed_length = max(key + 1, -key)      # the index may be negative
+        needed_length = max(key + 1, -key)  # the index may be negative
         container += [None] * (needed_length - len(container))
     else:
         if container is None:
@@ -268,11 +278,11 @@ def read(kind: Any, mode: Mode, data: Any, place: Place) -> Any:
     values, such as a duration in another language's format, and try once more. Each repair counts
     as an adaptation, and a union chooses the member that needs the fewest.
     """
-    convert_untyped(data, place)        # checks JSON's limits
+    convert_untyped(data, place)  # checks JSON's limits
     try:
         model = _validate(kind, data)
     except ValueError as error:
-        if not mode.extended or not hasattr(error, "errors"):       # a ValidationError has `errors`
+        if not mode.extended or not hasattr(error, "errors"):  # a ValidationError has `errors`
             raise
         repair = _repair(data, error.errors(), level=0, skips_unknown=mode.skips_unknown)
         if repair is None:
@@ -312,7 +322,7 @@ def _repair(data: Any, errors: list[Any], level: int, skips_unknown: bool) -> Fi
     """
     errors_by_key = defaultdict(list)
     for error in errors:
-        if len(error["loc"]) == level:      # the error is about `data` itself
+        if len(error["loc"]) == level:  # the error is about `data` itself
             return _replace_foreign_form(data, error["type"])
         errors_by_key[error["loc"][level]].append(error)
 
@@ -336,8 +346,13 @@ def _repair(data: Any, errors: list[Any], level: int, skips_unknown: bool) -> Fi
     return unambiguous_best(repairs)
 
 
-def _repair_parts(data: Any, keys_of_data: abc.Container[Any], errors_by_key: dict[Any, list[Any]],
-                  level: int, skips_unknown: bool) -> Fit | None:
+def _repair_parts(
+    data: Any,
+    keys_of_data: abc.Container[Any],
+    errors_by_key: dict[Any, list[Any]],
+    level: int,
+    skips_unknown: bool,
+) -> Fit | None:
     """Repair each item of a dict or list that has errors. The result is that of `_repair`."""
     changes = 0
     repaired = data.copy()

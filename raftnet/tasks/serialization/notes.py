@@ -30,7 +30,7 @@ from raftnet.tasks.serialization.contents import (
 from raftnet.tasks.serialization.scalars import in_zone
 
 Note = dict[str, Any]
-FIELD = "raftnet_notes"         # the field of a message or an event that has the notes
+FIELD = "raftnet_notes"  # the field of a message or an event that has the notes
 # The whole note of a call or event whose JSON has tags (`tagged.py`). It is sent as a bare word,
 # which release 0.2.0 refuses. It would ignore an unknown key, and take the tags for dicts.
 TAGGED: Note = {"tagged": True}
@@ -87,13 +87,14 @@ class _Finder:
         return note
 
     def _note_of_decimal(self, sent: Decimal, received: Decimal) -> Note:
-        has_other_digits = sent.compare_total(received) != 0    # unlike ==, tells 19.90 from 19.9
+        has_other_digits = sent.compare_total(received) != 0  # unlike ==, tells 19.90 from 19.9
         if has_other_digits and self._is_same_number(sent, received):
             return {"digits": str(sent)}
         return {}
 
-    def _note_of_dict(self, sent: abc.Mapping[Any, Any], received: dict[Any, Any],
-                      in_model: bool) -> Note:
+    def _note_of_dict(
+        self, sent: abc.Mapping[Any, Any], received: dict[Any, Any], in_model: bool
+    ) -> Note:
         """Return the notes of a dict's keys and values, each under the label of the received key.
 
         A key has a note if it has lost something itself, such as a datetime its zone. The notes of
@@ -233,7 +234,7 @@ def _restore_collection(value: Any, note: Note) -> Any:
     item_notes = iter(note.get("items", ()))
     items = []
     for item in ordered(value):
-        item_note = next(item_notes, None)      # there may be fewer notes than items
+        item_note = next(item_notes, None)  # there may be fewer notes than items
         items.append(restore(item, item_note))
 
     kind: Any = type(value)
@@ -241,7 +242,7 @@ def _restore_collection(value: Any, note: Note) -> Any:
         return tuple(items)
     if kind is deque:
         return deque(items, value.maxlen)
-    if hasattr(kind, "_make"):      # a NamedTuple
+    if hasattr(kind, "_make"):  # a NamedTuple
         return kind._make(items)
     return kind(items)
 
@@ -263,7 +264,7 @@ def _restore_object(value: Any, note: Note, field_notes: Note) -> None:
             object.__setattr__(value, name, restored)
         elif name in vars(value):
             vars(value)[name] = restored
-        else:       # a field that the model does not declare, with extra="allow"
+        else:  # a field that the model does not declare, with extra="allow"
             value.__pydantic_extra__[name] = restored
 
 

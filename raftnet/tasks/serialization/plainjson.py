@@ -21,8 +21,8 @@ from raftnet.tasks.serialization.conversion import (
 )
 from raftnet.tasks.serialization.scalars import JsonNumber
 
-_ITEMS_MAX = 1 << 20        # more items cannot fit into a message
-_INT_LIMIT = 10 ** 4300     # the json module refuses more digits
+_ITEMS_MAX = 1 << 20  # more items cannot fit into a message
+_INT_LIMIT = 10**4300  # the json module refuses more digits
 _NOT_A_JSON_NUMBER = "is not a number that JSON can hold; send it as text"
 _SURROGATE = re.compile(r"[\ud800-\udfff]")
 # With this second argument, map(isinstance, ...) checks a dict's keys faster than a loop.
@@ -51,17 +51,23 @@ def convert_untyped(value: Any, place: Place) -> Any:
             place[CONVERSION].allow(value, list)
         return [convert_untyped(item, descend(place, index)) for index, item in enumerate(value)]
     if kind is dict:
-        if all(map(isinstance, value, _ALWAYS_STR)):        # other keys lead to the error below
-            return {convert_untyped(key, place): convert_untyped(item, descend(place, key))
-                    for key, item in value.items()}
+        if all(map(isinstance, value, _ALWAYS_STR)):  # other keys lead to the error below
+            return {
+                convert_untyped(key, place): convert_untyped(item, descend(place, key))
+                for key, item in value.items()
+            }
     elif kind is JsonNumber:
         return convert_untyped(float(value), place)
     else:
         builtin = as_builtin(value, place)
         if builtin is not None:
             return convert_untyped(builtin, place)
-    raise Misfit(value, place, "is not plain JSON, and has no annotation that can be resolved "
-                               "at run time; annotate its type, or convert it")
+    raise Misfit(
+        value,
+        place,
+        "is not plain JSON, and has no annotation that can be resolved "
+        "at run time; annotate its type, or convert it",
+    )
 
 
 def has_surrogate(text: str) -> bool:
@@ -76,7 +82,7 @@ def as_builtin(value: Any, place: Place) -> Any:
     """
     builtin: Any
     if issubclass(type(value), str):
-        builtin = str.__str__(value)        # str() would return the name of an enum's member
+        builtin = str.__str__(value)  # str() would return the name of an enum's member
     elif isinstance(value, numbers.Integral) and hasattr(value, "__index__"):
         builtin = int(value)
     elif isinstance(value, numbers.Real) and not isinstance(value, numbers.Rational):

@@ -71,16 +71,20 @@ class RecordClass:
         """Create a record. Fields that its constructor does not take are set afterwards."""
         if not self._non_init_names and not self._aliases:
             return self.kind(**fields)
-        keywords = {self._aliases.get(name, name): value for name, value in fields.items()
-                    if name not in self._non_init_names}
+        keywords = {
+            self._aliases.get(name, name): value
+            for name, value in fields.items()
+            if name not in self._non_init_names
+        }
         record = self.kind(**keywords)
         for name in fields.keys() & self._non_init_names:
-            object.__setattr__(record, name, fields[name])      # the dataclass may be frozen
+            object.__setattr__(record, name, fields[name])  # the dataclass may be frozen
         return record
 
 
-def record_converter(record_class: RecordClass, field_converter: abc.Callable[[str], Convert],
-                     mode: Mode) -> Convert:
+def record_converter(
+    record_class: RecordClass, field_converter: abc.Callable[[str], Convert], mode: Mode
+) -> Convert:
     """Return the converter of a record. `field_converter` returns that of a field, by its name."""
     names = record_class.names
 

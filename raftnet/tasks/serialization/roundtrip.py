@@ -36,37 +36,43 @@ def compare(sent: Any, received: Any, place: Place) -> None:
     kind: Any = type(received)
     layout = layout_of(kind)
     conversion = place[CONVERSION]
-    is_permitted = (isinstance(sent, kind) or (id(sent), kind) in conversion
-                    or (id(type(sent)), kind) in conversion)
+    is_permitted = (
+        isinstance(sent, kind)
+        or (id(sent), kind) in conversion
+        or (id(type(sent)), kind) in conversion
+    )
     if not is_permitted:
         raise Misfit(sent, place, _describe_change(sent, received))
 
-    parts: abc.Iterable[tuple[Any, Any, Any]] = ()      # of (key, sent part, received part)
+    parts: abc.Iterable[tuple[Any, Any, Any]] = ()  # of (key, sent part, received part)
     if layout.dataclass_fields is not None:
-        if kind in HANDLES.values():        # its JSON may omit fields, so they are not compared
+        if kind in HANDLES.values():  # its JSON may omit fields, so they are not compared
             return
         # For the same class, the fields decide below. An instance of a subclass must also be equal.
         matches = type(sent) is kind or sent == received
-        parts = [(name, getattr(sent, name), getattr(received, name))
-                 for name in layout.dataclass_fields]
+        parts = [
+            (name, getattr(sent, name), getattr(received, name)) for name in layout.dataclass_fields
+        ]
     elif layout.is_model:
         matches = sent == received
-        if not matches:     # look for the field that differs
+        if not matches:  # look for the field that differs
             received_fields = fields_of(received)
-            parts = [(name, part, received_fields.get(name, part))
-                     for name, part in fields_of(sent).items()]
+            parts = [
+                (name, part, received_fields.get(name, part))
+                for name, part in fields_of(sent).items()
+            ]
     elif isinstance(received, dict):
         matches = len(sent) == len(received)
-        if matches:     # compare the keys, and then the values
+        if matches:  # compare the keys, and then the values
             parts = zip([*sent, *sent], [*sent, *sent.values()], [*received, *received.values()])
     elif isinstance(received, (set, frozenset)):
         matches = sent == received
-        if matches:     # equal items may still differ in their classes
+        if matches:  # equal items may still differ in their classes
             parts = zip(received, aligned(set(sent), received), received)
     elif isinstance(received, COLLECTIONS):
         sent_items = aligned(sent, received)
         matches = len(sent) == len(received)
-        if matches and sent_items is not sent:      # a set has arrived as a sequence
+        if matches and sent_items is not sent:  # a set has arrived as a sequence
             matches = UNMATCHED not in sent_items
         if matches:
             parts = zip(range(len(received)), sent_items, received)
@@ -95,9 +101,13 @@ def _is_equal(sent: Any, received: Any) -> bool:
 def _describe_change(sent: Any, received: Any) -> str:
     """Return the rest of an error's sentence that starts with the sent value."""
     if hasattr(sent, "get_secret_value"):
-        return ("is a secret, and all readers of the queue could see it; pass an id with which the "
-                "task looks it up, or pass get_secret_value() and annotate its type")
+        return (
+            "is a secret, and all readers of the queue could see it; pass an id with which the "
+            "task looks it up, or pass get_secret_value() and annotate its type"
+        )
     if type(sent) is type(received) and show(sent) == show(received):
         return "would not be equal after its arrival; pass its data as plain fields, or as text"
-    return (f"would arrive as the {type(received).__name__} {show(received)}; convert it, or "
-            "change the annotation")
+    return (
+        f"would arrive as the {type(received).__name__} {show(received)}; convert it, or "
+        "change the annotation"
+    )

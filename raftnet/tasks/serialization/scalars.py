@@ -23,8 +23,8 @@ class Form(NamedTuple):
 
     write: Callable[[Any], Any]
     read: Callable[[Any], Any]
-    json_types: Any = str           # the classes of the JSON that `read` takes, for isinstance
-    expected: str = "a string"      # describes that JSON in errors; may be empty
+    json_types: Any = str  # the classes of the JSON that `read` takes, for isinstance
+    expected: str = "a string"  # describes that JSON in errors; may be empty
     # A function that reads the foreign forms, or None. It may raise any exception.
     read_foreign: Any = None
     # Further classes whose instances `write` takes by the extended rules, for isinstance.
@@ -64,7 +64,7 @@ def parse_float(text: str) -> float:
 def has_json_number(data: Any) -> bool:
     """Return whether parsed JSON contains a JsonNumber, whose digits `json.dumps` would change."""
     all_parts = [data]
-    for part in all_parts:      # the list grows during the loop
+    for part in all_parts:  # the list grows during the loop
         kind = type(part)
         if kind is dict:
             all_parts += part.values()
@@ -80,7 +80,7 @@ def whole_number(data: Any) -> int:
     # A huge exponent must not reach int(). is_integer() refuses 1e999999, which is infinite as a
     # float, and is_zero() catches 0e999999.
     if isinstance(data, float) and data.is_integer():
-        exact = Decimal(str(data))      # the digits as they were sent, which a float may round
+        exact = Decimal(str(data))  # the digits as they were sent, which a float may round
         if exact.is_zero():
             return 0
         if exact == exact.to_integral_value():
@@ -121,7 +121,7 @@ def _read_datetime(data: str) -> datetime:
 def _read_time(data: str) -> time:
     """Read ISO 8601 with an optional zone name, as in "07:30:00[Europe/Berlin]"."""
     text, _, zone_name = data.removesuffix("]").partition("[")
-    if text[2:3] != ":":        # fromisoformat reads the month "2030-01" as 20:30 with an offset
+    if text[2:3] != ":":  # fromisoformat reads the month "2030-01" as 20:30 with an offset
         raise ValueError("it does not start with HH:MM")
     value = time.fromisoformat(text)
     if zone_name:
@@ -149,7 +149,7 @@ def _read_time_array(kind: type, data: Any, *, fields_min: int, fields_max: int)
     nanoseconds or in milliseconds. A fraction from 1 to 999 could be either, so it is refused.
     """
     fields = data[:fields_max]
-    fraction = data[fields_max:]        # empty, or one number
+    fraction = data[fields_max:]  # empty, or one number
     is_well_formed = len(data) >= fields_min and all(type(number) is int for number in data)
     if not is_well_formed or any(0 < number < 1000 for number in fraction):
         raise ValueError("its meaning is not certain")
@@ -159,7 +159,7 @@ def _read_time_array(kind: type, data: Any, *, fields_min: int, fields_max: int)
 
 # --- durations
 
-_MICROSECONDS_PER_SECOND = 10 ** 6
+_MICROSECONDS_PER_SECOND = 10**6
 # The part of ISO 8601 that the basic rules read. The groups are the sign, days, hours, minutes and
 # seconds. Each (?=.) requires that something follows the letter before it.
 _DURATION = re.compile(r"(-?)P(?=.)(?:(\d+)D)?(?:T(?=.)(?:(\d+)H)?(?:(\d+)M)?(?:([\d.]+)S)?)?")
@@ -167,8 +167,10 @@ _DURATION = re.compile(r"(-?)P(?=.)(?:(\d+)D)?(?:T(?=.)(?:(\d+)H)?(?:(\d+)M)?(?:
 # The groups of both foreign patterns are the sign, weeks, days, hours, minutes and seconds.
 _SECONDS_PER_UNIT = (604_800, 86_400, 3600, 60, 1)
 _AMOUNT = r"([-+]?\d{1,20}(?:[.,]\d{1,20})?)"
-_ISO_DURATION = (rf"([-+]?)P(?=.)(?:0Y)?(?:0M)?(?:{_AMOUNT}W)?(?:{_AMOUNT}D)?"
-                 rf"(?:T(?=.)(?:{_AMOUNT}H)?(?:{_AMOUNT}M)?(?:{_AMOUNT}S)?)?")
+_ISO_DURATION = (
+    rf"([-+]?)P(?=.)(?:0Y)?(?:0M)?(?:{_AMOUNT}W)?(?:{_AMOUNT}D)?"
+    rf"(?:T(?=.)(?:{_AMOUNT}H)?(?:{_AMOUNT}M)?(?:{_AMOUNT}S)?)?"
+)
 # .NET's TimeSpan, such as "1.00:01:30". Its group for the weeks is always empty.
 _TIME_SPAN = r"(-?)()(?:(\d{1,9})\.)?(\d{1,9}):([0-5]\d):([0-5]\d(?:\.\d{1,20})?)"
 
@@ -178,7 +180,7 @@ def _write_timedelta(value: timedelta) -> str:
     total_microseconds = timedelta.__floordiv__(value, timedelta.resolution)
     seconds, microseconds = divmod(abs(total_microseconds), _MICROSECONDS_PER_SECOND)
     sign = "-" if total_microseconds < 0 else ""
-    fraction = f".{microseconds:06}".rstrip(".0")       # empty for whole seconds
+    fraction = f".{microseconds:06}".rstrip(".0")  # empty for whole seconds
     return f"{sign}PT{seconds}{fraction}S"
 
 
@@ -194,8 +196,9 @@ def _read_timedelta(data: Any) -> timedelta:
     microseconds = fraction[:6].ljust(6, "0")
     milliseconds = 0
     # Positional arguments are faster than keywords.
-    value = timedelta(int(days), int(whole_seconds), int(microseconds), milliseconds, int(minutes),
-                      int(hours))
+    value = timedelta(
+        int(days), int(whole_seconds), int(microseconds), milliseconds, int(minutes), int(hours)
+    )
     if sign:
         return -value
     return value
@@ -222,12 +225,12 @@ def _read_foreign_timedelta(data: str) -> timedelta:
 
 def _read_foreign_bytes(data: Any) -> bytes:
     """Read null, an array of bytes, a Buffer of Node.js, or a variant of base64."""
-    if data is None:        # Go's nil slice
+    if data is None:  # Go's nil slice
         return b""
     if type(data) is dict and data.keys() == {"type", "data"} and data["type"] == "Buffer":
         data = data["data"]
     if type(data) is list and all(type(byte) is int and -128 <= byte < 256 for byte in data):
-        return bytes(byte % 256 for byte in data)       # Java's bytes have a sign
+        return bytes(byte % 256 for byte in data)  # Java's bytes have a sign
     return _read_foreign_base64(data)
 
 
@@ -249,47 +252,53 @@ def _read_foreign_base64(data: str) -> bytes:
 # The classes that the basic rules know. `values.add_handle` adds to them.
 FORMS: dict[type, Form] = {
     UUID: Form(
-        write=UUID.__str__,
-        read=UUID,
-        expected="a string of 32 hex digits, with or without hyphens"),
-    Path: Form(
-        write=PurePath.as_posix,
-        read=Path),
+        write=UUID.__str__, read=UUID, expected="a string of 32 hex digits, with or without hyphens"
+    ),
+    Path: Form(write=PurePath.as_posix, read=Path),
     Decimal: Form(
         write=Decimal.__str__,
         read=lambda data: Decimal(str(data)),
         json_types=str | int | float,
-        expected='a number, or a string such as "19.90"'),
+        expected='a number, or a string such as "19.90"',
+    ),
     datetime: Form(
         write=_write_with_zone,
         read=_read_datetime,
         expected='a string such as "2030-01-31T07:30:00Z"',
-        read_foreign=partial(_read_time_array, datetime, fields_min=5, fields_max=6)),
+        read_foreign=partial(_read_time_array, datetime, fields_min=5, fields_max=6),
+    ),
     date: Form(
         write=_write_date,
         read=date.fromisoformat,
         expected='a string such as "2030-01-31"',
-        read_foreign=partial(_read_time_array, date, fields_min=3, fields_max=3)),
+        read_foreign=partial(_read_time_array, date, fields_min=3, fields_max=3),
+    ),
     timedelta: Form(
         write=_write_timedelta,
         read=_read_timedelta,
         json_types=str | int | float,
         expected='seconds, or an ISO 8601 duration such as "PT90S"',
-        read_foreign=_read_foreign_timedelta),
+        read_foreign=_read_foreign_timedelta,
+    ),
     bytes: Form(
         write=lambda value: base64.b64encode(value).decode(),
         read=lambda data: base64.b64decode(data, validate=True),
         expected="a base64 string",
         read_foreign=_read_foreign_bytes,
-        similar=bytearray | memoryview),
+        similar=bytearray | memoryview,
+    ),
 }
 
 
 def extended_form(kind: type) -> Form | None:
     """Return the form of a class that only the extended rules know, or None."""
     if kind is time:
-        return Form(write=_write_with_zone, read=_read_time, expected='a string such as "07:30:00"',
-                    read_foreign=partial(_read_time_array, time, fields_min=2, fields_max=3))
+        return Form(
+            write=_write_with_zone,
+            read=_read_time,
+            expected='a string such as "07:30:00"',
+            read_foreign=partial(_read_time_array, time, fields_min=2, fields_max=3),
+        )
     if issubclass(kind, PurePath):
         return Form(write=PurePath.as_posix, read=kind)
     if kind is ZoneInfo or kind.__module__ == "ipaddress":

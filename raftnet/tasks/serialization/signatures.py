@@ -32,8 +32,18 @@ from raftnet.tasks.serialization.wrappers import Matching
 Arguments = tuple[list[Any], dict[str, Any]]
 # The option of `using` that a caller probably means by an unknown keyword.
 _INTENDED_OPTIONS = {
-    "countdown": "delay", "eta": "at", "expires": "ttl", "queue": "queue", "priority": "priority",
-    "ttl": "ttl", "keep": "keep", "delay": "delay", "at": "at", "group": "group", "dedup": "dedup"}
+    "countdown": "delay",
+    "eta": "at",
+    "expires": "ttl",
+    "queue": "queue",
+    "priority": "priority",
+    "ttl": "ttl",
+    "keep": "keep",
+    "delay": "delay",
+    "at": "at",
+    "group": "group",
+    "dedup": "dedup",
+}
 
 
 class _Plan(NamedTuple):
@@ -41,8 +51,8 @@ class _Plan(NamedTuple):
 
     # The position or keyword of each argument, with its converter.
     converters: list[tuple[Any, ValueConverter]]
-    matching: Matching | None       # None for the direct matching
-    doubt: int                      # the plan with the least doubt is the likeliest
+    matching: Matching | None  # None for the direct matching
+    doubt: int  # the plan with the least doubt is the likeliest
 
     def apply(self, args: Any, kwargs: Any, notes: Note) -> Arguments:
         """Return the converted arguments.
@@ -79,7 +89,7 @@ class Signature:
     Each annotation is resolved at its first use, when forward references have been defined.
     """
 
-    is_typed = True     # false in the subclass for `App(typed=False)`
+    is_typed = True  # false in the subclass for `App(typed=False)`
 
     def __init__(self, function: abc.Callable[..., Any], name: str):
         self._function = function
@@ -87,8 +97,9 @@ class Signature:
         self._plans = functools.lru_cache(maxsize=256)(self._make_plans)
         self._result_converter = functools.cache(self._make_result_converter)
 
-    def encode_arguments(self, args: abc.Sequence[Any], kwargs: abc.Mapping[str, Any],
-                         notes: Note | None = None) -> Arguments:
+    def encode_arguments(
+        self, args: abc.Sequence[Any], kwargs: abc.Mapping[str, Any], notes: Note | None = None
+    ) -> Arguments:
         """Return the arguments as JSON, and add the facts that the JSON omits to `notes`.
 
         The likeliest plan that fits is used. Raises TypeError if the arguments would not arrive
@@ -104,11 +115,12 @@ class Signature:
                 return plan.apply(args, kwargs, notes)
             except TypeError as error:
                 errors.append(error)
-                notes.clear()       # the next plan must not inherit this plan's notes
+                notes.clear()  # the next plan must not inherit this plan's notes
         raise errors[0]
 
-    def decode_arguments(self, args: list[Any], kwargs: dict[str, Any],
-                         notes: Note | None = None) -> Arguments:
+    def decode_arguments(
+        self, args: list[Any], kwargs: dict[str, Any], notes: Note | None = None
+    ) -> Arguments:
         """Return the arguments that the JSON stands for.
 
         Raises TypeError if they do not fit, or if equally likely plans read them differently.
@@ -129,27 +141,29 @@ class Signature:
         for plan in _plans_to_try(plans, notes):
             try:
                 results.append(plan.apply(args, kwargs, notes))
-                if plan.matching is None:       # the direct matching wins over the later plans
+                if plan.matching is None:  # the direct matching wins over the later plans
                     break
             except TypeError as error:
                 errors.append(error)
         if not results:
             raise errors[0]
         if any(result != results[0] for result in results[1:]):
-            raise TypeError(f"the args of {self.name} fit several parameters, because its "
-                            "decorator supplies one of them; send them by name, in kwargs")
+            raise TypeError(
+                f"the args of {self.name} fit several parameters, because its "
+                "decorator supplies one of them; send them by name, in kwargs"
+            )
         return results[0]
 
     def encode_result(self, value: Any, note: Note | None = None) -> Any:
         return self._result_converter(WRITING)(value, note)
 
     def decode_result(self, data: Any) -> Any:
-        return self._result_converter(READING_STORED)(data, None)       # a result has no note
+        return self._result_converter(READING_STORED)(data, None)  # a result has no note
 
     def unresolved(self) -> list[str]:
         """Return the reasons why annotations cannot be evaluated, also in the fields of records."""
         problems: list[str] = []
-        with contextlib.suppress(TypeError, ValueError):    # a builtin without a signature
+        with contextlib.suppress(TypeError, ValueError):  # a builtin without a signature
             signature = hints.signature_of(self._function)
             annotations = [parameter.annotation for parameter in signature.parameters.values()]
             annotations.append(signature.return_annotation)
@@ -158,13 +172,21 @@ class Signature:
                 hints.check_fields(resolved, problems, skipped=HANDLES.values())
         return list(dict.fromkeys(problems))
 
-    def _convert_each(self, convert: abc.Callable[[Any, str], Any], args: abc.Sequence[Any],
-                      kwargs: abc.Mapping[str, Any]) -> Arguments:
+    def _convert_each(
+        self,
+        convert: abc.Callable[[Any, str], Any],
+        args: abc.Sequence[Any],
+        kwargs: abc.Mapping[str, Any],
+    ) -> Arguments:
         """Return `convert(argument, subject)` for each argument. The subject names it in errors."""
-        new_args = [convert(value, f"argument {number} of {self.name}")
-                    for number, value in enumerate(args, start=1)]
-        new_kwargs = {keyword: convert(value, f"the argument {keyword!r} of {self.name}")
-                      for keyword, value in kwargs.items()}
+        new_args = [
+            convert(value, f"argument {number} of {self.name}")
+            for number, value in enumerate(args, start=1)
+        ]
+        new_kwargs = {
+            keyword: convert(value, f"the argument {keyword!r} of {self.name}")
+            for keyword, value in kwargs.items()
+        }
         return new_args, new_kwargs
 
     def _make_result_converter(self, mode: Mode) -> ValueConverter:
@@ -190,8 +212,9 @@ class Signature:
                 plans.append(_Plan(argument_converters, matching=matching, doubt=doubt))
         return sorted(plans, key=lambda plan: plan.doubt)
 
-    def _matchings(self, signature: inspect.Signature, mode: Mode, arg_count: int,
-                   keywords: abc.Sequence[str]) -> tuple[list[Matching], Matching | None]:
+    def _matchings(
+        self, signature: inspect.Signature, mode: Mode, arg_count: int, keywords: abc.Sequence[str]
+    ) -> tuple[list[Matching], Matching | None]:
         """Return all matchings of a call, and the direct one among them, if it has one.
 
         Raises TypeError if the function cannot take the call.
@@ -214,8 +237,13 @@ class Signature:
             raise self._unfit_call_error(signature, mode, keywords, errors[-1])
         return matchings, direct
 
-    def _unfit_call_error(self, signature: inspect.Signature, mode: Mode,
-                          keywords: abc.Sequence[str], reason: TypeError) -> TypeError:
+    def _unfit_call_error(
+        self,
+        signature: inspect.Signature,
+        mode: Mode,
+        keywords: abc.Sequence[str],
+        reason: TypeError,
+    ) -> TypeError:
         """Return the error for a call that the function cannot take.
 
         If a keyword looks like an option of `using`, such as `countdown`, the error suggests it.
@@ -228,20 +256,28 @@ class Signature:
                     advice = f"write {self.name}.using({option}=...).enqueue(...)"
                     break
         parameter_names = ", ".join(signature.parameters)
-        return TypeError(f"the arguments do not fit {self.name}({parameter_names}): "
-                         f"{reason!s:.200}; {advice}")
+        return TypeError(
+            f"the arguments do not fit {self.name}({parameter_names}): {reason!s:.200}; {advice}"
+        )
 
-    def _argument_converters(self, signature: inspect.Signature, mode: Mode, matching: Matching,
-                             keywords: abc.Sequence[str]) -> list[tuple[Any, ValueConverter]]:
+    def _argument_converters(
+        self,
+        signature: inspect.Signature,
+        mode: Mode,
+        matching: Matching,
+        keywords: abc.Sequence[str],
+    ) -> list[tuple[Any, ValueConverter]]:
         """Return the position or keyword of each argument, with its converter."""
-        @functools.cache        # many arguments may go to *args or **kwargs
+
+        @functools.cache  # many arguments may go to *args or **kwargs
         def parameter_converter(name: str | None) -> ValueConverter:
-            if name is None:        # the decorator consumes this argument
+            if name is None:  # the decorator consumes this argument
                 return value_converter(Any, f"an argument of the decorator of {self.name}", mode)
             parameter = signature.parameters[name]
             annotation = _resolve(self._function, parameter.annotation)
-            return value_converter(annotation, f"the argument {name!r} of {self.name}", mode,
-                                   parameter.default)
+            return value_converter(
+                annotation, f"the argument {name!r} of {self.name}", mode, parameter.default
+            )
 
         argument_converters: list[tuple[Any, ValueConverter]] = []
         for position, name in enumerate(matching):
@@ -281,8 +317,9 @@ def _plans_to_try(plans: list[_Plan], notes: Note) -> list[_Plan]:
     return [plan for plan in plans if plan.doubt == least_doubt]
 
 
-def _direct_matching(signature: inspect.Signature, arg_count: int,
-                     keywords: abc.Sequence[str]) -> Matching:
+def _direct_matching(
+    signature: inspect.Signature, arg_count: int, keywords: abc.Sequence[str]
+) -> Matching:
     """Return the matching by Python's own rules. Raises TypeError if the call does not fit."""
     # Each positional argument is bound as its position, and each keyword argument as None.
     bound = signature.bind(*range(arg_count), **dict.fromkeys(keywords))
@@ -290,7 +327,7 @@ def _direct_matching(signature: inspect.Signature, arg_count: int,
     for name, argument in bound.arguments.items():
         if type(argument) is int:
             matching.append(name)
-        elif type(argument) is tuple:       # the parameter is *args
+        elif type(argument) is tuple:  # the parameter is *args
             matching += [name] * len(argument)
     return matching
 
@@ -317,7 +354,7 @@ def result_annotation(function: Any) -> Any:
     # that returns None or a class. A decorator would have set an attribute such as __wrapped__.
     is_undecorated = type(function) is FunctionType and not vars(function)
     if is_undecorated:
-        with contextlib.suppress(Exception):    # since Python 3.14, this evaluates annotations
+        with contextlib.suppress(Exception):  # since Python 3.14, this evaluates annotations
             annotation = function.__annotations__.get("return", Any)
             if annotation is None:
                 return NoneType
@@ -330,14 +367,14 @@ def result_annotation(function: Any) -> Any:
         return inner
     try:
         annotation = _resolve(inner, hints.signature_of(inner).return_annotation)
-    except (TypeError, ValueError):     # a builtin without a signature
+    except (TypeError, ValueError):  # a builtin without a signature
         return Any
     if annotation is typing.Self and inspect.ismethod(inner):
-        if isinstance(inner.__self__, type):        # a class method
+        if isinstance(inner.__self__, type):  # a class method
             return inner.__self__
         return type(inner.__self__)
     if typing.get_origin(annotation) in (abc.Awaitable, abc.Coroutine):
-        args = typing.get_args(annotation)      # T is last in Awaitable[T] and Coroutine[Y, S, T]
+        args = typing.get_args(annotation)  # T is last in Awaitable[T] and Coroutine[Y, S, T]
         return args[-1] if args else Any
     return annotation
 

@@ -10,18 +10,18 @@ from typing import Any
 
 from raftnet.tasks.serialization.contents import ATOMS, parts_of
 
-_SMALL_PARTS_MAX = 100          # for a smaller value, the large chunk costs more than it can save
-_LARGE_FRAME_SLOTS = 32_768     # of 8 bytes each
+_SMALL_PARTS_MAX = 100  # for a smaller value, the large chunk costs more than it can save
+_LARGE_FRAME_SLOTS = 32_768  # of 8 bytes each
 
 
 def is_large(value: Any) -> bool:
     """Return whether the value has so many parts that `call_with_room` should convert it."""
     all_parts = [value]
-    for part in all_parts:      # the list grows during the loop
+    for part in all_parts:  # the list grows during the loop
         if type(part) in ATOMS:
             continue
         inner_parts: abc.Collection[Any]
-        if type(part) is dict:      # a shortcut for speed
+        if type(part) is dict:  # a shortcut for speed
             inner_parts = part.values()
         else:
             inner_parts = parts_of(part)

@@ -24,9 +24,11 @@ from raftnet.tasks.serialization.scalars import FORMS, Form, extended_form
 from raftnet.tasks.serialization.values import SCALARS
 
 _TYPE = "raftnet_type"
-_DICT = "dict"      # the tag around a dict that has the key _TYPE itself
-_UNSUPPORTED = ("cannot be sent with typed=False; use JSON, UUID, Decimal, datetime, date, time, "
-                "timedelta, Path or bytes, or give its class a method __json__")
+_DICT = "dict"  # the tag around a dict that has the key _TYPE itself
+_UNSUPPORTED = (
+    "cannot be sent with typed=False; use JSON, UUID, Decimal, datetime, date, time, "
+    "timedelta, Path or bytes, or give its class a method __json__"
+)
 
 
 def encode(value: Any, subject: str, note: Note | None = None) -> Any:
@@ -52,7 +54,7 @@ def _convert(convert: abc.Callable[[Any, Place], Any], value: Any, subject: str)
         return convert(value, place)
     except Misfit as misfit:
         raise misfit.as_type_error(subject) from None
-    except Exception as error:      # noqa: BLE001  # user code may raise anything
+    except Exception as error:  # noqa: BLE001  # user code may raise anything
         complaint = f"cannot be converted ({type(error).__name__}: {error!s:.300}); correct it"
         raise Misfit(value, place, complaint).as_type_error(subject) from None
 
@@ -65,8 +67,10 @@ def _scalar_forms() -> dict[str, Form]:
     forms = {
         # JSON has no NaN and no infinity, and UTF-8 has no lone surrogates.
         "float": Form(write=float.__repr__, read=float),
-        "str": Form(write=lambda text: text.encode("unicode_escape").decode(),
-                    read=lambda text: text.encode().decode("unicode_escape")),
+        "str": Form(
+            write=lambda text: text.encode("unicode_escape").decode(),
+            read=lambda text: text.encode().decode("unicode_escape"),
+        ),
     }
     for name, kind in SCALARS.items():
         form = FORMS.get(kind) or extended_form(kind)
@@ -118,7 +122,7 @@ class _Writer:
         form = _form_of(name)
         assert form is not None
         tag = {_TYPE: name, "value": form.write(value)}
-        _read_tag(tag, place)       # refuse now what the receiver could not read
+        _read_tag(tag, place)  # refuse now what the receiver could not read
         self.has_tags = True
         return tag
 
@@ -160,7 +164,7 @@ def _read(data: Any, place: Place) -> Any:
             return _read_tag(data, place)
         return _read_items(data, place)
     if isinstance(data, float):
-        return float(data)      # it may be a JsonNumber
+        return float(data)  # it may be a JsonNumber
     return data
 
 
@@ -181,5 +185,6 @@ def _read_tag(tag: dict[str, Any], place: Place) -> Any:
     try:
         return form.read(content)
     except (ValueError, ArithmeticError, LookupError) as error:
-        raise Misfit(content, place, f"is not a valid {name} ({error!s:.200}); correct it"
-                     ) from None
+        raise Misfit(
+            content, place, f"is not a valid {name} ({error!s:.200}); correct it"
+        ) from None

@@ -21,13 +21,15 @@ class TaggedSignature(Signature):
         super().__init__(function, name)
         self._check_call = functools.lru_cache(maxsize=256)(self._raise_unless_call_fits)
 
-    def encode_arguments(self, args: abc.Sequence[Any], kwargs: abc.Mapping[str, Any],
-                         notes: Note | None = None) -> Arguments:
+    def encode_arguments(
+        self, args: abc.Sequence[Any], kwargs: abc.Mapping[str, Any], notes: Note | None = None
+    ) -> Arguments:
         self._check_call(WRITING, len(args), *kwargs)
         return self._convert_each(functools.partial(tagged.encode, note=notes), args, kwargs)
 
-    def decode_arguments(self, args: list[Any], kwargs: dict[str, Any],
-                         notes: Note | None = None) -> Arguments:
+    def decode_arguments(
+        self, args: list[Any], kwargs: dict[str, Any], notes: Note | None = None
+    ) -> Arguments:
         self._check_call(READING, len(args), *kwargs)
         return self._convert_each(tagged.decode, args, kwargs)
 

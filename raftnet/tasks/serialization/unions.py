@@ -36,8 +36,13 @@ class Union:
     the second round takes the member that needs the fewest adaptations by the extended rules.
     """
 
-    def __init__(self, annotations: abc.Sequence[Any], basic_members: tuple[Convert, ...],
-                 members: tuple[Convert, ...], mode: Mode):
+    def __init__(
+        self,
+        annotations: abc.Sequence[Any],
+        basic_members: tuple[Convert, ...],
+        members: tuple[Convert, ...],
+        mode: Mode,
+    ):
         """`members` and `basic_members` convert the annotations, except for None."""
         self._writing = mode.writing
         self._members = members
@@ -77,7 +82,7 @@ class Union:
         conversion = place[CONVERSION]
         cache = {} if is_flat else conversion
 
-        adaptations_before = conversion.adaptations     # _try_members resets the count
+        adaptations_before = conversion.adaptations  # _try_members resets the count
         for members in self._rounds:
             key = (id(value), members)
             if key not in cache:
@@ -87,13 +92,13 @@ class Union:
             if not isinstance(result, Misfit):
                 conversion.adaptations = adaptations_before + adaptations
                 return result
-        raise Misfit(*result.args)      # the error of the last round
+        raise Misfit(*result.args)  # the error of the last round
 
     def _try_members(self, members: tuple[Convert, ...], value: Any, place: Place) -> Fit:
         """Return the best fit of one round. If there is none, the fit's result is a Misfit."""
         conversion = place[CONVERSION]
         fits: list[Fit] = []
-        failures = []       # the arguments of each Misfit
+        failures = []  # the arguments of each Misfit
         for member in members:
             conversion.adaptations = 0
             try:
@@ -107,16 +112,18 @@ class Union:
 
         if not fits:
             return 0, self._most_specific_error(failures, value, place)
-        if self._writing:       # a tie is safe, because the result is read back and compared
+        if self._writing:  # a tie is safe, because the result is read back and compared
             return min(fits, key=_adaptations_of)
         best = unambiguous_best(fits)
         if best is None:
-            return 0, Misfit(value, place, f"could be {self._description}; send the exact form of "
-                                           "one of them")
+            return 0, Misfit(
+                value, place, f"could be {self._description}; send the exact form of one of them"
+            )
         return best
 
-    def _most_specific_error(self, failures: list[tuple[Any, ...]], value: Any,
-                             place: Place) -> Misfit:
+    def _most_specific_error(
+        self, failures: list[tuple[Any, ...]], value: Any, place: Place
+    ) -> Misfit:
         """Return the error about the deepest part of the value, or else an error about the union.
 
         The member that got furthest into the value is probably the intended one.
@@ -173,10 +180,11 @@ def literal_converter(choices: tuple[Any, ...], options: list[Convert], mode: Mo
 
 def first_fit(*options: Convert) -> Convert:
     """Return a converter that uses the first option that fits, or raises the first one's error."""
+
     def convert(value: Any, place: Place) -> Any:
         conversion = place[CONVERSION]
         adaptations_before = conversion.adaptations
-        failures = []       # the arguments of each Misfit
+        failures = []  # the arguments of each Misfit
         for option in options:
             try:
                 return option(value, place)

@@ -42,7 +42,8 @@ from raftnet.tasks.serialization.scalars import FORMS, Form
 # The classes that steps and events recognize without an annotation, by name. datetime is a subclass
 # of date, so it must come first.
 SCALARS: dict[str, type] = {
-    kind.__name__: kind for kind in (UUID, Decimal, datetime, date, time, timedelta, Path, bytes)}
+    kind.__name__: kind for kind in (UUID, Decimal, datetime, date, time, timedelta, Path, bytes)
+}
 
 WRITING = Mode(writing=True)
 READING = Mode(writing=False)
@@ -61,8 +62,9 @@ def encode(value: Any, annotation: Any, subject: str, note: Note | None = None) 
     return value_converter(annotation, subject, WRITING)(value, note)
 
 
-def decode(data: Any, annotation: Any, subject: str, note: Note | None = None,
-           mode: Mode = READING) -> Any:
+def decode(
+    data: Any, annotation: Any, subject: str, note: Note | None = None, mode: Mode = READING
+) -> Any:
     """Return the new value that the JSON stands for. Raises TypeError if the JSON does not fit."""
     return value_converter(annotation, subject, mode)(data, note)
 
@@ -77,8 +79,9 @@ def add_handle(kind: type, write: abc.Callable[[Any], Any], read: abc.Callable[[
     FORMS[kind] = Form(write, read, json_types=dict, expected="")
 
 
-def value_converter(annotation: Any, subject: str, mode: Mode,
-                    default: Any = converters.NO_DEFAULT) -> ValueConverter:
+def value_converter(
+    annotation: Any, subject: str, mode: Mode, default: Any = converters.NO_DEFAULT
+) -> ValueConverter:
     """Return a function that does the work of `encode` or `decode`, as the mode says."""
     convert = converters.for_parameter(annotation, mode, default)
     # Plain JSON cannot change on its way, so it needs neither a check nor a note.
@@ -92,7 +95,7 @@ def value_converter(annotation: Any, subject: str, mode: Mode,
         result = convert(value, place)
         if is_plain:
             return result
-        if read_back is None:       # the value is being decoded
+        if read_back is None:  # the value is being decoded
             return notes.restore(result, note)
         new_note = _check_round_trip(value, read_back(result, place), place)
         if new_note and note is not None:
@@ -105,10 +108,10 @@ def value_converter(annotation: Any, subject: str, mode: Mode,
         try:
             if type(value) not in ATOMS and stackroom.is_large(value):
                 return stackroom.call_with_room(convert_with_note, value, place, note)
-            if is_plain:        # a shortcut for speed
+            if is_plain:  # a shortcut for speed
                 return convert(value, place)
             return convert_with_note(value, place, note)
-        except Exception as error:      # noqa: BLE001  # user code may raise anything
+        except Exception as error:  # noqa: BLE001  # user code may raise anything
             raise as_misfit(value, place, error).as_type_error(subject) from None
 
     return convert_whole
@@ -131,7 +134,7 @@ def encode_by_class(value: Any, subject: str) -> tuple[Any, Note]:
     place = (Conversion(), 0, None, None)
     try:
         return stackroom.call_with_room(_write_by_class, value, place)
-    except Exception as error:      # noqa: BLE001  # user code may raise anything
+    except Exception as error:  # noqa: BLE001  # user code may raise anything
         raise as_misfit(value, place, error).as_type_error(subject) from None
 
 

@@ -27,7 +27,7 @@ def matchings(function: Any, arg_count: int, keywords: abc.Collection[str]) -> l
     """
     if not _is_wrapper(function):
         return []
-    with contextlib.suppress(ValueError):       # a builtin without a signature
+    with contextlib.suppress(ValueError):  # a builtin without a signature
         wrapper_signature = signature_of(function, follow_wrapped=False)
         wrapper_signature.bind(*range(arg_count), **dict.fromkeys(keywords))
     inner_parameters = signature_of(function).parameters
@@ -45,8 +45,9 @@ def matchings(function: Any, arg_count: int, keywords: abc.Collection[str]) -> l
     return [named + ending for ending in endings]
 
 
-def _match_unnamed(arg_count: int, inner_parameters: abc.Mapping[str, Parameter],
-                   taken: abc.Collection[str | None]) -> list[Matching]:
+def _match_unnamed(
+    arg_count: int, inner_parameters: abc.Mapping[str, Parameter], taken: abc.Collection[str | None]
+) -> list[Matching]:
     """Return the matchings of the arguments that a wrapper takes as *args.
 
     `taken` names the inner parameters that already have an argument. The wrapper may put its own
@@ -54,8 +55,11 @@ def _match_unnamed(arg_count: int, inner_parameters: abc.Mapping[str, Parameter]
     """
     if arg_count == 0:
         return [[]]
-    free_parameters = [parameter for name, parameter in inner_parameters.items()
-                       if parameter.kind in _POSITIONAL and name not in taken]
+    free_parameters = [
+        parameter
+        for name, parameter in inner_parameters.items()
+        if parameter.kind in _POSITIONAL and name not in taken
+    ]
     slots: Matching = [parameter.name for parameter in free_parameters]
     for name, parameter in inner_parameters.items():
         if parameter.kind is Parameter.VAR_POSITIONAL:
@@ -69,16 +73,17 @@ def _match_unnamed(arg_count: int, inner_parameters: abc.Mapping[str, Parameter]
     # Assume that the wrapper adds at most as many arguments as there are required parameters.
     required_count = sum(parameter.default is Parameter.empty for parameter in free_parameters)
     added_max = min(len(slots) - arg_count, required_count)
-    return [slots[added:added + arg_count] for added in range(added_max + 1)]
+    return [slots[added : added + arg_count] for added in range(added_max + 1)]
 
 
 def _positional_names_of_wrapper(function: Any) -> list[str]:
     """Return the names of the positional parameters of the outermost wrapper that has any."""
     while _is_wrapper(function):
-        with contextlib.suppress(ValueError):       # a builtin without a signature
+        with contextlib.suppress(ValueError):  # a builtin without a signature
             parameters = signature_of(function, follow_wrapped=False).parameters
-            names = [name for name, parameter in parameters.items()
-                     if parameter.kind in _POSITIONAL]
+            names = [
+                name for name, parameter in parameters.items() if parameter.kind in _POSITIONAL
+            ]
             if names:
                 return names
         function = function.__wrapped__

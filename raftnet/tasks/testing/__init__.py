@@ -54,7 +54,7 @@ class TestCluster(Connection):
     If `is_eager` is true, each enqueue runs the ready jobs before it returns.
     """
 
-    __test__ = False        # keeps pytest from collecting this class
+    __test__ = False  # keeps pytest from collecting this class
     is_testing = True
 
     def __init__(self, app: Application, is_eager: bool = False) -> None:
@@ -62,9 +62,9 @@ class TestCluster(Connection):
         super().__init__(lambda: self._memory)
         self._app = app
         self._is_eager = is_eager
-        self._active_runs: list[None] = []      # one item for each `run` that has not returned
+        self._active_runs: list[None] = []  # one item for each `run` that has not returned
         self._done: list[Call[Any]] = []
-        self._began = real_time.time()          # the Unix time at which virtual time starts
+        self._began = real_time.time()  # the Unix time at which virtual time starts
         # All async tasks share this runner's event loop.
         self._runner = asyncio.Runner(loop_factory=asyncio.new_event_loop)
         # How often an await outside a step was interrupted, by its file and line.
@@ -88,6 +88,7 @@ class TestCluster(Connection):
         if "django.db" not in sys.modules:
             return function()
         from raftnet.tasks.integrations import querythread
+
         return querythread.run_loop(function)
 
     def patience(self, place: str) -> float:
@@ -116,6 +117,7 @@ class TestCluster(Connection):
         if will_run_jobs and "django.db" in sys.modules:
             # The jobs must run in the thread that has the test's database transaction.
             from raftnet.tasks.integrations.transactions import in_database_thread
+
             await in_database_thread(self.enqueued)()
         else:
             self.enqueued()
@@ -176,14 +178,17 @@ class TestCluster(Connection):
         """Run jobs and advance virtual time, until it is `end_ms` and no job is ready."""
         memory = self._memory
         while True:
-            queues = [queue for queue, ready_count in memory.queues()
-                      if ready_count and self._should_serve(queue)]
+            queues = [
+                queue
+                for queue, ready_count in memory.queues()
+                if ready_count and self._should_serve(queue)
+            ]
             has_run_job = False
             for queue in queues:
                 for message in memory.queue(queue).lease(_LEASE_S):
                     contextvars.copy_context().run(self._run_job, message, raises)
                     has_run_job = True
-            if has_run_job:     # it may have enqueued others, which run before time moves
+            if has_run_job:  # it may have enqueued others, which run before time moves
                 continue
 
             deadline_ms = memory.next_deadline_ms()
@@ -207,8 +212,10 @@ class TestCluster(Connection):
         is_dead_letter = bool(first.origin)
         if is_dead_letter or not read_body(first.message):
             return False
-        self.warn_once(f"this test runs the jobs of the queue {queue!r}, but a pool would not "
-                       f"serve it: add app.configure({queue!r})")
+        self.warn_once(
+            f"this test runs the jobs of the queue {queue!r}, but a pool would not "
+            f"serve it: add app.configure({queue!r})"
+        )
         return True
 
     def _run_job(self, message: LeasedMessage, raises: bool) -> None:
@@ -277,7 +284,8 @@ class TestCluster(Connection):
 
     def _run_coroutine(self, coroutine: Coroutine[Any, Any, object]) -> object:
         return self.run_loop(
-            lambda: self._runner.run(coroutine, context=contextvars.copy_context()))
+            lambda: self._runner.run(coroutine, context=contextvars.copy_context())
+        )
 
     def _run_on_failure(self, failed: LeasedMessage) -> None:
         """Call on_failure before the test gets the task's exception.
@@ -330,6 +338,7 @@ def _call_outside_event_loop(function: Callable[[], None]) -> None:
 
     if "django.db" in sys.modules:
         from raftnet.tasks.integrations import querythread
+
         function = querythread.in_thread_of_async_test(function)
     with ThreadPoolExecutor(max_workers=1) as executor:
         executor.submit(contextvars.copy_context().run, function).result()

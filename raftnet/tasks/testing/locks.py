@@ -23,8 +23,10 @@ class MemoryLock(Lock):
             return True
         if self._wait_s == 0:
             return False
-        raise LockError(f"the lock {self._name} is held by {self._holder}, and a test cannot wait "
-                        "for it: release it first, or pass wait_s=0")
+        raise LockError(
+            f"the lock {self._name} is held by {self._holder}, and a test cannot wait "
+            "for it: release it first, or pass wait_s=0"
+        )
 
 
 class MemoryLeadership(MemoryLock, Leadership):

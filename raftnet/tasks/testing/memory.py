@@ -45,12 +45,12 @@ from raftnet.wire.operations import STATE_VERSION
 
 AnyLock = TypeVar("AnyLock", bound=MemoryLock)
 
-NO_LIMIT = 0xFFFF_FFFF      # the largest number of messages that `inspect` can be asked for
+NO_LIMIT = 0xFFFF_FFFF  # the largest number of messages that `inspect` can be asked for
 _CANNOT_WAIT = f"nothing can arrive while a test waits: {RUN_FIRST}"
 _LEASE_MS_MAX = MachineConfig().lease_ms_max
 _NS_PER_MS = 1_000_000
-_TERM = 1               # of every log entry, because there are no elections
-_KEEP_TIME_MS = 0       # the clock never moves back, so this time leaves it unchanged
+_TERM = 1  # of every log entry, because there are no elections
+_KEEP_TIME_MS = 0  # the clock never moves back, so this time leaves it unchanged
 
 
 class MemoryClient(OfflineClient):
@@ -75,8 +75,9 @@ class MemoryClient(OfflineClient):
     def lock(self, name: str | bytes, ttl_s: Time = 10.0, wait_s: Time | None = None) -> Lock:
         return self._renewed(MemoryLock(self, name, ttl_s, wait_s))
 
-    def leadership(self, key: str | bytes, ttl_s: Time = 10.0,
-                   wait_s: Time | None = None) -> Leadership:
+    def leadership(
+        self, key: str | bytes, ttl_s: Time = 10.0, wait_s: Time | None = None
+    ) -> Leadership:
         return self._renewed(MemoryLeadership(self, key, ttl_s, wait_s))
 
     def _renewed(self, lock: AnyLock) -> AnyLock:
@@ -95,8 +96,11 @@ class MemoryClient(OfflineClient):
         """Return the next time at which a delay, lease or time to live ends, or a queue's rate
         limit allows another delivery. Return None if there is no such time."""
         with self._machine_lock:
-            deadlines_ms = [end_ms for queue in self._machine.executor.queues.by_name
-                            if (end_ms := self._rate_wait_end_ms(queue))]
+            deadlines_ms = [
+                end_ms
+                for queue in self._machine.executor.queues.by_name
+                if (end_ms := self._rate_wait_end_ms(queue))
+            ]
             machine_deadline_ms = self._machine.next_deadline_ms()
             if machine_deadline_ms:
                 deadlines_ms.append(machine_deadline_ms)
@@ -107,7 +111,7 @@ class MemoryClient(OfflineClient):
         queue = self._machine.executor.queues.by_name.get(name)
         if queue is None or not queue.ready():
             return None
-        free_ms = (queue.free_ns + _NS_PER_MS - 1) // _NS_PER_MS        # rounded up
+        free_ms = (queue.free_ns + _NS_PER_MS - 1) // _NS_PER_MS  # rounded up
         return free_ms if free_ms > self.time_ms else None
 
     def set_time(self, time_ms: int) -> None:
@@ -120,7 +124,7 @@ class MemoryClient(OfflineClient):
         with self._machine_lock:
             locks = [lock for lock in self._locks if lock.held]
             messages = [message for held in self._held_leases for message in held.messages()]
-            if locks or messages:       # one renewal must outlast the step
+            if locks or messages:  # one renewal must outlast the step
                 end_ms = min(end_ms, self.time_ms + _LEASE_MS_MAX // 2)
             ahead_s = max(end_ms - self.time_ms, 0) / 1000
             for lock in locks:
@@ -170,7 +174,7 @@ class MemoryClient(OfflineClient):
         reply = self._apply(_KEEP_TIME_MS, bodies)[0]
         if reply is None:
             raise RaftnetError(_CANNOT_WAIT)
-        after_command = self.after_command      # read once, because another thread may reset it
+        after_command = self.after_command  # read once, because another thread may reset it
         if after_command is not None:
             after_command()
         return requests.decode_reply(reply)
@@ -192,8 +196,8 @@ class MemoryClient(OfflineClient):
     def _ask(self, question: Question[Any]) -> Any:
         """Answer a read from the machine. Any other question raises an error."""
         if question.while_value is not None:
-            return None     # the caller then reads the key
-        if question.kind == Kind.WATCH:     # such as that of `job.result()` for a pending job
+            return None  # the caller then reads the key
+        if question.kind == Kind.WATCH:  # such as that of `job.result()` for a pending job
             raise JobError(f"the job is still pending: {RUN_FIRST}", "pending")
         if question.kind == PAUSE:
             raise RaftnetError(_CANNOT_WAIT)
@@ -210,8 +214,9 @@ class MemoryClient(OfflineClient):
     def _log_with_time(self) -> bytes:
         """Return a log of one empty entry, from which `kv_time_left_ms` reads the time."""
         entry = encode_entry(1, _TERM, EntryKind.BATCH, commands.encode_batch(self.time_ms, []))
-        return requests.encode_log_reply(first_index=1, commit_index=1, next_index=2,
-                                         entries=[entry.data])
+        return requests.encode_log_reply(
+            first_index=1, commit_index=1, next_index=2, entries=[entry.data]
+        )
 
 
 def _request(session: bytes, sequence: int, command: bytes) -> bytes:

@@ -16,25 +16,29 @@ NO_POOLS = "call cluster.run() for tasks, or loop over queue.consume(wait_s=0)"
 
 def no_nodes_error() -> RefusedError:
     """Return the error for any request that only a real node could answer."""
-    return RefusedError(ErrorCode.BAD_REQUEST,
-                        "app.testing() has no nodes to connect to: use cluster.client for queues, "
-                        "keys and transactions, and real nodes (`raftnet cluster`) for the rest")
+    return RefusedError(
+        ErrorCode.BAD_REQUEST,
+        "app.testing() has no nodes to connect to: use cluster.client for queues, "
+        "keys and transactions, and real nodes (`raftnet cluster`) for the rest",
+    )
 
 
 def refused(name: str, advice: str = _NEEDS_NODES) -> Callable[..., NoReturn]:
     """Return a method that raises RaftnetError, whatever its arguments are."""
+
     def refuse(*_args: object, **_kwargs: object) -> NoReturn:
         raise RaftnetError(f"{name}() is not available in app.testing(): {advice}")
+
     return refuse
 
 
 class _NoEndpoint(Endpoint):
     """An Endpoint from which no connection can be made."""
 
-    def greeting(self) -> NoReturn:     # a dial asks for this before it opens its socket
+    def greeting(self) -> NoReturn:  # a dial asks for this before it opens its socket
         raise no_nodes_error()
 
-    def only(self, address: str) -> Self:       # before a host name is looked up
+    def only(self, address: str) -> Self:  # before a host name is looked up
         raise no_nodes_error()
 
 

@@ -50,25 +50,45 @@ class MemoryQueue(Queue):
 
     work = refused("work", NO_POOLS)
 
-    def enqueue_stream(self, messages: Iterable[str | bytes | None] | None = None,
-                       priority: int = 0, delay_s: Delay = 0.0, ttl_s: Time = 0.0,
-                       refusals: bool = False, *, json: object = ..., group: Tag | None = None,
-                       keep_s: Time = 0.0) -> Iterator[int | RefusedError]:
+    def enqueue_stream(
+        self,
+        messages: Iterable[str | bytes | None] | None = None,
+        priority: int = 0,
+        delay_s: Delay = 0.0,
+        ttl_s: Time = 0.0,
+        refusals: bool = False,
+        *,
+        json: object = ...,
+        group: Tag | None = None,
+        keep_s: Time = 0.0,
+    ) -> Iterator[int | RefusedError]:
         stream = messages_or_json(messages, json)
         encode = enqueues.stream_encoder(self._name, priority, delay_s, ttl_s, group, keep_s)
         return self._ids(stream, encode, flag(refusals, "refusals"))
 
-    def _ids(self, messages: Iterable[str | bytes | None], encode: Callable[[bytes], bytes],
-             refusals: bool) -> Iterator[int | RefusedError]:
+    def _ids(
+        self,
+        messages: Iterable[str | bytes | None],
+        encode: Callable[[bytes], bytes],
+        refusals: bool,
+    ) -> Iterator[int | RefusedError]:
         for message in messages:
             if message is not None:
                 reply = self._client.reply_to(encode(message_data(message)))
                 yield from reply_ids(reply, refusals)
 
-    def consume(self, lease_s: Time = 30.0, prefetch: int = 10, wait_s: Time | None = None,
-                consumer: str | None = None, *, auto_ack: bool = True) -> Consumer:
-        return _MemoryConsumer(self._client, self._name, lease_s, prefetch, wait_s, consumer,
-                               auto_ack)
+    def consume(
+        self,
+        lease_s: Time = 30.0,
+        prefetch: int = 10,
+        wait_s: Time | None = None,
+        consumer: str | None = None,
+        *,
+        auto_ack: bool = True,
+    ) -> Consumer:
+        return _MemoryConsumer(
+            self._client, self._name, lease_s, prefetch, wait_s, consumer, auto_ack
+        )
 
 
 class _MemoryConsumer(Consumer):
@@ -77,11 +97,27 @@ class _MemoryConsumer(Consumer):
 
     _client: _Memory
 
-    def __init__(self, client: _Memory, queue: bytes, lease_s: Time, prefetch: int,
-                 wait_s: Time | None, consumer: str | None, auto_ack: bool) -> None:
-        self._changed = Wakeup()        # a message was settled, or the loop was stopped
-        super().__init__(client, queue, lease_s, prefetch, wait_s=0, consumer=consumer,
-                         stop=_StopWithoutSockets(self._changed), auto_ack=auto_ack)
+    def __init__(
+        self,
+        client: _Memory,
+        queue: bytes,
+        lease_s: Time,
+        prefetch: int,
+        wait_s: Time | None,
+        consumer: str | None,
+        auto_ack: bool,
+    ) -> None:
+        self._changed = Wakeup()  # a message was settled, or the loop was stopped
+        super().__init__(
+            client,
+            queue,
+            lease_s,
+            prefetch,
+            wait_s=0,
+            consumer=consumer,
+            stop=_StopWithoutSockets(self._changed),
+            auto_ack=auto_ack,
+        )
         self._wait_s = math.inf
         if wait_s is not None:
             self._wait_s = milliseconds(wait_s, "wait_s") / 1000
@@ -119,19 +155,24 @@ class _MemoryConsumer(Consumer):
             elif not self._changed.wait(self._client.timeout_s):
                 raise RaftnetError(
                     f"consume() has waited {self._client.timeout_s:g} s for its {len(loop.held)} "
-                    "unacknowledged messages: call ack() or nack() on each, or increase prefetch")
+                    "unacknowledged messages: call ack() or nack() on each, or increase prefetch"
+                )
         return has_yielded
 
     def _check_end(self) -> None:
         """Raise an error unless the loop would end on a real cluster too, with no more messages."""
         name = self._queue.decode(errors="surrogateescape")
         if self._wait_s == math.inf:
-            raise RaftnetError(f"the queue {name!r} has no ready message, and nothing can arrive "
-                               "while a test waits: pass wait_s to consume(), or end the loop")
+            raise RaftnetError(
+                f"the queue {name!r} has no ready message, and nothing can arrive "
+                "while a test waits: pass wait_s to consume(), or end the loop"
+            )
         due_s = self._client.next_delivery_s(self._queue)
         if due_s <= self._wait_s:
-            raise RaftnetError(f"the next message of the queue {name!r} is due in {due_s:g} s, but "
-                               f"{RUN_FIRST}, or pass wait_s=0 to consume()")
+            raise RaftnetError(
+                f"the next message of the queue {name!r} is due in {due_s:g} s, but "
+                f"{RUN_FIRST}, or pass wait_s=0 to consume()"
+            )
 
 
 class _NoPipeline(BlockingAcks):

@@ -43,24 +43,24 @@ from raftnet.tasks.workflows.parts import Writer, put
 from raftnet.wire.reservedkeys import JobKeys
 
 DAY_S = 86_400
-DELAY_MAX_S = 30 * DAY_S        # the longest delay of a message
-RENEW_S = DAY_S         # a key that does not change is written again after this time, or it expires
-FULL_WAIT_S = 60.0      # how long a step's result waits for memory, before the step is repeated
+DELAY_MAX_S = 30 * DAY_S  # the longest delay of a message
+RENEW_S = DAY_S  # a key that does not change is written again after this time, or it expires
+FULL_WAIT_S = 60.0  # how long a step's result waits for memory, before the step is repeated
 _FULL_PAUSE_S = 0.5
 
 # The entry with the number of attempts that count neither towards the task's `retries` nor towards
 # its backoff: all before the last stored step, and later ones that a shutdown or a Retry has ended.
 FORGIVEN = "earlier attempts"
-RETRY_REQUESTS = "retry requests"       # the entry with the number of those later Retry exceptions
-WAITS = "waits"         # the entry that lists the waits of a suspended job
+RETRY_REQUESTS = "retry requests"  # the entry with the number of those later Retry exceptions
+WAITS = "waits"  # the entry that lists the waits of a suspended job
 
-_CLUSTER_LIMITS = ("keys_max", "dedup_ids_max", "kept_reply_bytes_max")     # not the job's fault
+_CLUSTER_LIMITS = ("keys_max", "dedup_ids_max", "kept_reply_bytes_max")  # not the job's fault
 
 
 class TaskError(Reject):
     """A task has broken a rule or a size limit, so a retry would only repeat its work."""
 
-    __module__ = "raftnet.tasks.checkpoints"        # see ../formerlayout.py
+    __module__ = "raftnet.tasks.checkpoints"  # see ../formerlayout.py
 
 
 class Leaving(BaseException):
@@ -86,15 +86,15 @@ class Checkpoints:
     `record` and `save` store the notes too.
     """
 
-    _writer: Writer         # exists once the entries are read
+    _writer: Writer  # exists once the entries are read
 
     def __init__(self, message: LeasedMessage, now: Callable[[], float]) -> None:
         self.message = message
-        self.now = now                          # returns the Unix time
+        self.now = now  # returns the Unix time
         self.control = control_of(message)
         self.keys = JobKeys(message.queue, message.id)
-        self.failure: Exception | None = None   # ends the run, even if the task catches it
-        self.inbox: KeyItem | None = None       # the job's inbox key, as it was last read
+        self.failure: Exception | None = None  # ends the run, even if the task catches it
+        self.inbox: KeyItem | None = None  # the job's inbox key, as it was last read
         self.lock = threading.RLock()
         self._entries: Entries | None = None
         self._notes: list[Entries] = []
@@ -140,7 +140,8 @@ class Checkpoints:
     def _read(self) -> Entries:
         """Read the entries. The same transaction reads the inbox, and any request to cancel."""
         head_item, self.inbox, stop_request = self.request(
-            [{"get": self.keys.steps}, {"get": self.keys.inbox}, {"get": self.keys.stop}])
+            [{"get": self.keys.steps}, {"get": self.keys.inbox}, {"get": self.keys.stop}]
+        )
         # A pool looks for a request to cancel before it starts a retry, but not when a wait has
         # ended, so check here. A request is empty; a key with a value is the application's own.
         if stop_request is not None and not stop_request.value:
@@ -154,21 +155,25 @@ class Checkpoints:
                 self._check_lease()
             entries = stored.entries()
         except ValueError as error:
-            self.fail(TaskError(f"the stored steps cannot be read ({error}): to run all steps "
-                                f"again, delete the key {self.keys.steps} and redrive the job"))
+            self.fail(
+                TaskError(
+                    f"the stored steps cannot be read ({error}): to run all steps "
+                    f"again, delete the key {self.keys.steps} and redrive the job"
+                )
+            )
 
         head = self._renew_old_parts(stored)
         self._writer = Writer(self.keys, head, entries)
         # If the job has had fewer attempts than are forgiven, a redrive has reset its deliveries.
         if entries.get(FORGIVEN, 0) >= self.message.deliveries:
-            reset = {FORGIVEN: 0, RETRY_REQUESTS: None}     # `flush` needs one entry to remain
+            reset = {FORGIVEN: 0, RETRY_REQUESTS: None}  # `flush` needs one entry to remain
             update(entries, reset)
             self._notes.append(reset)
         return entries
 
     def _check_lease(self) -> None:
         """Raise StateRefusedError if the job has lost its lease."""
-        self.request([{"get": self.keys.inbox}])        # any small operation will do
+        self.request([{"get": self.keys.inbox}])  # any small operation will do
 
     def _renew_old_parts(self, stored: StoredSteps) -> Head:
         """Write old parts again so that they do not expire. Returns the head for the next write."""
@@ -199,7 +204,7 @@ class Checkpoints:
                 changes = changes | {RETRY_REQUESTS: None}
 
             give_up_at = time.monotonic()
-            if not self.failure:        # a run that has already failed tries only once
+            if not self.failure:  # a run that has already failed tries only once
                 give_up_at += FULL_WAIT_S
             while True:
                 try:
@@ -210,8 +215,13 @@ class Checkpoints:
                         raise
                 time.sleep(_FULL_PAUSE_S)
 
-    def save(self, changes: Entries, *operations: Operation, when: Operation | None = None,
-             folds: bool = False) -> list[Any]:
+    def save(
+        self,
+        changes: Entries,
+        *operations: Operation,
+        when: Operation | None = None,
+        folds: bool = False,
+    ) -> list[Any]:
         """Store the changes in one transaction with these operations, and return their results.
 
         Raises Conflict unless the condition `when` holds. With `folds`, entries that are stored in
@@ -235,30 +245,35 @@ class Checkpoints:
                 if not _is_without_effect(error):
                     raise
 
-    def _write(self, changes: Entries, operations: list[Operation], when: Operation | None = None,
-               folds: bool = False) -> list[Any]:
+    def _write(
+        self,
+        changes: Entries,
+        operations: list[Operation],
+        when: Operation | None = None,
+        folds: bool = False,
+    ) -> list[Any]:
         """Store the notes and the changes together with the operations, and return the results of
         the operations. The parameters are those of `save`. Call it with the lock, inside `guarded`.
         """
         entries = self.entries
-        notes = self._notes.copy()      # another thread may add notes meanwhile
+        notes = self._notes.copy()  # another thread may add notes meanwhile
         # WAITS describes only the last suspension, so any write that does not set it removes it.
         if WAITS in entries:
-            changes = {WAITS: None} | changes       # a value in `changes` wins
+            changes = {WAITS: None} | changes  # a value in `changes` wins
         all_changes = _combine([*notes, changes])
         # Do not write WAITS again if it is unchanged: with parts, every change adds to their size.
         if all_changes.get(WAITS) == entries.get(WAITS):
             all_changes.pop(WAITS, None)
 
         plan = self._writer.plan(all_changes, operations, self.now(), folds)
-        for operation in plan.early_puts:       # data that is too large for the transaction
+        for operation in plan.early_puts:  # data that is too large for the transaction
             self.request([operation])
         results = self.request([*operations, *plan.operations], when)
 
         self._writer.mark_executed(plan)
-        update(entries, changes)        # `note` has already applied the notes
-        del self._notes[:len(notes)]
-        return results[:len(operations)]
+        update(entries, changes)  # `note` has already applied the notes
+        del self._notes[: len(notes)]
+        return results[: len(operations)]
 
     def deletes(self) -> list[Operation]:
         """Return the operations that delete the entries, and the unread results of children."""
@@ -303,10 +318,13 @@ class Checkpoints:
         except StateRefusedError as error:
             if error.status != Status.CONFLICT:
                 raise
-            if error.position:      # the false condition is `when`, not the lease at position 0
+            if error.position:  # the false condition is `when`, not the lease at position 0
                 raise Conflict from None
-        raise StateRefusedError(Status.STALE, "the job's lease has ended, so this run stops and "
-                                "stores nothing: raise --lease if workers often stall")
+        raise StateRefusedError(
+            Status.STALE,
+            "the job's lease has ended, so this run stops and "
+            "stores nothing: raise --lease if workers often stall",
+        )
 
     @contextlib.contextmanager
     def guarded(self) -> Iterator[None]:
@@ -356,6 +374,8 @@ def _is_without_effect(error: RaftnetError) -> bool:
     """Return whether the failed request has certainly changed nothing, and the lease may still
     hold. Parallel steps can then still be stored."""
     if isinstance(error, RefusedError):
-        return (error.code in (ErrorCode.TOO_LARGE, ErrorCode.FULL, ErrorCode.FORBIDDEN)
-                or error.status == Status.ABORTED)
+        return (
+            error.code in (ErrorCode.TOO_LARGE, ErrorCode.FULL, ErrorCode.FORBIDDEN)
+            or error.status == Status.ABORTED
+        )
     return isinstance(error, MalformedError)

@@ -52,8 +52,8 @@ from raftnet.wire.reservedkeys import STEPS, JobKeys
 # bounds.
 CHECK_S_MIN = 5.0
 CHECK_S_MAX = 600.0
-MARKER_S = 365 * DAY_S      # the time to live of a marker
-_LEFT = "left "     # the prefix of the entry that lists children whose job keys must be deleted
+MARKER_S = 365 * DAY_S  # the time to live of a marker
+_LEFT = "left "  # the prefix of the entry that lists children whose job keys must be deleted
 _marker_numbers = itertools.count()
 
 Entry = dict[str, Any]
@@ -62,14 +62,20 @@ Entry = dict[str, Any]
 class ChildError(Reject):
     """A child of `gather` has failed. Unless the task catches this, it becomes a dead letter."""
 
-    __module__ = "raftnet.tasks.children"        # see ../formerlayout.py
+    __module__ = "raftnet.tasks.children"  # see ../formerlayout.py
 
 
 # --- in the parent
 
 
-def gather(store: Checkpoints, key: str, calls: Sequence[Call[Any]], accepts_errors: bool,
-           deadline: float | None, inherited_groups: object) -> Entry | Pending:
+def gather(
+    store: Checkpoints,
+    key: str,
+    calls: Sequence[Call[Any]],
+    accepts_errors: bool,
+    deadline: float | None,
+    inherited_groups: object,
+) -> Entry | Pending:
     """Take a gather as far as possible, from wherever an earlier run has stopped.
 
     Returns its entry if it has finished, or else Pending. Raises ChildError or TimedOut.
@@ -82,7 +88,7 @@ def gather(store: Checkpoints, key: str, calls: Sequence[Call[Any]], accepts_err
 
         entry = store.entries[key]
         if "results" not in entry and "late" not in entry:
-            if deadline is not None and "until" not in entry:       # a deploy has added the timeout
+            if deadline is not None and "until" not in entry:  # a deploy has added the timeout
                 store.note({key: entry | {"until": deadline}})
             pending = _collect_results(store, key, accepts_errors)
             if pending:
@@ -91,28 +97,37 @@ def gather(store: Checkpoints, key: str, calls: Sequence[Call[Any]], accepts_err
         entry = store.entries[key]
         _clean_up_children(store, key, has_timed_out="late" in entry)
     if "late" in entry:
-        raise TimedOut(f"{key}: the children did not end in time: catch TimeoutError to continue "
-                       "without them")
+        raise TimedOut(
+            f"{key}: the children did not end in time: catch TimeoutError to continue without them"
+        )
     return entry
 
 
-def _enqueue_children(store: Checkpoints, key: str, calls: Sequence[Call[Any]],
-                      deadline: float | None, inherited_groups: object) -> None:
+def _enqueue_children(
+    store: Checkpoints,
+    key: str,
+    calls: Sequence[Call[Any]],
+    deadline: float | None,
+    inherited_groups: object,
+) -> None:
     """Enqueue the children with the longest delay, in one transaction with the marker and the
     gather's entry. Their ids are added to the entry in memory; `_start_children` stores them."""
     message = store.message
     now = store.now()
     marker = store.keys.children_marker(message.delivery, next(_marker_numbers))
     groups = _ancestor_groups(message, inherited_groups)
-    enqueues = merged(call.operation(now, parent=marker, groups=groups) | {"keep": KEPT_S}
-                      for call in calls)
+    enqueues = merged(
+        call.operation(now, parent=marker, groups=groups) | {"keep": KEPT_S} for call in calls
+    )
     _check_options(message, key, enqueues, groups)
 
-    entry: Entry = {"tasks": _run_lengths(call.task for call in calls),
-                    "calls": matching.digests(calls),
-                    "queues": _run_lengths(call.options["queue"] for call in calls),
-                    "since": now,
-                    "marker": marker}
+    entry: Entry = {
+        "tasks": _run_lengths(call.task for call in calls),
+        "calls": matching.digests(calls),
+        "queues": _run_lengths(call.options["queue"] for call in calls),
+        "since": now,
+        "marker": marker,
+    }
     if deadline is not None:
         entry["until"] = deadline
     put_marker = {"put": marker, "value": "", "ttl": MARKER_S}
@@ -129,7 +144,7 @@ def _run_lengths(names: Iterator[str]) -> list[list[Any]]:
 def _ancestor_groups(message: LeasedMessage, inherited: object) -> list[list[str]]:
     """Return [queue, group] of the job and of each of its ancestors that has a group."""
     groups = []
-    if isinstance(inherited, list):     # any program may have written the message
+    if isinstance(inherited, list):  # any program may have written the message
         for pair in inherited:
             if isinstance(pair, list) and list(map(type, pair)) == [str, str]:
                 groups.append(pair)
@@ -138,8 +153,9 @@ def _ancestor_groups(message: LeasedMessage, inherited: object) -> list[list[str
     return groups
 
 
-def _check_options(message: LeasedMessage, key: str, enqueues: list[Operation],
-                   ancestor_groups: list[list[str]]) -> None:
+def _check_options(
+    message: LeasedMessage, key: str, enqueues: list[Operation], ancestor_groups: list[list[str]]
+) -> None:
     """Raise TaskError if a child has an option with which it could not start."""
     child_groups = set()
     for enqueue in enqueues:
@@ -147,8 +163,10 @@ def _check_options(message: LeasedMessage, key: str, enqueues: list[Operation],
         child_groups.add((enqueue["enqueue"], group))
     has_delay_or_dedup = any(enqueue["delay"] or enqueue["dedup"] for enqueue in enqueues)
     if has_delay_or_dedup or (message.queue, message.group) in child_groups:
-        raise TaskError(f"{key}: a child cannot have a delay, a dedup id or its parent's group: "
-                        "remove that option")
+        raise TaskError(
+            f"{key}: a child cannot have a delay, a dedup id or its parent's group: "
+            "remove that option"
+        )
 
     # Each waiting ancestor counts towards its group's limit. If the ancestors alone reach the
     # limit, the child is never delivered.
@@ -156,20 +174,24 @@ def _check_options(message: LeasedMessage, key: str, enqueues: list[Operation],
     for queue, group in child_groups & occupied.keys():
         limit = message.client.queue(queue).describe().settings[Setting.GROUP_LIMIT]
         if 0 < limit <= occupied[queue, group]:
-            raise TaskError(f"{key}: a child cannot have the group {group!r:.60} of its ancestor, "
-                            "because each would wait for the other: remove that option")
+            raise TaskError(
+                f"{key}: a child cannot have the group {group!r:.60} of its ancestor, "
+                "because each would wait for the other: remove that option"
+            )
 
 
 def _start_children(store: Checkpoints, key: str) -> None:
     """Store the ids of the enqueued children, end their delay, and delete the marker."""
     entry = store.entries[key]
-    if "ids" not in entry:      # the run that enqueued them has died before it could store them
+    if "ids" not in entry:  # the run that enqueued them has died before it could store them
         entry = entry | {"ids": _search_ids(store, entry)}
-        if not all(entry["ids"]):       # a child no longer exists
+        if not all(entry["ids"]):  # a child no longer exists
             # Forget the gather. The marker stays, so the remaining children never run.
             store.save({key: None})
-            raise ChildError(f"{key}: children were removed before they could start: redrive this "
-                             "job to start all of them again")
+            raise ChildError(
+                f"{key}: children were removed before they could start: redrive this "
+                "job to start all of them again"
+            )
     store.save({key: entry})
     for queue, ids in _ids_by_queue(entry).items():
         store.message.client.queue(queue).promote(ids)
@@ -187,7 +209,8 @@ def _search_ids(store: Checkpoints, entry: Entry) -> list[int]:
     unused_ids = {}
     for queue in dict.fromkeys(queues):
         _, listing = store.message.client.queue(queue).inspect(
-            len(queues), state="delayed", find=search_text, preview=1)
+            len(queues), state="delayed", find=search_text, preview=1
+        )
         unused_ids[queue] = iter(sorted(listed.id for listed in listing))
     return [next(unused_ids[queue], 0) for queue in queues]
 
@@ -219,19 +242,20 @@ def _collect_results(store: Checkpoints, key: str, accepts_errors: bool) -> Pend
     changes = {key: _finished_entry(entry, outcomes)}
     if len(children) <= OPERATIONS_MAX:
         store.save(changes, *_job_key_deletes(entry))
-    else:       # too many deletes for one transaction, so leave them to `_clean_up_children`
+    else:  # too many deletes for one transaction, so leave them to `_clean_up_children`
         store.save(changes | _left_entry(key, entry))
     return None
 
 
-def _read_outcomes(store: Checkpoints,
-                   children: list[JobKeys]) -> Iterator[tuple[JobKeys, JobOutcome]]:
+def _read_outcomes(
+    store: Checkpoints, children: list[JobKeys]
+) -> Iterator[tuple[JobKeys, JobOutcome]]:
     """Read the children's job keys, as many at a time as fit into a reply."""
     start = 0
     batch_size = OPERATIONS_MAX
     total_bytes = 0
     while start < len(children):
-        batch = children[start:start + batch_size]
+        batch = children[start : start + batch_size]
         try:
             items = store.request([{"get": child.result} for child in batch])
         except RefusedError as error:
@@ -243,27 +267,33 @@ def _read_outcomes(store: Checkpoints,
         start += len(batch)
         job_values = [item.value if item else b"" for item in items]
         total_bytes += sum(map(len, job_values))
-        parts.check_size(total_bytes, parts.TOTAL_BYTES_MAX,
-                         "the results of this job's children are")
+        parts.check_size(
+            total_bytes, parts.TOTAL_BYTES_MAX, "the results of this job's children are"
+        )
         for child, value in zip(batch, job_values, strict=True):
             yield child, JobOutcome.of(value)
 
 
 def _raise_if_any_failed(key: str, children: list[JobKeys], outcomes: list[JobOutcome]) -> None:
-    failures = [(child, outcome) for child, outcome in zip(children, outcomes, strict=True)
-                if outcome.state != "done"]
+    failures = [
+        (child, outcome)
+        for child, outcome in zip(children, outcomes, strict=True)
+        if outcome.state != "done"
+    ]
     if failures:
         child, outcome = failures[0]
         reason = outcome.data.decode(errors="replace") or outcome.state
-        raise ChildError(f"{key}: {len(failures)} of {len(children)} children failed; job "
-                         f"{child.id} of {child.queue}: {reason}")
+        raise ChildError(
+            f"{key}: {len(failures)} of {len(children)} children failed; job "
+            f"{child.id} of {child.queue}: {reason}"
+        )
 
 
 def _finished_entry(entry: Entry, outcomes: list[JobOutcome]) -> Entry:
     """Return a gather's entry with the children's results instead of their ids."""
     results: list[Any] = []
-    failed = {}         # by position
-    exact_texts = {}    # by position, for results with digits that a float would lose
+    failed = {}  # by position
+    exact_texts = {}  # by position, for results with digits that a float would lose
     for position, (state, data) in enumerate(outcomes):
         if state != "done":
             results.append(None)

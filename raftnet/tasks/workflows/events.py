@@ -31,9 +31,9 @@ from raftnet.tasks.workflows.checkpoints import (
 from raftnet.tasks.workflows.parts import put
 from raftnet.tasks.workflows.runstate import TIME, Pending, TimedOut, is_due
 
-_UNFIT = "unfit "       # the prefix of the entry that keeps an event of the wrong type
-_RENEWED = "renewed"    # the entry with the time at which the events were last written again
-_CONSUMED = b""         # the value of an event's key once the job has stored the event or a timeout
+_UNFIT = "unfit "  # the prefix of the entry that keeps an event of the wrong type
+_RENEWED = "renewed"  # the entry with the time at which the events were last written again
+_CONSUMED = b""  # the value of an event's key once the job has stored the event or a timeout
 
 
 class _Receive(NamedTuple):
@@ -50,9 +50,9 @@ class Inbox:
     def __init__(self, store: Checkpoints) -> None:
         self.is_fresh = False
         self._store = store
-        self._events: dict[bytes, bytes] = {}       # the values of the events' keys
-        self._listed_version: int | None = None     # the inbox's version before the last listing
-        self._unfit: dict[BaseException, _Receive] = {}     # failed calls, by their TaskError
+        self._events: dict[bytes, bytes] = {}  # the values of the events' keys
+        self._listed_version: int | None = None  # the inbox's version before the last listing
+        self._unfit: dict[BaseException, _Receive] = {}  # failed calls, by their TaskError
 
     @property
     def is_used(self) -> bool:
@@ -94,12 +94,13 @@ class Inbox:
             self._unfit[error] = _Receive(entry_key, name)
             raise
 
-    def _take_event(self, entry_key: str, name: str,
-                    deadline: float | None) -> dict[str, Any] | Pending:
+    def _take_event(
+        self, entry_key: str, name: str, deadline: float | None
+    ) -> dict[str, Any] | Pending:
         """Store the event in its entry, unless an earlier run has, and return that entry. Returns
         Pending if the event has not arrived. Raises TimedOut."""
         store = self._store
-        with store.guarded():       # an invalid name rejects the job
+        with store.guarded():  # an invalid name rejects the job
             event_key = store.keys.event(name)
         entry = store.entries.get(entry_key)
         # A deploy may have added a timeout to a `receive` that is already waiting without one.
@@ -107,7 +108,7 @@ class Inbox:
         if entry is None or is_timeout_new:
             store.note({entry_key: {"until": deadline}})
 
-        while "until" in store.entries[entry_key]:      # neither a value nor a timeout is stored
+        while "until" in store.entries[entry_key]:  # neither a value nor a timeout is stored
             until = store.entries[entry_key]["until"]
             if event_key not in self._events and not self.is_fresh:
                 self.refresh()
@@ -117,23 +118,26 @@ class Inbox:
                 return Pending(until or now + DELAY_MAX_S, event=name)
             try:
                 self._store_outcome(entry_key, name, event_key, data)
-            except Conflict:        # the event has arrived just before the timeout was stored
-                self._listed_version = None     # the next iteration must list the events
+            except Conflict:  # the event has arrived just before the timeout was stored
+                self._listed_version = None  # the next iteration must list the events
                 self.is_fresh = False
 
         entry = store.entries[entry_key]
         if "value" not in entry:
-            raise TimedOut(f"the event {name!r} did not arrive in time: catch TimeoutError to "
-                           "continue without it")
+            raise TimedOut(
+                f"the event {name!r} did not arrive in time: catch TimeoutError to "
+                "continue without it"
+            )
         return entry
 
-    def _store_outcome(self, entry_key: str, name: str, event_key: bytes,
-                       data: bytes | None) -> None:
+    def _store_outcome(
+        self, entry_key: str, name: str, event_key: bytes, data: bytes | None
+    ) -> None:
         """Store the event's data, or the timeout if `data` is None. The event's key is emptied but
         stays, so that later senders are refused. Raises Conflict if the event arrives before the
         timeout is stored."""
         entry = {}
-        if data:        # a key that is already _CONSUMED has no value, so it counts as a timeout
+        if data:  # a key that is already _CONSUMED has no value, so it counts as a timeout
             entry = _entry_for(name, data)
         condition = None
         if data is None:
@@ -151,13 +155,17 @@ class Inbox:
         elif isinstance(error, TaskError) and error in self._unfit:
             store = self._store
             entry_key, name = self._unfit.pop(error)
-            with contextlib.suppress(Leaving):      # the write has failed, but so has the job
-                changes = {entry_key: None, TIME + entry_key: None,
-                           _UNFIT + entry_key: store.entries.get(entry_key)}
+            with contextlib.suppress(Leaving):  # the write has failed, but so has the job
+                changes = {
+                    entry_key: None,
+                    TIME + entry_key: None,
+                    _UNFIT + entry_key: store.entries.get(entry_key),
+                }
                 store.save(changes, {"delete": store.keys.event(name)})
 
-    def _retry_unfit_event(self, entry_key: str, name: str, annotation: Any,
-                           pending: Pending) -> Any:
+    def _retry_unfit_event(
+        self, entry_key: str, name: str, annotation: Any, pending: Pending
+    ) -> Any:
         """If an earlier run has received an unfit value for this event, try that value again,
         because a deploy may have corrected `annotation`. If it fits now, store it as received and
         return it. Otherwise return `pending`, so that the job waits for a new event."""
@@ -167,8 +175,11 @@ class Inbox:
         event_key = self._store.keys.event(name)
         try:
             value = decode(name, entry, annotation)
-            self._store.save({entry_key: entry, _UNFIT + entry_key: None},
-                             put(event_key, _CONSUMED), when={"kv": event_key, "absent": True})
+            self._store.save(
+                {entry_key: entry, _UNFIT + entry_key: None},
+                put(event_key, _CONSUMED),
+                when={"kv": event_key, "absent": True},
+            )
         except (TaskError, Conflict):
             # TaskError: the value still does not fit. Conflict: a new event has just arrived, and
             # the next check takes that one instead.
@@ -189,8 +200,11 @@ class Inbox:
             return []
         # `id` makes the value differ from that of any other delivery. By `attempts`, a sender tells
         # this wait from the backoff after a later failure, which it must not end.
-        state = {"id": store.message.delivery, "waits": names,
-                 "attempts": store.message.deliveries - 1}
+        state = {
+            "id": store.message.delivery,
+            "waits": names,
+            "attempts": store.message.deliveries - 1,
+        }
         return [put(store.keys.inbox, dumps(state))]
 
     def renew(self) -> None:
@@ -222,7 +236,7 @@ def encode(name: str, value: object, is_typed: bool = True) -> bytes:
     else:
         note = {}
         data = tagged.encode(value, subject, note)
-    if note or _is_envelope(data):      # a value that looks like an envelope needs a real one
+    if note or _is_envelope(data):  # a value that looks like an envelope needs a real one
         return dumps({"value": data, notes.FIELD: notes.pack(note)})
     return dumps(data)
 
@@ -232,7 +246,7 @@ def decode(name: str, entry: dict[str, Any], annotation: Any) -> Any:
     subject = f"the event {name!r}"
     try:
         data = entry["value"]
-        if "text" in entry:     # the original JSON, with the exact digits of its numbers
+        if "text" in entry:  # the original JSON, with the exact digits of its numbers
             data = scalars.loads(entry["text"])
         note = notes.unpack(entry.get(notes.FIELD))
         if note == notes.TAGGED:
@@ -262,5 +276,5 @@ def _entry_for(name: str, data: bytes) -> dict[str, Any]:
     except (TypeError, ValueError, RecursionError) as error:
         raise TaskError(f"the event {name!r} is not valid JSON: {error}") from None
     if not has_envelope and scalars.has_json_number(parsed):
-        entry["text"] = text        # keeps the digits that a float would lose
+        entry["text"] = text  # keeps the digits that a float would lose
     return entry

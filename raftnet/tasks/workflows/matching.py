@@ -17,15 +17,16 @@ from raftnet.tasks.calls import Call
 from raftnet.tasks.workflows.checkpoints import TaskError
 
 # A call's digest has two sections, with these numbers of characters.
-_CALL_LENGTH = 8        # for its task, arguments and notes
-_OPTIONS_LENGTH = 4     # for its queue and group
+_CALL_LENGTH = 8  # for its task, arguments and notes
+_OPTIONS_LENGTH = 4  # for its queue and group
 _DIGEST_LENGTH = _CALL_LENGTH + _OPTIONS_LENGTH
 _encode = json.JSONEncoder(sort_keys=True).encode
 
 
 def digests(calls: Sequence[Call[Any]]) -> str:
     """Return the digests of all calls as one text."""
-    @functools.cache        # most calls have the same options
+
+    @functools.cache  # most calls have the same options
     def hash_options(queue: str, group: bytes) -> str:
         return _hash([queue, group.hex()], _OPTIONS_LENGTH)
 
@@ -53,7 +54,7 @@ def result_positions(key: str, stored: str, calls: Sequence[Call[Any]]) -> Seque
     if stored == current:
         return range(len(calls))
 
-    for length in (_DIGEST_LENGTH, _CALL_LENGTH):       # the second pass ignores the options
+    for length in (_DIGEST_LENGTH, _CALL_LENGTH):  # the second pass ignores the options
         old = _split(stored, length)
         new = _split(current, length)
         if Counter(old) == Counter(new):
@@ -65,19 +66,21 @@ def result_positions(key: str, stored: str, calls: Sequence[Call[Any]]) -> Seque
     has_moved_call = in_same_position < in_both
     has_new_call = in_both < len(new)
     if has_moved_call and has_new_call:
-        raise TaskError(f"{key:.80}: the calls have changed since they were enqueued, so results "
-                        "would go to the wrong items: get the items from a step")
+        raise TaskError(
+            f"{key:.80}: the calls have changed since they were enqueued, so results "
+            "would go to the wrong items: get the items from a step"
+        )
     return None
 
 
 def _split(text: str, length: int) -> list[str]:
     """Return the first `length` characters of each digest in the text."""
-    return [text[start:start + length] for start in range(0, len(text), _DIGEST_LENGTH)]
+    return [text[start : start + length] for start in range(0, len(text), _DIGEST_LENGTH)]
 
 
 def _positions_in(old: list[str], new: list[str]) -> list[int]:
     """Return where each new digest is in the old list. Equal digests keep their order."""
-    unused_positions = defaultdict(list)        # by digest, with the first position last
+    unused_positions = defaultdict(list)  # by digest, with the first position last
     for position in reversed(range(len(old))):
         unused_positions[old[position]].append(position)
     return [unused_positions[digest].pop() for digest in new]

@@ -21,9 +21,9 @@ from raftnet.tasks.calls import OPERATIONS_MAX, Operation, dumps
 from raftnet.wire.reservedkeys import JobKeys
 
 TOTAL_BYTES_MAX = 64 << 20
-WHOLE_BYTES = 16 << 10      # up to this size, there are no parts
-PART_BYTES_MIN = 4 << 10    # a shorter tail stays in the head
-_REQUEST_BYTES = 3 << 19    # 1.5 MiB for the values and messages of a request, whose limit is 2 MiB
+WHOLE_BYTES = 16 << 10  # up to this size, there are no parts
+PART_BYTES_MIN = 4 << 10  # a shorter tail stays in the head
+_REQUEST_BYTES = 3 << 19  # 1.5 MiB for the values and messages of a request, whose limit is 2 MiB
 _SEPARATOR = b", "
 
 # By name, each entry as a member of a JSON object, followed by _SEPARATOR: b'"step a": [1], '.
@@ -37,10 +37,10 @@ class Plan(NamedTuple):
     # Parts that do not fit into the transaction. Each is sent alone, and readers ignore it until
     # the transaction has written the head that counts it.
     early_puts: list[Operation]
-    operations: list[Operation]     # for the transaction
+    operations: list[Operation]  # for the transaction
     head: Head
     changed_members: _Members
-    size: int                       # of all entries, in bytes
+    size: int  # of all entries, in bytes
 
 
 class Writer:
@@ -95,10 +95,10 @@ class Writer:
         """Append the changes to the tail as one line, and move a tail that has become long to new
         parts. `room` is the number of bytes that the transaction has left for them."""
         head = self.head
-        if head.parts:      # a removed entry is written as null
+        if head.parts:  # a removed entry is written as null
             members = [member or _encode_member(name, None) for name, member in changed.items()]
             text = head.tail + _json_object(members) + b"\n"
-        else:       # the first line has all entries
+        else:  # the first line has all entries
             text = self._encode_all(changed) + b"\n"
             head = Head(written=int(now))
 
@@ -108,7 +108,7 @@ class Writer:
             tail = b""
             for start in range(0, len(text), VALUE_BYTES_MAX):
                 key = self._keys.part(head.parts + len(part_puts))
-                part_puts.append(put(key, text[start:start + VALUE_BYTES_MAX]))
+                part_puts.append(put(key, text[start : start + VALUE_BYTES_MAX]))
 
         head = Head(tail, head.parts + len(part_puts), head.written)
         head_put = put(self._keys.steps, head.encode())
@@ -142,8 +142,11 @@ def put(key: str | bytes, value: bytes) -> Operation:
 def check_size(size: int, size_max: int, subject: str) -> None:
     """Raise RefusedError if data is too large to be stored. `subject` ends with "is" or "are"."""
     if size > size_max:
-        raise RefusedError(ErrorCode.TOO_LARGE, f"{subject} too large: {size} bytes (maximum: "
-                           f"{size_max}); store the data elsewhere, and return its location")
+        raise RefusedError(
+            ErrorCode.TOO_LARGE,
+            f"{subject} too large: {size} bytes (maximum: "
+            f"{size_max}); store the data elsewhere, and return its location",
+        )
 
 
 def _message_bytes(operations: list[Operation]) -> int:

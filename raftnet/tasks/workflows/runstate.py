@@ -16,15 +16,15 @@ from raftnet.client.values.storedsteps import Entries
 from raftnet.tasks.workflows.checkpoints import Checkpoints, Leaving, TaskError
 from raftnet.wire.reservedkeys import JobKeys
 
-TIME = "time "          # the prefix of the entry with the times of a step or wait
-DELAY_MIN_S = 0.001     # the shortest delay of a message
+TIME = "time "  # the prefix of the entry with the times of a step or wait
+DELAY_MIN_S = 0.001  # the shortest delay of a message
 
 
 class TimedOut(Reject, TimeoutError):
     """A wait has timed out. That outcome is stored, so a retry would raise this again. Therefore it
     is a Reject."""
 
-    __module__ = "raftnet.tasks.progress"        # see ../formerlayout.py
+    __module__ = "raftnet.tasks.progress"  # see ../formerlayout.py
 
 
 @dataclass(frozen=True)
@@ -43,14 +43,15 @@ class Step:
 
     key: str
     began: float
-    blocked_calls: int = 0      # the async steps and waits in its function that await their turn
+    blocked_calls: int = 0  # the async steps and waits in its function that await their turn
 
 
-Check = Callable[[], Any]       # returns the value of a wait, or Pending
+Check = Callable[[], Any]  # returns the value of a wait, or Pending
 
 # The steps inside whose functions the current code runs, from the outermost to the innermost.
 enclosing_steps: contextvars.ContextVar[tuple[Step, ...]] = contextvars.ContextVar(
-    "raftnet steps", default=())
+    "raftnet steps", default=()
+)
 
 
 def is_due(deadline: float | None, now: float) -> bool:
@@ -63,10 +64,10 @@ class RunState:
 
     def __init__(self, store: Checkpoints) -> None:
         self.store = store
-        self.waits: dict[str, Pending] = {}     # by key; if there is any, the job is suspended
+        self.waits: dict[str, Pending] = {}  # by key; if there is any, the job is suspended
         self.running: set[Step] = set()
-        self.reached: set[str] = set()          # the keys of the steps and waits called so far
-        self.has_returned = False               # the task's function; its branches may still run
+        self.reached: set[str] = set()  # the keys of the steps and waits called so far
+        self.has_returned = False  # the task's function; its branches may still run
         self._used_names: set[str] = set()
 
     @property
@@ -82,11 +83,15 @@ class RunState:
         if self.is_ending and not self._is_inside_running_step():
             raise Leaving
         if not isinstance(name, str):
-            raise TaskError(f"the first argument of {kind} must be a name, not "
-                            f'{type(name).__name__}: write {kind}("name", ...)')
+            raise TaskError(
+                f"the first argument of {kind} must be a name, not "
+                f'{type(name).__name__}: write {kind}("name", ...)'
+            )
         if name in self._used_names:
-            raise TaskError(f"the name {name!r:.100} is used twice: give each step, sleep, gather "
-                            "and receive its own name, in a loop with the item's id")
+            raise TaskError(
+                f"the name {name!r:.100} is used twice: give each step, sleep, gather "
+                "and receive its own name, in a loop with the item's id"
+            )
         key = f"{kind} {name}"
         self._used_names.add(name)
         self.reached.add(key)
@@ -150,16 +155,16 @@ class RunState:
                 result = check()
                 has_ended = not isinstance(result, Pending)
                 return result
-            except Reject:      # a timeout, or a failed child
+            except Reject:  # a timeout, or a failed child
                 has_ended = True
                 raise
             finally:
-                if has_ended and duration_s is None:    # a later run keeps the first duration
+                if has_ended and duration_s is None:  # a later run keeps the first duration
                     store.note(self.time_entry(key, began))
 
     def deadline(self, key: str) -> float:
         """Return the stored deadline of a wait, for sorting. A wait without one sorts first."""
         entry = self.store.entries.get(key)
-        if isinstance(entry, dict):     # of receive or gather; the entry of a sleep is its end
+        if isinstance(entry, dict):  # of receive or gather; the entry of a sleep is its end
             return entry.get("until") or -math.inf
         return entry or -math.inf

@@ -16,8 +16,8 @@ from raftnet.tasks.workflows.events import Inbox
 from raftnet.tasks.workflows.runstate import DELAY_MIN_S, Pending
 
 _OPERATIONS_MAX = MachineConfig().execute_operations_max
-_WAKE_REQUESTS_MAX = 100    # in the transaction that releases the message; others are sent before
-_DELETE_TRIES = 3           # a try fails if an event arrives after the events were listed
+_WAKE_REQUESTS_MAX = 100  # in the transaction that releases the message; others are sent before
+_DELETE_TRIES = 3  # a try fails if an event arrives after the events were listed
 
 
 def suspend(store: Checkpoints, inbox: Inbox, waits: dict[str, Pending]) -> None:
@@ -37,7 +37,7 @@ def suspend(store: Checkpoints, inbox: Inbox, waits: dict[str, Pending]) -> None
         condition = None
         if event_names:
             condition = inbox.unchanged
-        with contextlib.suppress(Conflict):     # an event has arrived since they were read
+        with contextlib.suppress(Conflict):  # an event has arrived since they were read
             store.save({WAITS: list(waits)}, *operations, when=condition, folds=True)
             children.wake_if_ended(store.message, awaited_children)
             return

@@ -17,12 +17,12 @@ from raftnet.errors import RaftnetError
 from raftnet.web.api.problems import problem_of
 from raftnet.web.http.messages import BYTES, JSON, TEXT, Response, json_line
 
-_ALONE = re.compile(r"[\w\-.~!$'()*,;=:@]*", re.ASCII)      # need no escape in a path or a query
+_ALONE = re.compile(r"[\w\-.~!$'()*,;=:@]*", re.ASCII)  # need no escape in a path or a query
 _SAFE = "-.~!$'()*,;=:@"
 # Clients and proxies resolve the path segments . and .. before a request gets here.
 _DOT_SEGMENTS = re.compile(r"(?:^|/)\.\.?(?:/\.\.?)*(?:/|$)")
 _LONG_BYTES = 64 * 1024
-_PAGE = 1_000               # rows converted at a time
+_PAGE = 1_000  # rows converted at a time
 
 
 def value(data: bytes, headers: dict[str, str]) -> Response:
@@ -51,15 +51,22 @@ def document(found: object, status: int = 200, headers: dict[str, str] | None = 
     return Response(status, json_line(found), {"Content-Type": JSON} | (headers or {}))
 
 
-def messages(found: Sequence[Message], as_object: Callable[[Any], object],
-             headers: dict[str, str] | None = None) -> Response:
+def messages(
+    found: Sequence[Message],
+    as_object: Callable[[Any], object],
+    headers: dict[str, str] | None = None,
+) -> Response:
     """A list in JSON."""
-    return stored(lambda: [as_object(message) for message in found],
-                  sum([len(message.data) for message in found]), headers)
+    return stored(
+        lambda: [as_object(message) for message in found],
+        sum([len(message.data) for message in found]),
+        headers,
+    )
 
 
-def stored(make: Callable[[], object], size_bytes: int,
-           headers: dict[str, str] | None = None) -> Response:
+def stored(
+    make: Callable[[], object], size_bytes: int, headers: dict[str, str] | None = None
+) -> Response:
     """JSON with so many stored bytes in it. Those that are no text take 0.2 s a MiB, so many are
     written beside the event loop, while the answer leaves."""
     if size_bytes <= _LONG_BYTES:
@@ -67,14 +74,20 @@ def stored(make: Callable[[], object], size_bytes: int,
 
     async def later() -> AsyncIterator[bytes]:
         yield await asyncio.to_thread(lambda: json_line(make()))
+
     return Response(200, later(), {"Content-Type": JSON} | (headers or {}))
 
 
 def rows(found: Iterable[tuple[str, str | bytes]]) -> Response:
     """Lines of two cells, with a tab between them."""
-    return Response(200, b"".join(
-        name.encode() + b"\t" + (cell if isinstance(cell, bytes) else cell.encode()) + b"\n"
-        for name, cell in found), {"Content-Type": TEXT})
+    return Response(
+        200,
+        b"".join(
+            name.encode() + b"\t" + (cell if isinstance(cell, bytes) else cell.encode()) + b"\n"
+            for name, cell in found
+        ),
+        {"Content-Type": TEXT},
+    )
 
 
 async def objects(found: Sequence[Any], as_object: Callable[[Any], dict]) -> Response:
@@ -91,7 +104,7 @@ async def table(found: Sequence[Any], cells: Callable[[Any], list[str]]) -> Resp
 async def _converted(found: Sequence[Any], convert: Callable[[Any], Any]) -> AsyncIterator[list]:
     """Yield the converted items in pages, without blocking the event loop."""
     for start in range(0, len(found), _PAGE):
-        yield await asyncio.to_thread(list, map(convert, found[start:start + _PAGE]))
+        yield await asyncio.to_thread(list, map(convert, found[start : start + _PAGE]))
 
 
 def header_text(name: bytes) -> str:
@@ -107,9 +120,12 @@ def name_text(name: bytes, safe: str = "") -> str:
         return "%2E" * len(text)
     if _ALONE.fullmatch(text):
         return text
-    text = "".join(letter if letter > "\x7f" and letter.isprintable() else
-                   quote_from_bytes(letter.encode("utf-8", "surrogateescape"), _SAFE + safe)
-                   for letter in text)
+    text = "".join(
+        letter
+        if letter > "\x7f" and letter.isprintable()
+        else quote_from_bytes(letter.encode("utf-8", "surrogateescape"), _SAFE + safe)
+        for letter in text
+    )
     return _DOT_SEGMENTS.sub(lambda found: found[0].replace("/", "%2F"), text)
 
 
@@ -138,10 +154,11 @@ async def pieces(found: AsyncGenerator[bytes, None], content_type: str) -> Respo
                 yield piece
         except RaftnetError as error:
             raise problem_of(error) from error
+
     return Response(200, all_pieces(), headers)
 
 
-_FIRST = 3              # a page, and the end of a list
+_FIRST = 3  # a page, and the end of a list
 
 
 async def _some(found: AsyncGenerator[bytes, None]) -> AsyncIterator[bytes]:

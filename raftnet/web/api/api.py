@@ -16,16 +16,16 @@ from raftnet.wire.commands import Status
 
 # Browsers must not treat stored bytes as HTML, and caches must not keep responses.
 ALWAYS = {"X-Content-Type-Options": "nosniff", "Cache-Control": "no-store", "Vary": "Origin"}
-_LIMITS = {WireConfig().message_bytes_max: "message_bytes_max"}     # limit names for errors
-_KEPT, _KEPT_BYTES_MAX = 256, 1024      # number of cached URLs, and their maximum length
-_ASK_THE_LEADER = "/log", "/cluster/"   # routes that the client sends to its own cluster
+_LIMITS = {WireConfig().message_bytes_max: "message_bytes_max"}  # limit names for errors
+_KEPT, _KEPT_BYTES_MAX = 256, 1024  # number of cached URLs, and their maximum length
+_ASK_THE_LEADER = "/log", "/cluster/"  # routes that the client sends to its own cluster
 
 
 class _Reading(NamedTuple):
     """A parsed method and URL. It is cached and shared by requests, so it must not be modified."""
 
     found: Found
-    given: dict[str, Any]           # query parameters
+    given: dict[str, Any]  # query parameters
     body_bytes_max: int
 
 
@@ -60,25 +60,36 @@ class Api:
             name = f"{route.method} {route.path}"
             try:
                 response = await self._answer(found, given, request)
-            except Exception:           # the server logs it
+            except Exception:  # the server logs it
                 self._service.requests[name, 500] += 1
                 raise
             self._service.requests[name, int(response.status)] += 1
             return response
+
         # A half-close cancels a waiting request; a quick request is still answered, for `nc -N`.
-        return Work(answer, body_bytes_max, route.ends_with_client or bool(given.get("wait")),
-                    cors.headers_for(head))
+        return Work(
+            answer,
+            body_bytes_max,
+            route.ends_with_client or bool(given.get("wait")),
+            cors.headers_for(head),
+        )
 
     async def _answer(self, found: Found, given: dict[str, object], request: Request) -> Response:
         route = found.route
         call = Call(self._service, request, found.names, given, self._service.client)
         try:
             if request.body and not route.body and route.method != "GET":
-                raise Problem(400, f"{route.method} {request.path:.200} does not accept a body: "
-                              "pass parameters in the query string, such as ?wait=10")
+                raise Problem(
+                    400,
+                    f"{route.method} {request.path:.200} does not accept a body: "
+                    "pass parameters in the query string, such as ?wait=10",
+                )
             if route.body and "content-range" in request.headers:
-                raise Problem(400, "Content-Range is not supported, and nothing was changed: send "
-                              "the whole body in one request (curl without -C)")
+                raise Problem(
+                    400,
+                    "Content-Range is not supported, and nothing was changed: send "
+                    "the whole body in one request (curl without -C)",
+                )
             other = None
             if "shard" in given:
                 other = await self._service.shards.get(call.given["shard"])
@@ -108,8 +119,16 @@ def _read(router: Router, method: str, path: str, query: str) -> _Reading:
     found = router.find(Request(method, path))
     route = found.route
     given = read_query(route, query)
-    body_bytes_max = max([route.body_bytes_max, *(
-        parameter.body_bytes_max for parameter in route.parameters if parameter.name in given)])
+    body_bytes_max = max(
+        [
+            route.body_bytes_max,
+            *(
+                parameter.body_bytes_max
+                for parameter in route.parameters
+                if parameter.name in given
+            ),
+        ]
+    )
     return _Reading(found, given, body_bytes_max)
 
 
@@ -120,5 +139,9 @@ def _check_length(head: Request, bytes_max: int) -> None:
     """Raise Problem if Content-Length announces a body that is too large."""
     length = head.headers.get("content-length", "")
     if length.isdecimal() and int(length) > bytes_max:
-        raise Problem(413, f"the body has {length} bytes, but the maximum for this request is "
-                      f"{bytes_max}", code=Status.LIMIT.name, limit=_LIMITS.get(bytes_max, "body"))
+        raise Problem(
+            413,
+            f"the body has {length} bytes, but the maximum for this request is {bytes_max}",
+            code=Status.LIMIT.name,
+            limit=_LIMITS.get(bytes_max, "body"),
+        )

@@ -10,8 +10,8 @@ from raftnet.input.plaintext import clean_blocks
 from raftnet.web.api.call import Call
 from raftnet.web.http.messages import Problem
 
-JSON_BYTES_MAX = 4 * 1024 * 1024        # twice what a request to the cluster may have
-SHORT_BYTES = 64 * 1024                 # read at once: a longer one would hold up other requests
+JSON_BYTES_MAX = 4 * 1024 * 1024  # twice what a request to the cluster may have
+SHORT_BYTES = 64 * 1024  # read at once: a longer one would hold up other requests
 
 
 async def read_document(call: Call) -> object:
@@ -19,7 +19,7 @@ async def read_document(call: Call) -> object:
     body = _uncompressed(call)
     if len(body) <= SHORT_BYTES:
         return _read(body)
-    gc.disable()        # collections among millions of new lists would block the loop for a second
+    gc.disable()  # collections among millions of new lists would block the loop for a second
     try:
         return await asyncio.to_thread(_read, body)
     finally:
@@ -34,15 +34,20 @@ def read_lines(call: Call) -> bytes:
     try:
         return b"".join(filter(None, clean_blocks(iter([body]), lambda _: None)))
     except MalformedError as error:
-        raise MalformedError(f"{error}; nothing was enqueued: convert the text to UTF-8, or keep "
-                             "every byte with ?lines&raw") from error
+        raise MalformedError(
+            f"{error}; nothing was enqueued: convert the text to UTF-8, or keep "
+            "every byte with ?lines&raw"
+        ) from error
 
 
 def _uncompressed(call: Call) -> bytes:
     encoding = call.request.headers.get("content-encoding", "")
     if encoding.lower() not in ("", "identity"):
-        raise Problem(415, f"Content-Encoding: {encoding[:40]!a} is not supported: send the body "
-                      "uncompressed", {"Accept-Encoding": "identity"})
+        raise Problem(
+            415,
+            f"Content-Encoding: {encoding[:40]!a} is not supported: send the body uncompressed",
+            {"Accept-Encoding": "identity"},
+        )
     return call.request.body
 
 
@@ -51,5 +56,7 @@ def _read(body: bytes) -> object:
 
 
 def _refuse(_: str) -> None:
-    raise MalformedError("a JSON body must be valid UTF-8: write other bytes as escapes, such as "
-                         "\\udcff for the byte FF")
+    raise MalformedError(
+        "a JSON body must be valid UTF-8: write other bytes as escapes, such as "
+        "\\udcff for the byte FF"
+    )

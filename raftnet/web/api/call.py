@@ -26,8 +26,8 @@ class Call:
     request: Request
     names: dict[str, bytes]
     given: dict[str, Any]
-    client: AsyncClient                 # the service's, or a separate one for an Idempotency-Key
-    has_key: bool = False               # if so, a retry of this request gets the same reply
+    client: AsyncClient  # the service's, or a separate one for an Idempotency-Key
+    has_key: bool = False  # if so, a retry of this request gets the same reply
 
     @property
     def queue(self) -> AsyncQueue:

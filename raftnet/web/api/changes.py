@@ -23,7 +23,7 @@ async def watch(call: Call) -> Response:
         topic = _inside(topic, call.service.grant.prefix)
     start = given.get("after")
     last = call.request.headers.get(_LAST.lower())
-    if last:                    # a browser sends it to the same address, and it is the newer one
+    if last:  # a browser sends it to the same address, and it is the newer one
         try:
             start = read_place(last)
         except MalformedError as error:
@@ -37,18 +37,34 @@ def _inside(topic: Topic, prefix: bytes) -> Topic:
     if topic.what == PREFIX and prefix.startswith(topic.name):
         return Topic(PREFIX, prefix)
     if not topic.name.startswith(prefix):
-        raise Problem(403, f"your token is limited to the prefix {printable(prefix)!r}: watch a "
-                      "name that starts with that prefix", code=ErrorCode.FORBIDDEN.name)
+        raise Problem(
+            403,
+            f"your token is limited to the prefix {printable(prefix)!r}: watch a "
+            "name that starts with that prefix",
+            code=ErrorCode.FORBIDDEN.name,
+        )
     return topic
 
 
 ROUTES = (
-    Route("GET", "/watch", watch, "watch a key, a prefix or a queue for changes",
-          {200: Answer("an endless stream of events", {_EVENTS: {"type": "string"}})},
-          (Parameter("key", str, "the key to watch; the first event is its current state", SHORT),
-           Parameter("prefix", str,
-                     "watch all keys that start with this prefix (default: all keys)", SHORT),
-           Parameter("queue", str, "the queue whose size to watch", SHORT),
-           Parameter("after", read_place, "resume after this event id or log index", _PLACE)),
-          (_LAST,), ends_with_client=True),
+    Route(
+        "GET",
+        "/watch",
+        watch,
+        "watch a key, a prefix or a queue for changes",
+        {200: Answer("an endless stream of events", {_EVENTS: {"type": "string"}})},
+        (
+            Parameter("key", str, "the key to watch; the first event is its current state", SHORT),
+            Parameter(
+                "prefix",
+                str,
+                "watch all keys that start with this prefix (default: all keys)",
+                SHORT,
+            ),
+            Parameter("queue", str, "the queue whose size to watch", SHORT),
+            Parameter("after", read_place, "resume after this event id or log index", _PLACE),
+        ),
+        (_LAST,),
+        ends_with_client=True,
+    ),
 )

@@ -30,15 +30,18 @@ from raftnet.web.joining.commands import Source
 from raftnet.wire.commands import Status
 from raftnet.wire.queueresults import Outcome
 
-_TOLD = 100                 # maximum number of receipts in a header, to keep it short
+_TOLD = 100  # maximum number of receipts in a header, to keep it short
 
 
 async def take(call: Call) -> Response:
     """Remove messages from the queue and return them."""
     cors.check_readable(call.request)
     if call.has_key:
-        return _answer(call, await call.queue.dequeue_many(
-            call.given.get("count", 1), call.given.get("wait", 0.0)), is_taken=True)
+        return _answer(
+            call,
+            await call.queue.dequeue_many(call.given.get("count", 1), call.given.get("wait", 0.0)),
+            is_taken=True,
+        )
     acks = call.service.acks
     was_busy = acks.is_busy
     messages = await _leased(call, LEASE_S, call.given.get("wait", 0.0))
@@ -62,11 +65,12 @@ async def lease(call: Call) -> Response:
     """Lease messages and return them."""
     messages = await _leased(call, call.given.get("seconds", LEASE_S), call.given.get("wait", 0.0))
     response = _answer(call, messages)
-    if messages and not call.has_key:       # with a key, the client retries instead
+    if messages and not call.has_key:  # with a key, the client retries instead
 
         async def told(arrived: bool) -> None:
             if not arrived:
                 await call.service.acks.give_back(messages)
+
         response.told = told
     return response
 
@@ -76,13 +80,18 @@ async def _leased(call: Call, lease_s: float, wait_s: float) -> list[Any]:
     if call.has_key:
         return await call.queue.lease(lease_s, count, wait_s, consumer)
     try:
-        return await call.service.joined.lease(Source(call.name("queue"), lease_s, consumer), count,
-                                               wait_s)
+        return await call.service.joined.lease(
+            Source(call.name("queue"), lease_s, consumer), count, wait_s
+        )
     except NoAnswerError as error:
         if error.known:
             raise
-        raise Problem(503, f"{error}; retry the request (if it leased a message, that message is "
-                      "redelivered when the lease expires)", RETRY) from error
+        raise Problem(
+            503,
+            f"{error}; retry the request (if it leased a message, that message is "
+            "redelivered when the lease expires)",
+            RETRY,
+        ) from error
 
 
 def _answer(call: Call, messages: list[Any], is_taken: bool = False) -> Response:
@@ -100,8 +109,11 @@ def _answer(call: Call, messages: list[Any], is_taken: bool = False) -> Response
     if call.wants_json or call.given.get("count", 1) > 1:
         return answers.messages(messages, _taken_object if is_taken else leased_object, headers)
     if len(messages) > 1:
-        raise Problem(422, f"this Idempotency-Key was used for a request that got {len(messages)} "
-                      f"messages: add count={len(messages)} to get them again, or use a new key")
+        raise Problem(
+            422,
+            f"this Idempotency-Key was used for a request that got {len(messages)} "
+            f"messages: add count={len(messages)} to get them again, or use a new key",
+        )
     return answers.value(messages[0].data, headers)
 
 
@@ -116,8 +128,11 @@ async def ack(call: Call) -> Response:
     """Acknowledge the messages. A body that is not empty is the result of a job."""
     receipts, result = _receipts(call), call.request.body or None
     if result and len(receipts) > 1:
-        raise Problem(422, f"the body is the result of one job, but there are {len(receipts)} "
-                      "receipts: acknowledge each job separately, or send no body")
+        raise Problem(
+            422,
+            f"the body is the result of one job, but there are {len(receipts)} "
+            "receipts: acknowledge each job separately, or send no body",
+        )
     if result or call.has_key:
         return _outcomes(receipts, await call.client.ack(receipts, result=result))
     return _outcomes(receipts, await call.service.joined.ack(list(map(parse_receipt, receipts))))
@@ -126,8 +141,9 @@ async def ack(call: Call) -> Response:
 async def nack(call: Call) -> Response:
     """Return the messages to their queue."""
     receipts, given = _receipts(call), call.given
-    return _outcomes(receipts, await call.client.nack(
-        receipts, given.get("delay", 0.0), given.get("reason", "")))
+    return _outcomes(
+        receipts, await call.client.nack(receipts, given.get("delay", 0.0), given.get("reason", ""))
+    )
 
 
 async def reject(call: Call) -> Response:
@@ -139,8 +155,9 @@ async def reject(call: Call) -> Response:
 async def extend(call: Call) -> Response:
     """Extend the leases."""
     receipts = _receipts(call)
-    return _outcomes(receipts, await call.client.extend(
-        receipts, call.given.get("seconds", LEASE_S)))
+    return _outcomes(
+        receipts, await call.client.extend(receipts, call.given.get("seconds", LEASE_S))
+    )
 
 
 def _receipts(call: Call) -> list[Any]:
@@ -152,15 +169,23 @@ def _receipts(call: Call) -> list[Any]:
 
 
 def _outcomes(receipts: list[str], outcomes: list[Outcome]) -> Response:
-    stale = [receipt for receipt, outcome in zip(receipts, outcomes, strict=True)
-             if outcome == Outcome.STALE]
+    stale = [
+        receipt
+        for receipt, outcome in zip(receipts, outcomes, strict=True)
+        if outcome == Outcome.STALE
+    ]
     if not stale:
         return Response(204)
-    of = (f" ({len(stale)} of {len(receipts)} receipts; the others succeeded)"
-          if receipts[1:] else "")
-    raise Problem(410, f"{', '.join(stale[:10])}: {STALE_MEANING}{of}; abandon the work if you "
-                  "can, and next time use a longer lease or extend it before it expires",
-                  code=Status.STALE.name, outcomes=receipt_objects(receipts, outcomes))
+    of = (
+        f" ({len(stale)} of {len(receipts)} receipts; the others succeeded)" if receipts[1:] else ""
+    )
+    raise Problem(
+        410,
+        f"{', '.join(stale[:10])}: {STALE_MEANING}{of}; abandon the work if you "
+        "can, and next time use a longer lease or extend it before it expires",
+        code=Status.STALE.name,
+        outcomes=receipt_objects(receipts, outcomes),
+    )
 
 
 def _delay(text: str) -> float | None:
@@ -169,34 +194,93 @@ def _delay(text: str) -> float | None:
 
 _STALE = "a receipt is stale"
 _KEY = (IDEMPOTENCY_KEY,)
-_REASON = Parameter("reason", reason_text,
-                    "reason for the failure, stored in the message's history")
+_REASON = Parameter(
+    "reason", reason_text, "reason for the failure, stored in the message's history"
+)
 ROUTES = (
-    Route("POST", "/queues/{queue}/take", take, "dequeue the next message",
-          {200: Answer("the message, with its id in the header `Message-Id`", ANY_BYTES | as_json(
-              listed("Message")), ("Message-Id", "Group")),
-           204: "no message is ready", 422: KEY_REUSED},
-          (WAIT, COUNT), _KEY, takes=True),
-    Route("POST", "/queues/{queue}/lease", lease,
-          "lease the next message; it is redelivered unless it is acknowledged in time",
-          {200: Answer("the message, with its receipt in the header `Receipt`", ANY_BYTES | as_json(
-              listed("LeasedMessage")), ("Receipt", "Message-Id", "Group")),
-           204: "no message is ready", 422: KEY_REUSED},
-          (SECONDS, WAIT, COUNT,
-           Parameter("consumer", short,
-                     "name of the consumer, shown in lists of leases", SHORT)), _KEY),
-    Route("POST", "/ack/{receipts}", ack, "acknowledge leased messages, which deletes them; "
-          "the body is the result of a job", {204: "success", 410: _STALE}, headers=_KEY,
-          body="optional: the result of the job (any bytes), with a single receipt"),
-    Route("POST", "/nack/{receipts}", nack, "return leased messages to their queue",
-          {204: "success", 410: _STALE},
-          (Parameter("delay", _delay, "time before the message is redelivered, or `backoff` to use "
-                     "the queue's backoff",
-                     {"anyOf": [seconds("delay_ms_max"), {"const": "backoff"}]}),
-           _REASON), _KEY),
-    Route("POST", "/reject/{receipts}", reject, "move leased messages to the dead-letter queue "
-          "now; if there is none, they are retried after the backoff",
-          {204: "success", 410: _STALE}, (_REASON,), _KEY),
-    Route("POST", "/extend/{receipts}", extend, "extend leases",
-          {204: "success", 410: _STALE}, (SECONDS,), _KEY),
+    Route(
+        "POST",
+        "/queues/{queue}/take",
+        take,
+        "dequeue the next message",
+        {
+            200: Answer(
+                "the message, with its id in the header `Message-Id`",
+                ANY_BYTES | as_json(listed("Message")),
+                ("Message-Id", "Group"),
+            ),
+            204: "no message is ready",
+            422: KEY_REUSED,
+        },
+        (WAIT, COUNT),
+        _KEY,
+        takes=True,
+    ),
+    Route(
+        "POST",
+        "/queues/{queue}/lease",
+        lease,
+        "lease the next message; it is redelivered unless it is acknowledged in time",
+        {
+            200: Answer(
+                "the message, with its receipt in the header `Receipt`",
+                ANY_BYTES | as_json(listed("LeasedMessage")),
+                ("Receipt", "Message-Id", "Group"),
+            ),
+            204: "no message is ready",
+            422: KEY_REUSED,
+        },
+        (
+            SECONDS,
+            WAIT,
+            COUNT,
+            Parameter("consumer", short, "name of the consumer, shown in lists of leases", SHORT),
+        ),
+        _KEY,
+    ),
+    Route(
+        "POST",
+        "/ack/{receipts}",
+        ack,
+        "acknowledge leased messages, which deletes them; the body is the result of a job",
+        {204: "success", 410: _STALE},
+        headers=_KEY,
+        body="optional: the result of the job (any bytes), with a single receipt",
+    ),
+    Route(
+        "POST",
+        "/nack/{receipts}",
+        nack,
+        "return leased messages to their queue",
+        {204: "success", 410: _STALE},
+        (
+            Parameter(
+                "delay",
+                _delay,
+                "time before the message is redelivered, or `backoff` to use the queue's backoff",
+                {"anyOf": [seconds("delay_ms_max"), {"const": "backoff"}]},
+            ),
+            _REASON,
+        ),
+        _KEY,
+    ),
+    Route(
+        "POST",
+        "/reject/{receipts}",
+        reject,
+        "move leased messages to the dead-letter queue "
+        "now; if there is none, they are retried after the backoff",
+        {204: "success", 410: _STALE},
+        (_REASON,),
+        _KEY,
+    ),
+    Route(
+        "POST",
+        "/extend/{receipts}",
+        extend,
+        "extend leases",
+        {204: "success", 410: _STALE},
+        (SECONDS,),
+        _KEY,
+    ),
 )

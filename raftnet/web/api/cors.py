@@ -9,7 +9,7 @@ from raftnet.web.http.messages import Problem, Request, Response
 
 _EXPOSED = "Receipt, Message-Id, Group, ETag, Applied-Index, Retry-After, Allow, Link, Progress"
 _METHOD, _HEADERS = "access-control-request-method", "access-control-request-headers"
-_PREFLIGHT_S = 600          # a browser may keep the answer for so long
+_PREFLIGHT_S = 600  # a browser may keep the answer for so long
 
 
 def headers_for(request: Request) -> dict[str, str]:
@@ -17,23 +17,32 @@ def headers_for(request: Request) -> dict[str, str]:
     origin = request.headers.get("origin")
     if origin is None:
         return {}
-    return {"Access-Control-Allow-Origin": origin, "Access-Control-Allow-Credentials": "true",
-            "Access-Control-Expose-Headers": _EXPOSED, "Vary": "Origin"}
+    return {
+        "Access-Control-Allow-Origin": origin,
+        "Access-Control-Allow-Credentials": "true",
+        "Access-Control-Expose-Headers": _EXPOSED,
+        "Vary": "Origin",
+    }
 
 
 def is_preflight(request: Request) -> bool:
     """Return whether a browser asks for permission to send a request."""
-    return (request.method == "OPTIONS" and "origin" in request.headers
-            and _METHOD in request.headers)
+    return (
+        request.method == "OPTIONS" and "origin" in request.headers and _METHOD in request.headers
+    )
 
 
 async def preflight(request: Request) -> Response:
     """Permit any method, headers and path: a wrong request then gets an error that the page can
     read."""
-    return Response(204, headers={
-        "Access-Control-Allow-Methods": request.headers[_METHOD],
-        "Access-Control-Allow-Headers": request.headers.get(_HEADERS, ""),
-        "Access-Control-Max-Age": str(_PREFLIGHT_S)})
+    return Response(
+        204,
+        headers={
+            "Access-Control-Allow-Methods": request.headers[_METHOD],
+            "Access-Control-Allow-Headers": request.headers.get(_HEADERS, ""),
+            "Access-Control-Max-Age": str(_PREFLIGHT_S),
+        },
+    )
 
 
 def check_readable(request: Request) -> None:
@@ -41,5 +50,8 @@ def check_readable(request: Request) -> None:
     removing messages."""
     headers = request.headers
     if headers.get("sec-fetch-mode") == "no-cors" and headers.get("sec-fetch-site") == "same-site":
-        raise Problem(403, 'the browser hides the response to a request with mode "no-cors", so '
-                      "the messages would be lost: remove that option")
+        raise Problem(
+            403,
+            'the browser hides the response to a request with mode "no-cors", so '
+            "the messages would be lost: remove that option",
+        )

@@ -35,11 +35,11 @@ from raftnet.wire.queueresults import Outcome
 from raftnet.wire.slots import slot_of_delivery
 
 LEASE_S = 30.0
-_EXTENDS = 3                # extensions per lease period
-_JOIN_S = 0.01              # time to collect a batch of acknowledgements
-_SETTLED_S = 1.0            # a reader's timeout for a batch, which cannot end without a leader
-_TCP_DELAY_S = 0.25         # a client's TCP acknowledges an answer within this time
-_AGAIN_S = 1.0              # pause before a retry
+_EXTENDS = 3  # extensions per lease period
+_JOIN_S = 0.01  # time to collect a batch of acknowledgements
+_SETTLED_S = 1.0  # a reader's timeout for a batch, which cannot end without a leader
+_TCP_DELAY_S = 0.25  # a client's TCP acknowledges an answer within this time
+_AGAIN_S = 1.0  # pause before a retry
 _RECEIPTS_MAX = MachineConfig().receipts_per_command_max
 _GONE = "the client disconnected before it received the response"
 _LOG = logging.getLogger("raftnet")
@@ -63,10 +63,14 @@ class Delivery:
         self._timer = asyncio.get_running_loop().call_later(LEASE_S / _EXTENDS, self._extend)
 
     def _extend(self) -> None:
-        if self._extending is None or self._extending.done():       # else there is no leader
-            self._extending = asyncio.create_task(_settle(
-                lambda: self._acks.client.extend(self._messages, LEASE_S), "cannot extend the "
-                "leases for a slow client, so its messages may be delivered twice"))
+        if self._extending is None or self._extending.done():  # else there is no leader
+            self._extending = asyncio.create_task(
+                _settle(
+                    lambda: self._acks.client.extend(self._messages, LEASE_S),
+                    "cannot extend the "
+                    "leases for a slow client, so its messages may be delivered twice",
+                )
+            )
         self._wait()
 
     async def told(self, arrived: bool) -> None:
@@ -85,10 +89,10 @@ class Acks:
 
     def __init__(self, client: AsyncClient) -> None:
         self.client = client
-        self.in_flight: dict[asyncio.Future[None], float] = {}      # start time by response
+        self.in_flight: dict[asyncio.Future[None], float] = {}  # start time by response
         self._waiting: Messages = []
-        self._timer: asyncio.TimerHandle | None = None      # sends `_waiting`
-        self._under_way: dict[asyncio.Task[None], int] = {}     # with its shard, or 0
+        self._timer: asyncio.TimerHandle | None = None  # sends `_waiting`
+        self._under_way: dict[asyncio.Task[None], int] = {}  # with its shard, or 0
 
     @property
     def is_busy(self) -> bool:
@@ -114,9 +118,13 @@ class Acks:
             batches.setdefault(self._shard_of(message), []).append(message)
         self._waiting = []
         for shard, batch in batches.items():
-            self._start(shard, _settle(
-                functools.partial(self.client.ack, batch),
-                "cannot acknowledge dequeued messages, so they may be redelivered"))
+            self._start(
+                shard,
+                _settle(
+                    functools.partial(self.client.ack, batch),
+                    "cannot acknowledge dequeued messages, so they may be redelivered",
+                ),
+            )
 
     def _shard_of(self, message: AsyncLeasedMessage) -> int:
         return shard_of(self.client, slot_of_delivery(message.delivery))
@@ -134,15 +142,20 @@ class Acks:
 
     def begin_give_back(self, messages: Messages) -> asyncio.Task[None]:
         """Return messages to their queue in the background."""
-        return self._start(self._shard_of(messages[0]), _settle(
-            lambda: self.client.release(messages, 0.0, _GONE),
-            "cannot return messages to their queue before their leases expire", may_be_stale=True))
+        return self._start(
+            self._shard_of(messages[0]),
+            _settle(
+                lambda: self.client.release(messages, 0.0, _GONE),
+                "cannot return messages to their queue before their leases expire",
+                may_be_stale=True,
+            ),
+        )
 
     async def send(self) -> None:
         """Send the pending acknowledgements, so that they precede all later commands."""
         self._begin()
         if self._under_way:
-            await asyncio.sleep(0)      # lets each task start and send its command
+            await asyncio.sleep(0)  # lets each task start and send its command
 
     async def settled(self, limit_s: float = 0.0, shard: int = 0) -> None:
         """Wait until the acknowledgements have succeeded or failed, or until the timeout. With a
@@ -152,17 +165,19 @@ class Acks:
         if recent:
             await asyncio.wait(recent, timeout=_TCP_DELAY_S)
         self._begin()
-        if tasks := [task for task, its in self._under_way.items()
-                     if not shard or its in (shard, 0)]:
+        if tasks := [
+            task for task, its in self._under_way.items() if not shard or its in (shard, 0)
+        ]:
             await asyncio.wait(tasks, timeout=limit_s or _SETTLED_S)
 
 
-async def _settle(call: Callable[[], Awaitable[list[Outcome]]], otherwise: str,
-                  may_be_stale: bool = False) -> None:
+async def _settle(
+    call: Callable[[], Awaitable[list[Outcome]]], otherwise: str, may_be_stale: bool = False
+) -> None:
     """Retry the call until a node answers. Failures are logged, as no client is left to tell."""
     why, is_again = "", False
     clock = asyncio.get_running_loop().time
-    leased_until = clock() + LEASE_S - LEASE_S / _EXTENDS       # or longer
+    leased_until = clock() + LEASE_S - LEASE_S / _EXTENDS  # or longer
     while True:
         try:
             outcomes = await call()
@@ -173,7 +188,7 @@ async def _settle(call: Callable[[], Awaitable[list[Outcome]]], otherwise: str,
         except RaftnetError as error:
             why = str(error)
         else:
-            was_done = is_again and clock() < leased_until      # by an earlier attempt
+            was_done = is_again and clock() < leased_until  # by an earlier attempt
             if Outcome.STALE in outcomes and not (was_done or may_be_stale):
                 why = STALE_MEANING
         break

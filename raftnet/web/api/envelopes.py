@@ -36,6 +36,6 @@ def without_envelope(message: _Inspected) -> _Inspected:
 def with_data(message: _Inspected, data: bytes) -> _Inspected:
     """Return a copy of an inspected message that has these bytes."""
     found = message._replace(message=data)
-    if type(found) is not Inspected:        # a subclass has more than the tuple's fields
+    if type(found) is not Inspected:  # a subclass has more than the tuple's fields
         vars(found).update(vars(message))
     return found

@@ -10,18 +10,22 @@ from raftnet.web.api.schemas import ANY_BYTES, LINES, as_json, ref
 from raftnet.web.http.messages import Problem, Response
 from raftnet.wire.jobs import JOB_QUEUE_BYTES_MAX
 
-_REASON_BYTES_MAX = 4096        # in an error response; the job's key has the whole reason
+_REASON_BYTES_MAX = 4096  # in an error response; the job's key has the whole reason
 
 
 async def get_job(call: Call) -> Response:
     """Return the job's result. With `wait`, wait until the job has ended."""
     job_id = read_id(call.names["id"].decode(errors="replace"))
     if len(call.names["queue"]) > JOB_QUEUE_BYTES_MAX:
-        raise Problem(404, f"a queue whose name has more than {JOB_QUEUE_BYTES_MAX} bytes has no "
-                      "stored results: check the name", state="unknown")
+        raise Problem(
+            404,
+            f"a queue whose name has more than {JOB_QUEUE_BYTES_MAX} bytes has no "
+            "stored results: check the name",
+            state="unknown",
+        )
     wait_s = call.given.get("wait", 0.0)
     if not wait_s:
-        await call.service.acks.settled(shard=call.shard)       # it may just have been taken
+        await call.service.acks.settled(shard=call.shard)  # it may just have been taken
     state, data = await call.queue.job(job_id).outcome(wait_s)
     job = {"id": job_id, "state": state}
     if state == "done":
@@ -33,13 +37,20 @@ async def get_job(call: Call) -> Response:
         headers = {"Progress": text.encode("ascii", "backslashreplace").decode()} if text else {}
         job |= {"attempt": attempt, "reason": reason} if attempt or reason else {}
         job |= {} if progress.value is None else {"progress": progress.value}
-        return (answers.document(job, 202, headers) if call.wants_json
-                else answers.line(state, 202, headers))
+        return (
+            answers.document(job, 202, headers)
+            if call.wants_json
+            else answers.line(state, 202, headers)
+        )
     if state == "failed":
         reason = printable(data[:_REASON_BYTES_MAX])
         raise Problem(409, f"job {job_id} failed: {reason[:200]!r}", state=state, reason=reason)
-    raise Problem(404, f"this queue has no stored result for job {job_id}: the result has expired, "
-                  "or the message was enqueued without ?keep=", state=state)
+    raise Problem(
+        404,
+        f"this queue has no stored result for job {job_id}: the result has expired, "
+        "or the message was enqueued without ?keep=",
+        state=state,
+    )
 
 
 async def send_event(call: Call) -> Response:
@@ -51,20 +62,38 @@ async def send_event(call: Call) -> Response:
     # An Idempotency-Key covers only one command. A retry is safe without it, and gets 409.
     call.client, call.has_key = call.service.client, False
     if not await call.queue.job(job_id).send(call.name("event"), bytes(call.request.body)):
-        raise Problem(409, f"job {job_id} does not accept the event: the job is not in this queue, "
-                      "already has an event with this name, or has stopped waiting for it")
+        raise Problem(
+            409,
+            f"job {job_id} does not accept the event: the job is not in this queue, "
+            "already has an event with this name, or has stopped waiting for it",
+        )
     return Response(204)
 
 
 ROUTES = (
-    Route("GET", "/queues/{queue}/jobs/{id}", get_job, "get the result of a job",
-          {200: Answer("the job is done: its result", ANY_BYTES | as_json(ref("Job"))),
-           202: Answer("the job is pending", LINES | as_json(ref("Job")), ("Progress",)),
-           404: "the job is unknown", 409: "the job failed, for the reason in `reason`"},
-          (WAIT._replace(text="maximum time to wait for the job to end"),)),
-    Route("POST", "/queues/{queue}/jobs/{id}/events/{event}", send_event,
-          "send an event to a workflow",
-          {204: "the event is stored",
-           409: "the job has ended, already has this event, or has stopped waiting for it"},
-          body="the event's value as JSON", body_schema={"description": "any JSON value"}),
+    Route(
+        "GET",
+        "/queues/{queue}/jobs/{id}",
+        get_job,
+        "get the result of a job",
+        {
+            200: Answer("the job is done: its result", ANY_BYTES | as_json(ref("Job"))),
+            202: Answer("the job is pending", LINES | as_json(ref("Job")), ("Progress",)),
+            404: "the job is unknown",
+            409: "the job failed, for the reason in `reason`",
+        },
+        (WAIT._replace(text="maximum time to wait for the job to end"),),
+    ),
+    Route(
+        "POST",
+        "/queues/{queue}/jobs/{id}/events/{event}",
+        send_event,
+        "send an event to a workflow",
+        {
+            204: "the event is stored",
+            409: "the job has ended, already has this event, or has stopped waiting for it",
+        },
+        body="the event's value as JSON",
+        body_schema={"description": "any JSON value"},
+    ),
 )

@@ -20,8 +20,8 @@ from raftnet.web.http.messages import JSON, TEXT, Problem, Response
 from raftnet.wire.commands import Status
 from raftnet.wire.kvcommands import NO_CONDITION, Condition, ConditionKind
 
-_PAGE = 1_000               # keys fetched per request
-_TIME_WAIT_S = 2.0          # timeout for the TTL query, in case the cluster cannot write
+_PAGE = 1_000  # keys fetched per request
+_TIME_WAIT_S = 2.0  # timeout for the TTL query, in case the cluster cannot write
 # Versions in headers. Proxies prefix W/ when they have compressed a response.
 _TAGS = re.compile(r'(?:W/)?("?)([^\s",]+)\1')
 _VERSION = re.compile(r'(?:W/)?("?)(\d{1,20})\1', re.ASCII)
@@ -35,12 +35,15 @@ class _State(NamedTuple):
     """The result of reading a key."""
 
     item: KeyItem | None
-    seen: int | None            # the read reflects the log up to this index
+    seen: int | None  # the read reflects the log up to this index
 
     def is_among(self, tags: list[str]) -> bool:
         """Return whether the key's version matches one of these entity tags."""
-        return (self.item is not None if tags == ["*"]
-                else str(self.item.version if self.item else 0) in tags)
+        return (
+            self.item is not None
+            if tags == ["*"]
+            else str(self.item.version if self.item else 0) in tags
+        )
 
 
 async def get_key(call: Call) -> Response:
@@ -58,20 +61,29 @@ async def get_key(call: Call) -> Response:
     if node is not None:
         headers[nodes.APPLIED_INDEX] = str(state.seen)
     if item is not None and wanted is not None and not state.is_among(wanted):
-        raise Problem(412, f"the key has version {item.version}, which does not match {_IF_MATCH}",
-                      headers, code=Status.CONFLICT.name, version=item.version)
+        raise Problem(
+            412,
+            f"the key has version {item.version}, which does not match {_IF_MATCH}",
+            headers,
+            code=Status.CONFLICT.name,
+            version=item.version,
+        )
     if known is not None and state.is_among(known):
         return Response(304, headers=headers)
     if item is None:
-        raise Problem(404, f"there is no key {answers.name_text(key, '/')}; add ?wait=60 to wait "
-                      "for it", headers)
+        raise Problem(
+            404,
+            f"there is no key {answers.name_text(key, '/')}; add ?wait=60 to wait for it",
+            headers,
+        )
     if not call.wants_json:
         return answers.value(item.value, headers)
     left_ms = None
-    if item.expires_ms and node is None:        # a chosen node's time may be stale
+    if item.expires_ms and node is None:  # a chosen node's time may be stale
         left_ms = await _time_left_ms(call, key, item)
-    return answers.stored(lambda: item_object(key, item, left_ms, state.seen), len(item.value),
-                          headers)
+    return answers.stored(
+        lambda: item_object(key, item, left_ms, state.seen), len(item.value), headers
+    )
 
 
 def _tags(call: Call, name: str) -> list[str] | None:
@@ -85,8 +97,9 @@ async def _read(call: Call, key: bytes, node: str | None) -> _State:
     return _State(found, call.client.read_index)
 
 
-async def _changed(call: Call, key: bytes, node: str | None, state: _State, told: list[str],
-                   wait_s: float) -> _State:
+async def _changed(
+    call: Call, key: bytes, node: str | None, state: _State, told: list[str], wait_s: float
+) -> _State:
     """Return the key's state once its version is not in `told`, or when the wait ends."""
     loop = asyncio.get_running_loop()
     end = loop.time() + wait_s
@@ -96,10 +109,12 @@ async def _changed(call: Call, key: bytes, node: str | None, state: _State, told
             if event is None:
                 break
             if event.type == GONE or event.type == PUT and call.wants_json:
-                state = await _read(call, key, node)        # the event lacks some details
+                state = await _read(call, key, node)  # the event lacks some details
             else:
-                state = _State(KeyItem(event.version, 0, event.value) if event.type == PUT
-                               else None, event.index)
+                state = _State(
+                    KeyItem(event.version, 0, event.value) if event.type == PUT else None,
+                    event.index,
+                )
     return state
 
 
@@ -115,12 +130,16 @@ async def _time_left_ms(call: Call, key: bytes, item: KeyItem) -> int | None:
 async def put_key(call: Call) -> Response:
     """Set the key to the request body."""
     if not call.has_body:
-        raise Problem(400, "the request has no body: send the value as in curl -X PUT -d blue "
-                      "(-d '' for an empty value)")
-    key = key_name(call.names["key"])       # an invalid key is a 400, whatever the conditions
+        raise Problem(
+            400,
+            "the request has no body: send the value as in curl -X PUT -d blue "
+            "(-d '' for an empty value)",
+        )
+    key = key_name(call.names["key"])  # an invalid key is a 400, whatever the conditions
     condition = await _condition(call)
-    version = await call.client.kv_put(key, call.request.body, call.given.get("ttl", 0.0),
-                                       condition)
+    version = await call.client.kv_put(
+        key, call.request.body, call.given.get("ttl", 0.0), condition
+    )
     tag = {"ETag": f'"{version}"'}
     if call.wants_json:
         return answers.document({"version": version}, headers=tag)
@@ -142,11 +161,17 @@ async def _condition(call: Call) -> Condition:
     if none_match is None:
         return found
     if none_match != "*" or call.request.method != "PUT":
-        raise Problem(400, f"the only write that supports {_IF_NONE_MATCH} is a PUT with the value "
-                      "*, which requires that the key does not exist")
+        raise Problem(
+            400,
+            f"the only write that supports {_IF_NONE_MATCH} is a PUT with the value "
+            "*, which requires that the key does not exist",
+        )
     if found not in (NO_CONDITION, ABSENT):
-        raise Problem(412, f"a key cannot both exist ({_IF_MATCH}) and not exist "
-                      f"({_IF_NONE_MATCH}): remove one of these headers")
+        raise Problem(
+            412,
+            f"a key cannot both exist ({_IF_MATCH}) and not exist "
+            f"({_IF_NONE_MATCH}): remove one of these headers",
+        )
     return ABSENT
 
 
@@ -192,12 +217,14 @@ async def _pages(call: Call) -> AsyncIterator[list[tuple[bytes, int, bytes]]]:
             left -= len(page)
 
 
-async def _objects(call: Call, pages: AsyncIterator[list[tuple[bytes, int, bytes]]],
-                   ) -> AsyncIterator[list[dict[str, Any]]]:
-    index = None                # the first page's index: a watch from there misses nothing
+async def _objects(
+    call: Call,
+    pages: AsyncIterator[list[tuple[bytes, int, bytes]]],
+) -> AsyncIterator[list[dict[str, Any]]]:
+    index = None  # the first page's index: a watch from there misses nothing
     async for page in pages:
         index = index or call.client.read_index
-        yield await asyncio.to_thread(_page_objects, page, index)   # values may be long
+        yield await asyncio.to_thread(_page_objects, page, index)  # values may be long
 
 
 def _page_objects(page: list[tuple[bytes, int, bytes]], index: int | None) -> list[dict[str, Any]]:
@@ -212,20 +239,46 @@ async def _lines(pages: AsyncIterator[list[tuple[bytes, int, bytes]]]) -> AsyncG
 _CONFLICT = "version mismatch: `version` and the ETag hold the current version"
 _CHANGED = Answer("the new version", LINES | as_json(ref("Version")), ("ETag",))
 ROUTES = (
-    Route("GET", "/kv/{key*}", get_key, "get a key's value, with its version as the ETag",
-          {200: Answer("the value", ANY_BYTES | as_json(ref("KeyState")),
-                       ("ETag", nodes.APPLIED_INDEX)),
-           304: Answer("the version still matches If-None-Match", headers=("ETag",)),
-           404: "the key does not exist", 412: _CONFLICT},
-          (WAIT, nodes.NODE), (_IF_MATCH, _IF_NONE_MATCH)),
-    Route("PUT", "/kv/{key*}", put_key, "set a key's value to the body",
-          {200: _CHANGED, 412: _CONFLICT},
-          (TTL,), (_IF_MATCH, _IF_NONE_MATCH, IDEMPOTENCY_KEY), "the value (any bytes)"),
-    Route("DELETE", "/kv/{key*}", delete_key, "delete a key",
-          {204: "success", 404: "the key does not exist", 412: _CONFLICT},
-          headers=(_IF_MATCH, IDEMPOTENCY_KEY)),
-    Route("GET", "/kv/", list_keys, "list keys in byte order",
-          {200: Answer("one key per line; JSON includes the values",
-                       LINES | as_json(listed("Key")))},
-          (PREFIX, AFTER, LIMIT)),
+    Route(
+        "GET",
+        "/kv/{key*}",
+        get_key,
+        "get a key's value, with its version as the ETag",
+        {
+            200: Answer(
+                "the value", ANY_BYTES | as_json(ref("KeyState")), ("ETag", nodes.APPLIED_INDEX)
+            ),
+            304: Answer("the version still matches If-None-Match", headers=("ETag",)),
+            404: "the key does not exist",
+            412: _CONFLICT,
+        },
+        (WAIT, nodes.NODE),
+        (_IF_MATCH, _IF_NONE_MATCH),
+    ),
+    Route(
+        "PUT",
+        "/kv/{key*}",
+        put_key,
+        "set a key's value to the body",
+        {200: _CHANGED, 412: _CONFLICT},
+        (TTL,),
+        (_IF_MATCH, _IF_NONE_MATCH, IDEMPOTENCY_KEY),
+        "the value (any bytes)",
+    ),
+    Route(
+        "DELETE",
+        "/kv/{key*}",
+        delete_key,
+        "delete a key",
+        {204: "success", 404: "the key does not exist", 412: _CONFLICT},
+        headers=(_IF_MATCH, IDEMPOTENCY_KEY),
+    ),
+    Route(
+        "GET",
+        "/kv/",
+        list_keys,
+        "list keys in byte order",
+        {200: Answer("one key per line; JSON includes the values", LINES | as_json(listed("Key")))},
+        (PREFIX, AFTER, LIMIT),
+    ),
 )

@@ -15,7 +15,7 @@ from raftnet.web.api.schemas import as_json, listed, ref
 from raftnet.web.http.messages import Problem, Response
 from raftnet.wire.kvcommands import KvItem
 
-_ROW_BYTES = 24         # about the JSON of one message without its body
+_ROW_BYTES = 24  # about the JSON of one message without its body
 
 
 async def execute(call: Call) -> Response:
@@ -26,12 +26,13 @@ async def execute(call: Call) -> Response:
             _check(call, place, operation)
     if len(call.request.body) <= SHORT_BYTES:
         outcomes = await call.client.execute(operations, when)
-    else:       # the method encodes the transaction, and returns the coroutine that sends it
+    else:  # the method encodes the transaction, and returns the coroutine that sends it
         outcomes = await (await asyncio.to_thread(call.client.execute, operations, when))
     for outcome in outcomes:
         strip_envelopes(_messages(outcome))
-    return answers.stored(lambda: [outcome_object(outcome) for outcome in outcomes],
-                          sum(map(_data_bytes, outcomes)))
+    return answers.stored(
+        lambda: [outcome_object(outcome) for outcome in outcomes], sum(map(_data_bytes, outcomes))
+    )
 
 
 def _check(call: Call, place: int, operation: dict) -> None:
@@ -39,10 +40,17 @@ def _check(call: Call, place: int, operation: dict) -> None:
     if "dequeue" in operation:
         cors.check_readable(call.request)
     queue, settings = operation.get("configure"), operation.get("settings")
-    if queue and isinstance(queue, str) and isinstance(settings, dict) and queue in (
-            settings.get("dead_letter"), settings.get("dead-letter")):
-        raise Problem(422, f"operation {place}: a queue cannot send dead letters to itself: name a "
-                      "different queue")
+    if (
+        queue
+        and isinstance(queue, str)
+        and isinstance(settings, dict)
+        and queue in (settings.get("dead_letter"), settings.get("dead-letter"))
+    ):
+        raise Problem(
+            422,
+            f"operation {place}: a queue cannot send dead letters to itself: name a "
+            "different queue",
+        )
 
 
 def _messages(outcome: Any) -> list[Message]:
@@ -60,11 +68,19 @@ def _data_bytes(outcome: Any) -> int:
 
 
 ROUTES = (
-    Route("POST", "/execute", execute, "run a transaction",
-          {200: Answer("a result for each operation", as_json(listed("Result"))),
-           409: "nothing was changed, because a condition failed or an operation was refused",
-           422: f"{KEY_REUSED}, or a queue would be its own dead-letter queue"},
-          body='the operations as JSON, such as [{"enqueue": "jobs", "messages": ["x"]}]',
-          body_bytes_max=JSON_BYTES_MAX, body_schema=ref("Execute"),
-          headers=(IDEMPOTENCY_KEY,)),
+    Route(
+        "POST",
+        "/execute",
+        execute,
+        "run a transaction",
+        {
+            200: Answer("a result for each operation", as_json(listed("Result"))),
+            409: "nothing was changed, because a condition failed or an operation was refused",
+            422: f"{KEY_REUSED}, or a queue would be its own dead-letter queue",
+        },
+        body='the operations as JSON, such as [{"enqueue": "jobs", "messages": ["x"]}]',
+        body_bytes_max=JSON_BYTES_MAX,
+        body_schema=ref("Execute"),
+        headers=(IDEMPOTENCY_KEY,),
+    ),
 )

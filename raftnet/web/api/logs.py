@@ -17,7 +17,7 @@ from raftnet.web.api.routes import Answer, Parameter, Route
 from raftnet.web.api.schemas import LINES, as_json, listed
 from raftnet.web.http.messages import JSON, TEXT, Response
 
-_LARGE_BYTES = 20_000           # formatting a larger entry may take more than a few milliseconds
+_LARGE_BYTES = 20_000  # formatting a larger entry may take more than a few milliseconds
 _PIECE_BYTES = 100_000
 _INDEX_MAX = 10**18 - 1
 _NUMBER = {"type": "integer", "minimum": 1, "maximum": _INDEX_MAX}
@@ -38,8 +38,14 @@ async def _pages(entries: AsyncIterator[Entry]) -> AsyncIterator[list[tuple[Entr
     page, size = [], 0
     async for entry in entries:
         is_large = len(entry.payload) > _LARGE_BYTES
-        page.append((entry, await asyncio.to_thread(entry_commands, entry) if is_large
-                     else entry_commands(entry)))
+        page.append(
+            (
+                entry,
+                await asyncio.to_thread(entry_commands, entry)
+                if is_large
+                else entry_commands(entry),
+            )
+        )
         size += len(entry.payload)
         if size > _PIECE_BYTES:
             yield page
@@ -49,22 +55,47 @@ async def _pages(entries: AsyncIterator[Entry]) -> AsyncIterator[list[tuple[Entr
 
 async def _lines(entries: AsyncIterator[Entry]) -> AsyncGenerator[bytes, None]:
     async for page in _pages(entries):
-        yield "".join([f"{entry.index}.{offset} {entry.term} {text}\n" for entry, texts in page
-                       for offset, text in enumerate(texts)]).encode()
+        yield "".join(
+            [
+                f"{entry.index}.{offset} {entry.term} {text}\n"
+                for entry, texts in page
+                for offset, text in enumerate(texts)
+            ]
+        ).encode()
 
 
 async def _objects(entries: AsyncIterator[Entry]) -> AsyncIterator[list[dict[str, Any]]]:
     async for page in _pages(entries):
-        yield [{"index": entry.index, "offset": offset, "term": entry.term,
-                "kind": EntryKind(entry.kind).name.lower(), "command": text}
-               for entry, texts in page for offset, text in enumerate(texts)]
+        yield [
+            {
+                "index": entry.index,
+                "offset": offset,
+                "term": entry.term,
+                "kind": EntryKind(entry.kind).name.lower(),
+                "command": text,
+            }
+            for entry, texts in page
+            for offset, text in enumerate(texts)
+        ]
 
 
 ROUTES = (
-    Route("GET", "/log", read_log, "read the committed commands in the replicated log",
-          {200: Answer("one line per command: INDEX.N TERM COMMAND, where N is the command's "
-                       "zero-based position in its log entry",
-                       LINES | as_json(listed("LoggedCommand")))},
-          (Parameter("from", _positive, "index of the first log entry to return", _NUMBER),
-           Parameter("limit", _positive, "maximum number of log entries", _NUMBER), nodes.NODE)),
+    Route(
+        "GET",
+        "/log",
+        read_log,
+        "read the committed commands in the replicated log",
+        {
+            200: Answer(
+                "one line per command: INDEX.N TERM COMMAND, where N is the command's "
+                "zero-based position in its log entry",
+                LINES | as_json(listed("LoggedCommand")),
+            )
+        },
+        (
+            Parameter("from", _positive, "index of the first log entry to return", _NUMBER),
+            Parameter("limit", _positive, "maximum number of log entries", _NUMBER),
+            nodes.NODE,
+        ),
+    ),
 )

@@ -1,6 +1,6 @@
 """The table of raftnet/docs/http.md, out of the table of routes:
 
-    python3 -m raftnet.web.api.manual       prints it; a test compares
+python3 -m raftnet.web.api.manual       prints it; a test compares
 """
 
 import re
@@ -23,9 +23,13 @@ def _path(route: Route) -> str:
 
 
 def _route(route: Route) -> str:
-    wanted = [f"`{name}`" for name in (
-        *(parameter.name for parameter in route.parameters),
-        *(header for header in route.headers if header != IDEMPOTENCY_KEY))]
+    wanted = [
+        f"`{name}`"
+        for name in (
+            *(parameter.name for parameter in route.parameters),
+            *(header for header in route.headers if header != IDEMPOTENCY_KEY),
+        )
+    ]
     return f"| `{route.method} {_path(route)}` | {route.text} | {', '.join(wanted)} |\n"
 
 

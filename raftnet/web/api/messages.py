@@ -47,15 +47,19 @@ from raftnet.wire.queuecommands import Setting
 
 _DEAD = "dead"
 _STATES = (*STATES, _DEAD)
-_LISTED = 100               # default number of messages in a page
-_REQUESTS_MAX = 20          # to the cluster for one page; each examines at most page_work_max
-_BODIES_BYTES = WireConfig().result_bytes_max       # with more, a page gets no further request
-_ROW_BYTES = 200            # about the JSON of one message without its body, or of one event
+_LISTED = 100  # default number of messages in a page
+_REQUESTS_MAX = 20  # to the cluster for one page; each examines at most page_work_max
+_BODIES_BYTES = WireConfig().result_bytes_max  # with more, a page gets no further request
+_ROW_BYTES = 200  # about the JSON of one message without its body, or of one event
 _IDS_MAX = MachineConfig().ids_per_command_max
-_TRACEBACK_S = 5.0          # then a message is returned without its traceback
-_NAMED = 10                 # failed ids in the text of an error
-_REASONS = {"unknown": "is not in this queue", "leased": "is leased", "ready": "is already ready",
-            "behind": "is waiting for its turn in a group"}
+_TRACEBACK_S = 5.0  # then a message is returned without its traceback
+_NAMED = 10  # failed ids in the text of an error
+_REASONS = {
+    "unknown": "is not in this queue",
+    "leased": "is leased",
+    "ready": "is already ready",
+    "behind": "is waiting for its turn in a group",
+}
 
 
 # --- reading
@@ -68,21 +72,31 @@ async def list_messages(call: Call) -> Response:
     state = given.get("state", "all")
     dead = await _dead_letter_queue(call, is_needed=state == _DEAD)
     source = dead if dead is not None and state == _DEAD else queue
-    now_ms, page = await _page(source, given.get("limit", _LISTED),
-                               "ready" if state == _DEAD else state, given.get("find"),
-                               given.get("after") or None, given.get("group"))
+    now_ms, page = await _page(
+        source,
+        given.get("limit", _LISTED),
+        "ready" if state == _DEAD else state,
+        given.get("find"),
+        given.get("after") or None,
+        given.get("group"),
+    )
     counted = page if source is queue else (await _inspect(queue, 1, preview=1))[1]
     summary = text_object("queue", to_bytes(source.name)) | {
-        "counts": counted.by_state | {
-            _DEAD: None if dead is None else (await dead.size()).messages},
-        "after": page.after}
+        "counts": counted.by_state
+        | {_DEAD: None if dead is None else (await dead.size()).messages},
+        "after": page.after,
+    }
     # A link with only a query also works behind a proxy that adds a prefix to the path.
     query = urlencode(given | {"after": page.after}, errors="surrogateescape")
     link = {"Link": f'<?{query}>; rel="next"'}
     return answers.stored(
-        lambda: summary | {"messages": [_listed_object(message, now_ms, state == _DEAD)
-                                        for message in page]},
-        sum(map(_json_bytes, page)), link if page.after else None)
+        lambda: (
+            summary
+            | {"messages": [_listed_object(message, now_ms, state == _DEAD) for message in page]}
+        ),
+        sum(map(_json_bytes, page)),
+        link if page.after else None,
+    )
 
 
 async def get_message(call: Call) -> Response:
@@ -93,9 +107,13 @@ async def get_message(call: Call) -> Response:
     queue, now_ms, message = found
     example = await _traceback(call, queue, message)
     return answers.stored(
-        lambda: text_object("queue", to_bytes(queue.name))
-        | _listed_object(message, now_ms, queue.name != call.queue.name) | example,
-        _json_bytes(message))
+        lambda: (
+            text_object("queue", to_bytes(queue.name))
+            | _listed_object(message, now_ms, queue.name != call.queue.name)
+            | example
+        ),
+        _json_bytes(message),
+    )
 
 
 async def _traceback(call: Call, queue: AsyncQueue, message: Listed) -> Object:
@@ -121,19 +139,29 @@ async def peek(queue: AsyncQueue, count: int) -> Response:
             raise
     dead = {message.id: message for message in page if message.origin}
     return answers.stored(
-        lambda: [message_object(message)
-                 | (history_object(dead[message.id], now_ms) if message.id in dead else {})
-                 for message in messages],
-        sum([len(message.data) for message in messages]) + sum(map(_json_bytes, dead.values())))
+        lambda: [
+            message_object(message)
+            | (history_object(dead[message.id], now_ms) if message.id in dead else {})
+            for message in messages
+        ],
+        sum([len(message.data) for message in messages]) + sum(map(_json_bytes, dead.values())),
+    )
 
 
-async def _page(queue: AsyncQueue, limit: int, state: str, find: bytes | None = None,
-                after: str | None = None, group: str | None = None) -> tuple[int, MessagePage]:
+async def _page(
+    queue: AsyncQueue,
+    limit: int,
+    state: str,
+    find: bytes | None = None,
+    after: str | None = None,
+    group: str | None = None,
+) -> tuple[int, MessagePage]:
     """Return the cluster's time and up to `limit` messages, with bounded work and memory."""
     found, body_bytes = MessagePage(), 0
     for _ in range(_REQUESTS_MAX):
-        now_ms, page = await _inspect(queue, limit - len(found), state=state, find=find,
-                                      after=after, group=group)
+        now_ms, page = await _inspect(
+            queue, limit - len(found), state=state, find=find, after=after, group=group
+        )
         found += page
         found.counts, found.waiting, found.after = page.counts, page.waiting, page.after
         after = page.after
@@ -158,7 +186,7 @@ async def _locate(call: Call, message_id: int) -> tuple[AsyncQueue, int, Listed]
     dead = await _dead_letter_queue(call)
     if dead is not None:
         now_ms, page = await _inspect(dead, 1, id=message_id)
-        if page and page[0].origin == call.names["queue"]:      # other queues may share `dead`
+        if page and page[0].origin == call.names["queue"]:  # other queues may share `dead`
             return dead, now_ms, page[0]
     return None
 
@@ -174,10 +202,17 @@ async def _dead_letter_queue(call: Call, is_needed: bool = False) -> AsyncQueue 
     if not is_needed:
         return None
     if not name:
-        raise Problem(404, "this queue has no dead-letter queue: if it is one itself, list its "
-                      "dead letters with state=ready")
-    raise Problem(403, f"the dead-letter queue {printable(name)!r} is outside your token's prefix: "
-                  "use a token with more rights", code=ErrorCode.FORBIDDEN.name)
+        raise Problem(
+            404,
+            "this queue has no dead-letter queue: if it is one itself, list its "
+            "dead letters with state=ready",
+        )
+    raise Problem(
+        403,
+        f"the dead-letter queue {printable(name)!r} is outside your token's prefix: "
+        "use a token with more rights",
+        code=ErrorCode.FORBIDDEN.name,
+    )
 
 
 def _listed_object(message: Listed, now_ms: int, is_dead: bool) -> Object:
@@ -194,8 +229,11 @@ def _id(call: Call) -> int:
 
 
 def _absent(call: Call) -> Problem:
-    return Problem(404, f"this queue has no message {_id(call)}: it was consumed or deleted, or "
-                   "the id belongs to another queue")
+    return Problem(
+        404,
+        f"this queue has no message {_id(call)}: it was consumed or deleted, or "
+        "the id belongs to another queue",
+    )
 
 
 def _state(text: str) -> str:
@@ -229,8 +267,11 @@ async def cancel(call: Call) -> Response:
 def _stops_running(call: Call) -> bool:
     if running := call.given.get("running", False):
         if len(call.names["queue"]) > JOB_QUEUE_BYTES_MAX:
-            raise Problem(409, f"a queue whose name has more than {JOB_QUEUE_BYTES_MAX} bytes "
-                          "cannot stop running jobs: cancel without `running`")
+            raise Problem(
+                409,
+                f"a queue whose name has more than {JOB_QUEUE_BYTES_MAX} bytes "
+                "cannot stop running jobs: cancel without `running`",
+            )
         # An Idempotency-Key covers only one command. A retry is safe without it.
         call.client, call.has_key = call.service.client, False
     return running
@@ -248,8 +289,13 @@ async def _selection(call: Call) -> tuple[AsyncQueue, list[int]]:
     if not ids:
         raise Problem(400, "the message ids are missing: add ?ids=3,17")
     if len(ids) > _IDS_MAX:
-        raise Problem(400, f"there are {len(ids)} ids, but the maximum is {_IDS_MAX}: split them "
-                      "over several requests", code=Status.LIMIT.name, limit="ids_per_command_max")
+        raise Problem(
+            400,
+            f"there are {len(ids)} ids, but the maximum is {_IDS_MAX}: split them "
+            "over several requests",
+            code=Status.LIMIT.name,
+            limit="ids_per_command_max",
+        )
     if call.has_key:
         # A stored reply has no ids. With other ids, the key must not get that reply.
         path = f"{call.request.path}/{','.join(map(str, ids))}"
@@ -261,10 +307,15 @@ async def _selection(call: Call) -> tuple[AsyncQueue, list[int]]:
 def _check(outcomes: IdOutcomes, done: str) -> None:
     """Raise Problem, with the outcome for each id, unless all succeeded."""
     if failed := outcomes.failed:
-        reasons = ", ".join([f"message {number} {_REASONS[outcomes[number]]}"
-                             for number in failed[:_NAMED]])
-        raise Problem(409, f"{reasons}; {len(outcomes) - len(failed)} of {len(outcomes)} {done}",
-                      code=Status.WRONG_STATE.name, outcomes=id_outcome_objects(outcomes))
+        reasons = ", ".join(
+            [f"message {number} {_REASONS[outcomes[number]]}" for number in failed[:_NAMED]]
+        )
+        raise Problem(
+            409,
+            f"{reasons}; {len(outcomes) - len(failed)} of {len(outcomes)} {done}",
+            code=Status.WRONG_STATE.name,
+            outcomes=id_outcome_objects(outcomes),
+        )
 
 
 def _outcomes(call: Call, outcomes: IdOutcomes, done: str) -> Response:
@@ -275,41 +326,98 @@ def _outcomes(call: Call, outcomes: IdOutcomes, done: str) -> Response:
 
 
 def _changed(done: str) -> dict[int, Answer | str]:
-    return {200: Answer(f"all were {done}: one line per message, with its id and outcome",
-                        LINES | as_json(ref("IdOutcomes"))),
-            409: f"not all were {done}; `outcomes` has the outcome for each id"}
+    return {
+        200: Answer(
+            f"all were {done}: one line per message, with its id and outcome",
+            LINES | as_json(ref("IdOutcomes")),
+        ),
+        409: f"not all were {done}; `outcomes` has the outcome for each id",
+    }
 
 
 _KEY = (IDEMPOTENCY_KEY,)
-_IDS = IDS._replace(text=f"the ids of 1 to {_IDS_MAX} messages, such as `3,17`",
-                    is_required=True)
-_RUNNING = Parameter("running", flag, "also stop a job that is running in a worker pool, and "
-                     "cancel a workflow's children", {"type": "boolean"})
+_IDS = IDS._replace(text=f"the ids of 1 to {_IDS_MAX} messages, such as `3,17`", is_required=True)
+_RUNNING = Parameter(
+    "running",
+    flag,
+    "also stop a job that is running in a worker pool, and cancel a workflow's children",
+    {"type": "boolean"},
+)
 _ABSENT = "the queue has no such message"
 ROUTES = (
-    Route("GET", "/queues/{queue}/messages", list_messages,
-          "list or search a queue's messages, with their state and history",
-          {200: Answer("a page of messages, the cursor of the next page, and the count per state",
-                       as_json(ref("MessagePage")), ("Link",)),
-           404: "with `state=dead`: the queue has no dead-letter queue"},
-          (Parameter("state", _state, f"only messages in this state: {', '.join(_STATES)} "
-                     "(default: all, which does not include dead)", {"enum": list(_STATES)}),
-           Parameter("find", short, "only messages with this text in their body or in a failure "
-                     "reason; the case of ASCII letters is ignored", SHORT),
-           GROUP._replace(text="only messages of this group"),
-           Parameter("after", str, "continue after this cursor or message id"),
-           Parameter("limit", number("shown_count_max"),
-                     f"maximum number of messages (default: {_LISTED})",
-                     numbers("shown_count_max")))),
-    Route("GET", "/queues/{queue}/messages/{id}", get_message,
-          "get a message in any state, including a dead letter of this queue",
-          {200: Answer("the message, with its state and history", as_json(ref("LocatedMessage"))),
-           404: _ABSENT}),
-    Route("DELETE", "/queues/{queue}/messages/{id}", delete_message,
-          "delete a message that is not leased, or a dead letter of this queue",
-          {204: "success", 404: _ABSENT, 409: "the message is leased"}, (_RUNNING,), _KEY),
-    Route("POST", "/queues/{queue}/cancel", cancel, "delete messages that are not leased",
-          _changed("cancelled"), (_IDS, _RUNNING), _KEY),
-    Route("POST", "/queues/{queue}/promote", promote, "make delayed messages ready now",
-          _changed("promoted"), (_IDS, DELAY), _KEY),
+    Route(
+        "GET",
+        "/queues/{queue}/messages",
+        list_messages,
+        "list or search a queue's messages, with their state and history",
+        {
+            200: Answer(
+                "a page of messages, the cursor of the next page, and the count per state",
+                as_json(ref("MessagePage")),
+                ("Link",),
+            ),
+            404: "with `state=dead`: the queue has no dead-letter queue",
+        },
+        (
+            Parameter(
+                "state",
+                _state,
+                f"only messages in this state: {', '.join(_STATES)} "
+                "(default: all, which does not include dead)",
+                {"enum": list(_STATES)},
+            ),
+            Parameter(
+                "find",
+                short,
+                "only messages with this text in their body or in a failure "
+                "reason; the case of ASCII letters is ignored",
+                SHORT,
+            ),
+            GROUP._replace(text="only messages of this group"),
+            Parameter("after", str, "continue after this cursor or message id"),
+            Parameter(
+                "limit",
+                number("shown_count_max"),
+                f"maximum number of messages (default: {_LISTED})",
+                numbers("shown_count_max"),
+            ),
+        ),
+    ),
+    Route(
+        "GET",
+        "/queues/{queue}/messages/{id}",
+        get_message,
+        "get a message in any state, including a dead letter of this queue",
+        {
+            200: Answer("the message, with its state and history", as_json(ref("LocatedMessage"))),
+            404: _ABSENT,
+        },
+    ),
+    Route(
+        "DELETE",
+        "/queues/{queue}/messages/{id}",
+        delete_message,
+        "delete a message that is not leased, or a dead letter of this queue",
+        {204: "success", 404: _ABSENT, 409: "the message is leased"},
+        (_RUNNING,),
+        _KEY,
+    ),
+    Route(
+        "POST",
+        "/queues/{queue}/cancel",
+        cancel,
+        "delete messages that are not leased",
+        _changed("cancelled"),
+        (_IDS, _RUNNING),
+        _KEY,
+    ),
+    Route(
+        "POST",
+        "/queues/{queue}/promote",
+        promote,
+        "make delayed messages ready now",
+        _changed("promoted"),
+        (_IDS, DELAY),
+        _KEY,
+    ),
 )

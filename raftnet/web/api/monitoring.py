@@ -23,8 +23,12 @@ async def status(call: Call) -> Response:
     found = report.status
     if call.wants_json:
         return answers.document(found)
-    lines = [*(finding.line for finding in report.findings), "", *status_lines(found),
-             *(node["error"] for node in found["nodes"] if not node["reachable"])]
+    lines = [
+        *(finding.line for finding in report.findings),
+        "",
+        *status_lines(found),
+        *(node["error"] for node in found["nodes"] if not node["reachable"]),
+    ]
     return answers.line("\n".join(lines))
 
 
@@ -52,12 +56,33 @@ def _which_queues(text: str) -> str:
 
 
 ROUTES = (
-    Route("GET", "/status", status, "report the cluster's problems and the status of each node",
-          {200: Answer("the report", LINES | as_json({"type": "object"}))}),
-    Route("GET", "/healthz", health, "check within one second whether a leader is serving requests",
-          {200: Answer("healthy", LINES), 503: Answer("unhealthy, with the reason", LINES)}),
-    Route("GET", "/metrics", metrics, "get the metrics for Prometheus",
-          {200: Answer("the metrics in Prometheus text format 0.0.4", LINES)},
-          (Parameter("queues", _which_queues, "`all` reports every queue by name, not only the 500 "
-                     "with the most ready messages", {"const": _ALL}),)),
+    Route(
+        "GET",
+        "/status",
+        status,
+        "report the cluster's problems and the status of each node",
+        {200: Answer("the report", LINES | as_json({"type": "object"}))},
+    ),
+    Route(
+        "GET",
+        "/healthz",
+        health,
+        "check within one second whether a leader is serving requests",
+        {200: Answer("healthy", LINES), 503: Answer("unhealthy, with the reason", LINES)},
+    ),
+    Route(
+        "GET",
+        "/metrics",
+        metrics,
+        "get the metrics for Prometheus",
+        {200: Answer("the metrics in Prometheus text format 0.0.4", LINES)},
+        (
+            Parameter(
+                "queues",
+                _which_queues,
+                "`all` reports every queue by name, not only the 500 with the most ready messages",
+                {"const": _ALL},
+            ),
+        ),
+    ),
 )

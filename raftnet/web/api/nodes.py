@@ -9,9 +9,12 @@ from raftnet.web.api.routes import Parameter
 from raftnet.web.http.messages import Problem
 
 APPLIED_INDEX = "Applied-Index"
-NODE = Parameter("node", str.strip, "send the request to this node (HOST:PORT) instead of the "
-                 "leader; a read may be stale",
-                 {"type": "string", "maxLength": 255})
+NODE = Parameter(
+    "node",
+    str.strip,
+    "send the request to this node (HOST:PORT) instead of the leader; a read may be stale",
+    {"type": "string", "maxLength": 255},
+)
 
 
 async def chosen(call: Call) -> str | None:
@@ -19,10 +22,14 @@ async def chosen(call: Call) -> str | None:
     address: str | None = call.given.get("node")
     if address is None or address in call.client.known_nodes:
         return address
-    report = await call.service.observer.look()          # it may be a new member
-    known = dict.fromkeys((*call.client.known_nodes,
-                           *(member.address for member in report.view.members)))
+    report = await call.service.observer.look()  # it may be a new member
+    known = dict.fromkeys(
+        (*call.client.known_nodes, *(member.address for member in report.view.members))
+    )
     if address not in known:
-        raise Problem(404, f"node: {address[:100]!a} is not a node of this cluster: choose one of "
-                      f"{', '.join(known)}")
+        raise Problem(
+            404,
+            f"node: {address[:100]!a} is not a node of this cluster: choose one of "
+            f"{', '.join(known)}",
+        )
     return address

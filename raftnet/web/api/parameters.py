@@ -16,13 +16,16 @@ from raftnet.wire.commands import Status
 
 _LIMITS = MachineConfig()
 _TRUE, _FALSE = ("", "1", "true", "yes", "on"), ("0", "false", "no", "off")
-_TEXT_MAX = 255             # bytes of a short text
+_TEXT_MAX = 255  # bytes of a short text
 
 
 def _over(text: str, limit: str) -> RefusedError:
-    return RefusedError(ErrorCode.TOO_LARGE,
-                        f"{' '.join(text.split()):.50}: {LIMIT_MEANING[limit]}",
-                        status=Status.LIMIT, limit=limit)
+    return RefusedError(
+        ErrorCode.TOO_LARGE,
+        f"{' '.join(text.split()):.50}: {LIMIT_MEANING[limit]}",
+        status=Status.LIMIT,
+        limit=limit,
+    )
 
 
 def time(limit: str) -> Callable[[str], float]:
@@ -34,6 +37,7 @@ def time(limit: str) -> Callable[[str], float]:
         if not (is_lease and not seconds) and seconds <= longest_s:
             return seconds
         raise _over(text, limit)
+
     return read
 
 
@@ -58,6 +62,7 @@ def number(limit: str) -> Callable[[str], int]:
         if not 1 <= found <= most:
             raise _over(text, limit)
         return found
+
     return read
 
 
@@ -68,11 +73,13 @@ def numbers(limit: str) -> Schema:
 
 def positive(most: int) -> Callable[[str], int]:
     """Return a parser for a whole number from 1 to `most`."""
+
     def read(text: str) -> int:
         found = read_whole(text)
         if found is None or not 1 <= found <= most:
             raise MalformedError(f"expected a whole number from 1 to {most}, got {text[:50]!a}")
         return found
+
     return read
 
 
@@ -95,7 +102,7 @@ def flag(text: str) -> bool:
 
 def _priority(text: str) -> int:
     found = read_whole(text)
-    return check_priority(text if found is None else found)     # type: ignore[arg-type]
+    return check_priority(text if found is None else found)  # type: ignore[arg-type]
 
 
 def short(text: str) -> bytes:
@@ -106,34 +113,63 @@ def short(text: str) -> bytes:
 def read_name(text: str) -> str:
     """Check that a text has 1 to 255 bytes, and return it."""
     if not short(text):
-        raise MalformedError(f"the value is empty: pass 1 to {_TEXT_MAX} bytes, or omit the "
-                             "parameter")
+        raise MalformedError(
+            f"the value is empty: pass 1 to {_TEXT_MAX} bytes, or omit the parameter"
+        )
     return text
 
 
 SHORT: dict[str, Any] = {"type": "string", "maxLength": _TEXT_MAX}
 NAME: Schema = SHORT | {"minLength": 1}
 
-PRIORITY = Parameter("priority", _priority,
-                     "priority from 0 to 7; higher priorities are delivered first",
-                     {"type": "integer", "minimum": 0, "maximum": _LIMITS.priorities - 1})
-DELAY = Parameter("delay", time("delay_ms_max"), "time before the message can be delivered",
-                  seconds("delay_ms_max"))
-TTL = Parameter("ttl", time("ttl_ms_max"),
-                "time to live, after which the message or key expires", seconds("ttl_ms_max"))
-GROUP = Parameter("group", read_name,
-                  "the message's group; a group's messages are delivered in order", NAME)
+PRIORITY = Parameter(
+    "priority",
+    _priority,
+    "priority from 0 to 7; higher priorities are delivered first",
+    {"type": "integer", "minimum": 0, "maximum": _LIMITS.priorities - 1},
+)
+DELAY = Parameter(
+    "delay",
+    time("delay_ms_max"),
+    "time before the message can be delivered",
+    seconds("delay_ms_max"),
+)
+TTL = Parameter(
+    "ttl",
+    time("ttl_ms_max"),
+    "time to live, after which the message or key expires",
+    seconds("ttl_ms_max"),
+)
+GROUP = Parameter(
+    "group", read_name, "the message's group; a group's messages are delivered in order", NAME
+)
 QUEUE = Parameter("queue", read_name, "only the rows of this queue", NAME)
-WAIT = Parameter("wait", time("wait_ms_max"),
-                 "maximum time to wait for a message, or for the key to appear or change",
-                 seconds("wait_ms_max"))
-COUNT = Parameter("count", number("dequeue_count_max"), "maximum number of messages; if above 1, "
-                  "the response is a JSON list", numbers("dequeue_count_max"))
-SECONDS = Parameter("seconds", time("lease_ms_max"), "duration of the lease (default: 30 s)",
-                    seconds("lease_ms_max"))
-IDS = Parameter("ids", _ids, "message ids, such as `3,17`",
-                {"type": "string", "pattern": "^[1-9][0-9]{0,17}(,[1-9][0-9]{0,17}){0,9}$"})
+WAIT = Parameter(
+    "wait",
+    time("wait_ms_max"),
+    "maximum time to wait for a message, or for the key to appear or change",
+    seconds("wait_ms_max"),
+)
+COUNT = Parameter(
+    "count",
+    number("dequeue_count_max"),
+    "maximum number of messages; if above 1, the response is a JSON list",
+    numbers("dequeue_count_max"),
+)
+SECONDS = Parameter(
+    "seconds",
+    time("lease_ms_max"),
+    "duration of the lease (default: 30 s)",
+    seconds("lease_ms_max"),
+)
+IDS = Parameter(
+    "ids",
+    _ids,
+    "message ids, such as `3,17`",
+    {"type": "string", "pattern": "^[1-9][0-9]{0,17}(,[1-9][0-9]{0,17}){0,9}$"},
+)
 PREFIX = Parameter("prefix", short, "only names that start with this prefix", SHORT)
 AFTER = Parameter("after", short, "only names that sort after this name", SHORT)
-LIMIT = Parameter("limit", number("list_count_max"),
-                  "maximum number of results", numbers("list_count_max"))
+LIMIT = Parameter(
+    "limit", number("list_count_max"), "maximum number of results", numbers("list_count_max")
+)

@@ -36,8 +36,8 @@ from raftnet.web.http.messages import JSON, TEXT, Problem, Response
 from raftnet.wire.queuecommands import Setting
 from raftnet.wire.slots import subject_of_prefix
 
-_PAGE = 1_000               # queues fetched per request
-_PEEKED = 10                # default number of messages for `peek`
+_PAGE = 1_000  # queues fetched per request
+_PEEKED = 10  # default number of messages for `peek`
 _NAME_BYTES_MAX = WireConfig().queue_name_bytes_max
 
 
@@ -64,9 +64,10 @@ async def configure_queue(call: Call) -> Response:
     """Change the settings that the body names."""
     try:
         document = await read_document(call)
-    except MalformedError as error:         # perhaps from `curl -T FILE`, which sends a PUT
-        raise MalformedError(f"{error} (PUT changes the queue's settings; to enqueue a message, "
-                             "use POST)") from error
+    except MalformedError as error:  # perhaps from `curl -T FILE`, which sends a PUT
+        raise MalformedError(
+            f"{error} (PUT changes the queue's settings; to enqueue a message, use POST)"
+        ) from error
     settings = _settings(document)
     await _unescape_dead_letter(call, settings)
     check_another(call, settings.get("dead_letter"))
@@ -106,8 +107,9 @@ async def delete_queue(call: Call) -> Response:
     await call.service.acks.settled(shard=call.shard)
     if await call.queue.delete():
         return Response(204)
-    raise Problem(404,
-                  "there is no such queue: a queue exists only while it has messages or settings")
+    raise Problem(
+        404, "there is no such queue: a queue exists only while it has messages or settings"
+    )
 
 
 async def purge_queue(call: Call) -> Response:
@@ -118,8 +120,9 @@ async def purge_queue(call: Call) -> Response:
 
 async def list_queues(call: Call) -> Response:
     """List the queues that the query selects."""
-    await call.service.acks.settled(shard=shard_of(call.client, subject_of_prefix(
-        call.given.get("prefix", b""))))
+    await call.service.acks.settled(
+        shard=shard_of(call.client, subject_of_prefix(call.given.get("prefix", b"")))
+    )
     pages = _pages(call)
     if call.wants_json:
         return await answers.pieces(answers.json_list(_objects(pages)), JSON)
@@ -152,8 +155,11 @@ def _before(prefix: bytes) -> bytes:
 
 async def _objects(pages: AsyncIterator[calls.Names]) -> AsyncIterator[list[dict[str, Any]]]:
     async for page in pages:
-        yield [listed_object(name.decode("utf-8", "surrogateescape"), count)
-               | text_object("queue", name) for name, count in page]
+        yield [
+            listed_object(name.decode("utf-8", "surrogateescape"), count)
+            | text_object("queue", name)
+            for name, count in page
+        ]
 
 
 async def _rows(pages: AsyncIterator[calls.Names]) -> AsyncGenerator[bytes, None]:
@@ -167,27 +173,72 @@ def _peeked(text: str) -> int:
 
 _ABSENT = "there is no such queue"
 ROUTES = (
-    Route("GET", "/queues/{queue}", describe_queue, "get a queue's message counts and settings",
-          {200: Answer("one name and value per line; with `peek`, a list of messages",
-                       LINES | as_json({"anyOf": [ref("Queue"), listed("PeekedMessage")]}))},
-          (Parameter("peek", _peeked, "return this many messages from the front of the queue "
-                     f"without removing them ({_PEEKED} if no number is given)",
-                     numbers("dequeue_count_max")),)),
-    Route("PUT", "/queues/{queue}", configure_queue, "change a queue's settings",
-          {200: Answer("the changed settings", as_json(ref("Settings"))),
-           422: f"{KEY_REUSED}, or the queue would be its own dead-letter queue"},
-          body='the settings as JSON, such as {"max_messages": 1000, "ttl": "5m"}',
-          body_bytes_max=JSON_BYTES_MAX,
-          body_schema=ref("GivenSettings"), headers=(IDEMPOTENCY_KEY,)),
-    Route("DELETE", "/queues/{queue}", delete_queue, "delete an empty queue",
-          {204: "success", 404: _ABSENT, 409: "the queue has messages or waiting consumers"},
-          headers=(IDEMPOTENCY_KEY,)),
-    Route("DELETE", "/queues/{queue}/messages", purge_queue,
-          "purge a queue: delete all messages that are not leased",
-          {204: "success"}),
-    Route("GET", "/queues", list_queues, "list queues, sorted by name",
-          {200: Answer("one line per queue, with its name and number of ready messages",
-                       LINES | as_json(listed("ListedQueue")))},
-          (Parameter("search", short, "only names that contain this text", SHORT), PREFIX, AFTER,
-           LIMIT)),
+    Route(
+        "GET",
+        "/queues/{queue}",
+        describe_queue,
+        "get a queue's message counts and settings",
+        {
+            200: Answer(
+                "one name and value per line; with `peek`, a list of messages",
+                LINES | as_json({"anyOf": [ref("Queue"), listed("PeekedMessage")]}),
+            )
+        },
+        (
+            Parameter(
+                "peek",
+                _peeked,
+                "return this many messages from the front of the queue "
+                f"without removing them ({_PEEKED} if no number is given)",
+                numbers("dequeue_count_max"),
+            ),
+        ),
+    ),
+    Route(
+        "PUT",
+        "/queues/{queue}",
+        configure_queue,
+        "change a queue's settings",
+        {
+            200: Answer("the changed settings", as_json(ref("Settings"))),
+            422: f"{KEY_REUSED}, or the queue would be its own dead-letter queue",
+        },
+        body='the settings as JSON, such as {"max_messages": 1000, "ttl": "5m"}',
+        body_bytes_max=JSON_BYTES_MAX,
+        body_schema=ref("GivenSettings"),
+        headers=(IDEMPOTENCY_KEY,),
+    ),
+    Route(
+        "DELETE",
+        "/queues/{queue}",
+        delete_queue,
+        "delete an empty queue",
+        {204: "success", 404: _ABSENT, 409: "the queue has messages or waiting consumers"},
+        headers=(IDEMPOTENCY_KEY,),
+    ),
+    Route(
+        "DELETE",
+        "/queues/{queue}/messages",
+        purge_queue,
+        "purge a queue: delete all messages that are not leased",
+        {204: "success"},
+    ),
+    Route(
+        "GET",
+        "/queues",
+        list_queues,
+        "list queues, sorted by name",
+        {
+            200: Answer(
+                "one line per queue, with its name and number of ready messages",
+                LINES | as_json(listed("ListedQueue")),
+            )
+        },
+        (
+            Parameter("search", short, "only names that contain this text", SHORT),
+            PREFIX,
+            AFTER,
+            LIMIT,
+        ),
+    ),
 )

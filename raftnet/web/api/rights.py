@@ -19,31 +19,66 @@ class Rule(NamedTuple):
     allows_prefix: bool = True
 
 
-HEALTH = "/healthz"         # needs no token
-PAGE = "GET /page/"         # stands for all routes that start like this
-RULES = {name: rule for rule, names in {
-    Rule(Role.READ): (
-        "GET /queues", "GET /queues/{queue}", "GET /kv/", "GET /kv/{key*}", "GET /watch",
-        "GET /queues/{queue}/jobs/{id}", "GET /subscriptions", "GET /schedules",
-        "GET /queues/{queue}/messages", "GET /queues/{queue}/messages/{id}", "GET /openapi.json",
-        "GET /shards"),
-    Rule(Role.READ, allows_prefix=False): (
-        "GET /status", "GET /metrics", "GET /log", "GET /", PAGE),
-    Rule(Role.WRITE): (
-        "POST /queues/{queue}", "PUT /queues/{queue}", "DELETE /queues/{queue}",
-        "POST /queues/{queue}/take", "POST /queues/{queue}/lease", "POST /queues/{queue}/redrive",
-        "DELETE /queues/{queue}/messages", "POST /ack/{receipts}", "POST /nack/{receipts}",
-        "POST /reject/{receipts}", "POST /extend/{receipts}", "PUT /kv/{key*}", "DELETE /kv/{key*}",
-        "POST /execute", "PUT /queues/{queue}/topics/{topic}",
-        "DELETE /queues/{queue}/topics/{topic}", "PUT /queues/{queue}/schedules/{name}",
-        "DELETE /queues/{queue}/schedules/{name}", "POST /queues/{queue}/cancel",
-        "POST /queues/{queue}/promote", "DELETE /queues/{queue}/messages/{id}",
-        "POST /queues/{queue}/schedules/{name}/run",
-        "POST /queues/{queue}/jobs/{id}/events/{event}"),
-    Rule(Role.ADMIN): (
-        "PUT /cluster/members/{address}", "DELETE /cluster/members/{address}",
-        "POST /cluster/leader", "POST /cluster/snapshot"),
-}.items() for name in names}
+HEALTH = "/healthz"  # needs no token
+PAGE = "GET /page/"  # stands for all routes that start like this
+RULES = {
+    name: rule
+    for rule, names in {
+        Rule(Role.READ): (
+            "GET /queues",
+            "GET /queues/{queue}",
+            "GET /kv/",
+            "GET /kv/{key*}",
+            "GET /watch",
+            "GET /queues/{queue}/jobs/{id}",
+            "GET /subscriptions",
+            "GET /schedules",
+            "GET /queues/{queue}/messages",
+            "GET /queues/{queue}/messages/{id}",
+            "GET /openapi.json",
+            "GET /shards",
+        ),
+        Rule(Role.READ, allows_prefix=False): (
+            "GET /status",
+            "GET /metrics",
+            "GET /log",
+            "GET /",
+            PAGE,
+        ),
+        Rule(Role.WRITE): (
+            "POST /queues/{queue}",
+            "PUT /queues/{queue}",
+            "DELETE /queues/{queue}",
+            "POST /queues/{queue}/take",
+            "POST /queues/{queue}/lease",
+            "POST /queues/{queue}/redrive",
+            "DELETE /queues/{queue}/messages",
+            "POST /ack/{receipts}",
+            "POST /nack/{receipts}",
+            "POST /reject/{receipts}",
+            "POST /extend/{receipts}",
+            "PUT /kv/{key*}",
+            "DELETE /kv/{key*}",
+            "POST /execute",
+            "PUT /queues/{queue}/topics/{topic}",
+            "DELETE /queues/{queue}/topics/{topic}",
+            "PUT /queues/{queue}/schedules/{name}",
+            "DELETE /queues/{queue}/schedules/{name}",
+            "POST /queues/{queue}/cancel",
+            "POST /queues/{queue}/promote",
+            "DELETE /queues/{queue}/messages/{id}",
+            "POST /queues/{queue}/schedules/{name}/run",
+            "POST /queues/{queue}/jobs/{id}/events/{event}",
+        ),
+        Rule(Role.ADMIN): (
+            "PUT /cluster/members/{address}",
+            "DELETE /cluster/members/{address}",
+            "POST /cluster/leader",
+            "POST /cluster/snapshot",
+        ),
+    }.items()
+    for name in names
+}
 
 
 def check(grant: Grant, method: str, path: str) -> None:
@@ -53,11 +88,15 @@ def check(grant: Grant, method: str, path: str) -> None:
     if rule is None:
         text = "this route has no access rule, so no token can use it: report this as a bug"
     elif grant.role < rule.role:
-        text = (f"your token has the {grant.role.name.lower()} role, but this request needs the "
-                f"{rule.role.name.lower()} role")
+        text = (
+            f"your token has the {grant.role.name.lower()} role, but this request needs the "
+            f"{rule.role.name.lower()} role"
+        )
     elif grant.prefix and not rule.allows_prefix:
-        text = (f"your token is limited to the prefix {printable(grant.prefix)!r}, but this route "
-                "covers the whole cluster: use a token without a prefix")
+        text = (
+            f"your token is limited to the prefix {printable(grant.prefix)!r}, but this route "
+            "covers the whole cluster: use a token without a prefix"
+        )
     else:
         return
     raise Problem(403, text, code=ErrorCode.FORBIDDEN.name)

@@ -16,9 +16,9 @@ from raftnet.web.api.call import Call
 from raftnet.web.api.problems import problem_of
 from raftnet.web.http.messages import Problem, Request, Response
 
-Schema = Mapping[str, object]           # a JSON Schema for OpenAPI; never modified
-IDEMPOTENCY_KEY = "Idempotency-Key"     # for routes that send a single command
-KEY_REUSED = "not executed: the Idempotency-Key was used for a different request"     # status 422
+Schema = Mapping[str, object]  # a JSON Schema for OpenAPI; never modified
+IDEMPOTENCY_KEY = "Idempotency-Key"  # for routes that send a single command
+KEY_REUSED = "not executed: the Idempotency-Key was used for a different request"  # status 422
 _PART = re.compile(r"\{(\w+)(\*?)\}")
 
 
@@ -28,10 +28,10 @@ class Parameter(NamedTuple):
 
     name: str
     read: Callable[[str], Any]
-    text: str                           # description for the manual
-    schema: Mapping[str, object] = {"type": "string"}   # never modified
-    body_bytes_max: int = 0             # body limit if this parameter is present
-    is_required: bool = False           # for OpenAPI; the route's handler checks it
+    text: str  # description for the manual
+    schema: Mapping[str, object] = {"type": "string"}  # never modified
+    body_bytes_max: int = 0  # body limit if this parameter is present
+    is_required: bool = False  # for OpenAPI; the route's handler checks it
 
 
 class Answer(NamedTuple):
@@ -49,15 +49,15 @@ class Route(NamedTuple):
     method: str
     path: str
     answer: Callable[[Call], Awaitable[Response]]
-    text: str                           # one-line description for the manual
-    answers: Mapping[int, Answer | str]     # by status, except statuses common to all routes
+    text: str  # one-line description for the manual
+    answers: Mapping[int, Answer | str]  # by status, except statuses common to all routes
     parameters: tuple[Parameter, ...] = ()
-    headers: tuple[str, ...] = ()       # request headers that affect the route
-    body: str = ""                      # description of the body; "" if it takes none
+    headers: tuple[str, ...] = ()  # request headers that affect the route
+    body: str = ""  # description of the body; "" if it takes none
     body_bytes_max: int = WireConfig().message_bytes_max
-    ends_with_client: bool = False      # cancelled once the client has closed its side
-    body_schema: Schema | None = None   # for a JSON body; None if it may be any bytes
-    takes: bool = False                 # only takes messages, so pending acks need not go first
+    ends_with_client: bool = False  # cancelled once the client has closed its side
+    body_schema: Schema | None = None  # for a JSON body; None if it may be any bytes
+    takes: bool = False  # only takes messages, so pending acks need not go first
 
     @property
     def words(self) -> tuple[str, ...]:
@@ -77,10 +77,11 @@ class Router:
 
     def __init__(self, routes: Iterable[Route]) -> None:
         self.routes = tuple(routes)
-        self._patterns: dict[str, list[tuple[re.Pattern[str], Route]]] = {}     # by first segment
+        self._patterns: dict[str, list[tuple[re.Pattern[str], Route]]] = {}  # by first segment
         for route in self.routes:
             self._patterns.setdefault(route.words[0], []).append(
-                (re.compile(_pattern(route.path)), route))
+                (re.compile(_pattern(route.path)), route)
+            )
 
     def find(self, request: Request) -> Found:
         """Return the route. Raises Problem: 404 for an unknown path, 405 for a wrong method."""
@@ -88,20 +89,29 @@ class Router:
         allowed = []
         for route, match in self._matches(request.path):
             if route.method == wanted:
-                return Found(route, {name: unquote_to_bytes(part)
-                                     for name, part in match.groupdict().items()})
+                return Found(
+                    route,
+                    {name: unquote_to_bytes(part) for name, part in match.groupdict().items()},
+                )
             allowed.append(route.method)
         if not allowed:
-            raise Problem(404, f"unknown path {_shown(request.path)} (/openapi.json lists all "
-                          f"paths){self._nearly(request.path)}")
+            raise Problem(
+                404,
+                f"unknown path {_shown(request.path)} (/openapi.json lists all "
+                f"paths){self._nearly(request.path)}",
+            )
         methods = ", ".join(sorted({*allowed, *(["HEAD"] if "GET" in allowed else [])}))
-        raise Problem(405, f"{_shown(request.method)} is not allowed for {_shown(request.path)}, "
-                      f"which accepts {methods}{self._nearly(request.path, wanted)}",
-                      {"Allow": methods})
+        raise Problem(
+            405,
+            f"{_shown(request.method)} is not allowed for {_shown(request.path)}, "
+            f"which accepts {methods}{self._nearly(request.path, wanted)}",
+            {"Allow": methods},
+        )
 
     def _matches(self, path: str) -> Iterator[tuple[Route, re.Match[str]]]:
-        for pattern, route in self._patterns.get(path.split("/", 2)[1] if path[:1] == "/" else "",
-                                                 ()):
+        for pattern, route in self._patterns.get(
+            path.split("/", 2)[1] if path[:1] == "/" else "", ()
+        ):
             match = pattern.fullmatch(path)
             if match is not None:
                 yield route, match
@@ -120,8 +130,11 @@ class Router:
             if other != path and any(self._matches(other)):
                 return f"; did you mean {_shown(other)}?"
         for route in self.routes:
-            wrong = [place for place, its in enumerate(route.words[:len(words)])
-                     if its[:1] != "{" and words[place] != its]
+            wrong = [
+                place
+                for place, its in enumerate(route.words[: len(words)])
+                if its[:1] != "{" and words[place] != its
+            ]
             if len(words) == len(route.words) and len(wrong) == 1:
                 place = wrong[0]
                 if did_you_mean(words[place], [route.words[place]]):
@@ -134,7 +147,7 @@ def _pattern(path: str) -> str:
     parts, end = [], 0
     for match in _PART.finditer(path):
         name, rest = match.groups()
-        parts += [re.escape(path[end:match.start()]), f"(?P<{name}>{'.+' if rest else '[^/]+'})"]
+        parts += [re.escape(path[end : match.start()]), f"(?P<{name}>{'.+' if rest else '[^/]+'})"]
         end = match.end()
     return "(?s:" + "".join(parts) + re.escape(path[end:]) + ")"
 
@@ -155,12 +168,16 @@ def read_query(route: Route, query: str) -> dict[str, Any]:
     for pair in filter(None, query.split("&")):
         name, _, value = (
             unquote_to_bytes(part.replace("+", " ")).decode("utf-8", "surrogateescape")
-            for part in pair.partition("="))
+            for part in pair.partition("=")
+        )
         if name not in known:
             if route.method == "GET":
                 continue
-            raise Problem(400, f"unknown parameter {_shown(name)!r}: this route accepts "
-                          f"{', '.join(known) or 'no parameters'}{did_you_mean(name, known)}")
+            raise Problem(
+                400,
+                f"unknown parameter {_shown(name)!r}: this route accepts "
+                f"{', '.join(known) or 'no parameters'}{did_you_mean(name, known)}",
+            )
         if name in given:
             raise Problem(400, f"the parameter {name} is given twice: remove one")
         try:

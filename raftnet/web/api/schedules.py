@@ -17,12 +17,21 @@ async def schedule(call: Call) -> Response:
     """Create or replace a schedule, with the request body as its message."""
     given = call.given
     if not call.has_body:
-        raise Problem(400, "the request has no body: send the schedule's message as in curl -X PUT "
-                      "-d report (-d '' for an empty message)")
+        raise Problem(
+            400,
+            "the request has no body: send the schedule's message as in curl -X PUT "
+            "-d report (-d '' for an empty message)",
+        )
     has_changed = await call.queue.schedule(
-        call.name("name"), call.request.body, every_s=given.get("every"), cron=given.get("cron"),
-        zone=given.get("zone"), group=given.get("group"), priority=given.get("priority", 0),
-        ttl_s=given.get("ttl", 0.0))
+        call.name("name"),
+        call.request.body,
+        every_s=given.get("every"),
+        cron=given.get("cron"),
+        zone=given.get("zone"),
+        group=given.get("group"),
+        priority=given.get("priority", 0),
+        ttl_s=given.get("ttl", 0.0),
+    )
     return Response(201 if has_changed else 204)
 
 
@@ -44,8 +53,10 @@ async def run_schedule(call: Call) -> Response:
 
 
 def _unknown(call: Call) -> Problem:
-    return Problem(404, f"this queue has no schedule {answers.name_text(call.names['name'])}: see "
-                   "GET /schedules")
+    return Problem(
+        404,
+        f"this queue has no schedule {answers.name_text(call.names['name'])}: see GET /schedules",
+    )
 
 
 async def list_schedules(call: Call) -> Response:
@@ -58,30 +69,67 @@ async def list_schedules(call: Call) -> Response:
 
 def _cells(found: Schedule) -> list[str]:
     """Return a row of the text listing. A rule and a zone may be any bytes, like the names."""
-    return [*(answers.name_text(to_bytes(name)) for name in (found.queue, found.name)),
-            *(answers.name_text(to_bytes(text), " /+") for text in (found.rule, found.zone)),
-            *(str(time_s or "-") for time_s in (found.next, found.last))]
+    return [
+        *(answers.name_text(to_bytes(name)) for name in (found.queue, found.name)),
+        *(answers.name_text(to_bytes(text), " /+") for text in (found.rule, found.zone)),
+        *(str(time_s or "-") for time_s in (found.next, found.last)),
+    ]
 
 
 ROUTES = (
-    Route("PUT", "/queues/{queue}/schedules/{name}", schedule,
-          "set a schedule that enqueues the body at each tick",
-          {201: "the schedule was created or replaced", 204: "the same schedule already exists"},
-          (Parameter("every", lambda text: read_time(text, lambda _: None),
-                     "time between ticks, in whole seconds; required unless `cron` is given",
-                     {"type": "integer", "minimum": 1}),
-           Parameter("cron", str, "a cron rule with five fields, such as `30+2+*+*+mon-fri`"),
-           Parameter("zone", str, "time zone of `cron`, such as `Europe/Berlin` (default: UTC)"),
-           GROUP, PRIORITY, TTL),
-          (IDEMPOTENCY_KEY,), "the message (any bytes); `{tick}` becomes the tick's Unix time",
-          MachineConfig().schedule_message_bytes_max),
-    Route("DELETE", "/queues/{queue}/schedules/{name}", unschedule, "remove a schedule",
-          {204: "success", 404: "there is no such schedule"}, headers=(IDEMPOTENCY_KEY,)),
-    Route("POST", "/queues/{queue}/schedules/{name}/run", run_schedule,
-          "enqueue a schedule's message now, without changing its ticks",
-          {201: Answer("the id of the new message", LINES | as_json(ref("Enqueued"))),
-           404: "there is no such schedule"}, headers=(IDEMPOTENCY_KEY,)),
-    Route("GET", "/schedules", list_schedules, "list schedules, sorted by queue and name",
-          {200: Answer("one line per schedule: queue, name, rule, zone, next tick and last tick",
-                       LINES | as_json(listed("Schedule")))}, (QUEUE,)),
+    Route(
+        "PUT",
+        "/queues/{queue}/schedules/{name}",
+        schedule,
+        "set a schedule that enqueues the body at each tick",
+        {201: "the schedule was created or replaced", 204: "the same schedule already exists"},
+        (
+            Parameter(
+                "every",
+                lambda text: read_time(text, lambda _: None),
+                "time between ticks, in whole seconds; required unless `cron` is given",
+                {"type": "integer", "minimum": 1},
+            ),
+            Parameter("cron", str, "a cron rule with five fields, such as `30+2+*+*+mon-fri`"),
+            Parameter("zone", str, "time zone of `cron`, such as `Europe/Berlin` (default: UTC)"),
+            GROUP,
+            PRIORITY,
+            TTL,
+        ),
+        (IDEMPOTENCY_KEY,),
+        "the message (any bytes); `{tick}` becomes the tick's Unix time",
+        MachineConfig().schedule_message_bytes_max,
+    ),
+    Route(
+        "DELETE",
+        "/queues/{queue}/schedules/{name}",
+        unschedule,
+        "remove a schedule",
+        {204: "success", 404: "there is no such schedule"},
+        headers=(IDEMPOTENCY_KEY,),
+    ),
+    Route(
+        "POST",
+        "/queues/{queue}/schedules/{name}/run",
+        run_schedule,
+        "enqueue a schedule's message now, without changing its ticks",
+        {
+            201: Answer("the id of the new message", LINES | as_json(ref("Enqueued"))),
+            404: "there is no such schedule",
+        },
+        headers=(IDEMPOTENCY_KEY,),
+    ),
+    Route(
+        "GET",
+        "/schedules",
+        list_schedules,
+        "list schedules, sorted by queue and name",
+        {
+            200: Answer(
+                "one line per schedule: queue, name, rule, zone, next tick and last tick",
+                LINES | as_json(listed("Schedule")),
+            )
+        },
+        (QUEUE,),
+    ),
 )

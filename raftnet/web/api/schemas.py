@@ -13,21 +13,26 @@ from raftnet.wire.listings import Counts
 from raftnet.wire.queuecommands import Setting
 from raftnet.wire.queueresults import Description, Outcome
 
-Content = dict[str, Schema]         # a schema for each content type
+Content = dict[str, Schema]  # a schema for each content type
 _NUMBER: dict[str, Any] = {"type": "integer", "minimum": 0}
 _U64: Schema = _NUMBER | {"maximum": U64_MAX}
 _TEXT: dict[str, Any] = {"type": "string"}
-_BASE64: Schema = {"type": "string", "contentEncoding": "base64",
-                   "description": "the exact bytes; present only if they are not valid UTF-8"}
+_BASE64: Schema = {
+    "type": "string",
+    "contentEncoding": "base64",
+    "description": "the exact bytes; present only if they are not valid UTF-8",
+}
 _MAYBE_NUMBER: Schema = {"type": ["number", "null"]}
 _OUTCOMES = [outcome.name.lower() for outcome in Outcome]
 
 
-def record(members: Mapping[str, Schema],
-           needed: tuple[str, ...] | None = None) -> dict[str, Any]:
+def record(members: Mapping[str, Schema], needed: tuple[str, ...] | None = None) -> dict[str, Any]:
     """An object with these members, all of them or those that are needed."""
-    return {"type": "object", "properties": members,
-            "required": list(members if needed is None else needed)}
+    return {
+        "type": "object",
+        "properties": members,
+        "required": list(members if needed is None else needed),
+    }
 
 
 def ref(name: str) -> Schema:
@@ -42,8 +47,11 @@ def listed(name: str) -> dict[str, Any]:
 
 def _texts(*names: str) -> dict[str, Schema]:
     """Return the fields that `text_object` writes for each of the names."""
-    return {field: schema for name in names
-            for field, schema in ((name, _TEXT), (f"{name}_base64", _BASE64))}
+    return {
+        field: schema
+        for name in names
+        for field, schema in ((name, _TEXT), (f"{name}_base64", _BASE64))
+    }
 
 
 _MESSAGE = {"id": _NUMBER, "text": _TEXT, "base64": _BASE64} | _texts("group")
@@ -51,44 +59,77 @@ _VALUE = {"version": _NUMBER, "value": {"type": ["string", "null"]}, "value_base
 _KEY = {"key": _TEXT, "key_base64": _BASE64} | _VALUE
 _INDEX = {"index": _NUMBER | {"description": "index of the last log entry that this read reflects"}}
 _SETTING: dict[str, Schema] = {
-    setting.name.lower(): _NUMBER for setting in Setting if setting != Setting.DEAD_LETTER} | {
-    "dead_letter": {"type": ["string", "null"]}, "paused": {"type": "boolean"},
-    "overflow": {"enum": ["refuse", "dead_letter"]}, "expired": {"enum": ["dead_letter", "drop"]}}
-
+    setting.name.lower(): _NUMBER for setting in Setting if setting != Setting.DEAD_LETTER
+} | {
+    "dead_letter": {"type": ["string", "null"]},
+    "paused": {"type": "boolean"},
+    "overflow": {"enum": ["refuse", "dead_letter"]},
+    "expired": {"enum": ["dead_letter", "drop"]},
+}
 
 
 def _words(setting: str) -> Schema:
     """Its values, as people, /queues/{queue} and the protocol write them."""
     words = WORDS[setting]
-    return {"enum": [*dict.fromkeys((*words, *(word.replace("-", "_") for word in words))),
-                     *words.values()]}
+    return {
+        "enum": [
+            *dict.fromkeys((*words, *(word.replace("-", "_") for word in words))),
+            *words.values(),
+        ]
+    }
 
 
 # What one may ask of a queue. Times are a number of seconds, or a text.
 def _time(longest_ms: int) -> Schema:
-    return {"anyOf": [{"type": "number", "minimum": 0, "maximum": longest_ms / 1000},
-                      {"type": "string", "pattern": "^[1-5]?[1-9](ms|s|m|h)$"}]}
+    return {
+        "anyOf": [
+            {"type": "number", "minimum": 0, "maximum": longest_ms / 1000},
+            {"type": "string", "pattern": "^[1-5]?[1-9](ms|s|m|h)$"},
+        ]
+    }
 
 
 _DELAY, _TTL = _time(MachineConfig().delay_ms_max), _time(MachineConfig().ttl_ms_max)
 _GIVEN: dict[str, Schema] = {
     "dead_letter": {"type": ["string", "null"], "maxLength": WireConfig().queue_name_bytes_max},
-    "delivery_limit": _U64, "ttl": _TTL,
-    "max_messages": _U64, "max_bytes": _U64,
-    "overflow": _words("overflow"), "dedup_window": _TTL, "backoff": _DELAY,
-    "backoff_max": _DELAY, "expired": _words("expired"), "group_limit": _U64, "max_leased": _U64,
-    "rate": {"anyOf": [{"const": 0}, {"type": "number", "minimum": 1 / DAY_S, "maximum": RATE_MAX},
-                       {"type": "string", "pattern": "^[0-9]{1,9}(/[smhd])?$"}]},
-    "paused": {"enum": [True, False, "yes", "no", 1, 0]}}
+    "delivery_limit": _U64,
+    "ttl": _TTL,
+    "max_messages": _U64,
+    "max_bytes": _U64,
+    "overflow": _words("overflow"),
+    "dedup_window": _TTL,
+    "backoff": _DELAY,
+    "backoff_max": _DELAY,
+    "expired": _words("expired"),
+    "group_limit": _U64,
+    "max_leased": _U64,
+    "rate": {
+        "anyOf": [
+            {"const": 0},
+            {"type": "number", "minimum": 1 / DAY_S, "maximum": RATE_MAX},
+            {"type": "string", "pattern": "^[0-9]{1,9}(/[smhd])?$"},
+        ]
+    },
+    "paused": {"enum": [True, False, "yes", "no", 1, 0]},
+}
 # The same settings under the field names of responses, which have times in milliseconds.
 _GIVEN_AS_FIELDS: dict[str, Schema] = {
-    setting.name.lower(): _GIVEN[name] if setting not in TIMES else {
-        "type": "number", "minimum": 0,
-        "maximum": MachineConfig().ttl_ms_max if _GIVEN[name] is _TTL
-        else MachineConfig().delay_ms_max}
-    for name, setting in NAMES.items()} | {"rate_per_day": _NUMBER | {"maximum": RATE_MAX * DAY_S}}
-_SPELLINGS = (_GIVEN, {name.replace("_", "-"): schema for name, schema in _GIVEN.items()},
-              _GIVEN_AS_FIELDS)
+    setting.name.lower(): _GIVEN[name]
+    if setting not in TIMES
+    else {
+        "type": "number",
+        "minimum": 0,
+        "maximum": MachineConfig().ttl_ms_max
+        if _GIVEN[name] is _TTL
+        else MachineConfig().delay_ms_max,
+    }
+    for name, setting in NAMES.items()
+} | {"rate_per_day": _NUMBER | {"maximum": RATE_MAX * DAY_S}}
+_SPELLINGS = (
+    _GIVEN,
+    {name.replace("_", "-"): schema for name, schema in _GIVEN.items()},
+    _GIVEN_AS_FIELDS,
+)
 
 # What `execute` takes (client/transactions.py).
 _NAME: Schema = {"type": "string", "minLength": 1, "maxLength": WireConfig().queue_name_bytes_max}
@@ -96,10 +137,17 @@ _SHORT: Schema = {"type": "string", "maxLength": WireConfig().queue_name_bytes_m
 _RECEIPT: Schema = {"type": "string", "pattern": "^[0-9]{1,18}:[0-9]{1,18}$"}
 _RECEIPTS: Schema = {"anyOf": [_RECEIPT, {"type": "array", "items": _RECEIPT, "minItems": 1}]}
 _COUNT: Schema = {"type": "integer", "minimum": 1, "maximum": MachineConfig().dequeue_count_max}
-_LEASE: Schema = {"type": "number", "exclusiveMinimum": 0,
-                  "maximum": MachineConfig().lease_ms_max / 1000}
-_IDS: Schema = {"type": "array", "items": {**_U64, "minimum": 1}, "minItems": 1,
-                "maxItems": MachineConfig().ids_per_command_max}
+_LEASE: Schema = {
+    "type": "number",
+    "exclusiveMinimum": 0,
+    "maximum": MachineConfig().lease_ms_max / 1000,
+}
+_IDS: Schema = {
+    "type": "array",
+    "items": {**_U64, "minimum": 1},
+    "minItems": 1,
+    "maxItems": MachineConfig().ids_per_command_max,
+}
 _TRUE: Schema = {"const": True}
 
 
@@ -110,8 +158,10 @@ def _exactly(needed: Mapping[str, Schema], more: Mapping[str, Schema] | None = N
 _MESSAGES: Schema = {"type": "array", "items": _TEXT, "minItems": 1}
 _ENQUEUE_OPTIONS: dict[str, Schema] = {
     "priority": {"type": "integer", "minimum": 0, "maximum": MachineConfig().priorities - 1},
-    "delay": _DELAY, "ttl": _TTL,
-    "group": {"anyOf": [_NAME, {"type": "integer"}, {"type": "null"}]}}
+    "delay": _DELAY,
+    "ttl": _TTL,
+    "group": {"anyOf": [_NAME, {"type": "integer"}, {"type": "null"}]},
+}
 # fmt: off
 _OPERATIONS: list[Schema] = [
     _exactly({"enqueue": _NAME, "messages": _MESSAGES}, _ENQUEUE_OPTIONS),
@@ -147,18 +197,24 @@ _CONDITIONS: list[Schema] = [
 _MAYBE_TEXT: dict[str, Any] = {"type": ["string", "null"]}
 _HISTORY: dict[str, Schema] = {
     "origin": _MAYBE_TEXT | {"description": "the queue in which it first became a dead letter"},
-    "history": listed("Event") | {"description": "oldest first"}}
+    "history": listed("Event") | {"description": "oldest first"},
+}
 _LISTED: dict[str, Schema] = _HISTORY | {
     "state": {"enum": ["ready", "delayed", "leased", "behind", "dead"]},
     "retrying": {"type": "boolean", "description": "whether it is delayed after a failure"},
     "waiting": {"type": "boolean", "description": "whether it was released with a delay"},
-    "priority": _NUMBER, "deliveries": _NUMBER, "sent_ms_ago": _MAYBE_NUMBER,
-    "due_in_ms": _MAYBE_NUMBER, "expires_in_ms": _MAYBE_NUMBER,
-    "lease": {"anyOf": [ref("Lease"), {"type": "null"}]}}
+    "priority": _NUMBER,
+    "deliveries": _NUMBER,
+    "sent_ms_ago": _MAYBE_NUMBER,
+    "due_in_ms": _MAYBE_NUMBER,
+    "expires_in_ms": _MAYBE_NUMBER,
+    "lease": {"anyOf": [ref("Lease"), {"type": "null"}]},
+}
 _TASK: dict[str, Schema] = {"task": {"type": "string", "description": "the name of its task"}}
-_TRACEBACK: dict[str, Schema] = {"traceback": record(
-    dict.fromkeys(("failure", "key", "text"), _TEXT)) | {
-        "description": "an example for its newest exception, possibly of another message"}}
+_TRACEBACK: dict[str, Schema] = {
+    "traceback": record(dict.fromkeys(("failure", "key", "text"), _TEXT))
+    | {"description": "an example for its newest exception, possibly of another message"}
+}
 
 # fmt: off
 COMPONENTS: dict[str, Schema] = {
@@ -248,7 +304,8 @@ COMPONENTS: dict[str, Schema] = {
 
 ANY_BYTES: Content = {
     "text/plain": _TEXT,
-    "application/octet-stream": {"description": "data that is not valid UTF-8"}}
+    "application/octet-stream": {"description": "data that is not valid UTF-8"},
+}
 LINES: Content = {"text/plain": _TEXT}
 
 

@@ -12,15 +12,25 @@ from raftnet.web.api.schemas import LINES, as_json
 from raftnet.web.http.messages import Response
 from raftnet.wire.shards import SHARDS_MAX
 
-SHARD = Parameter("shard", positive(SHARDS_MAX), "in a sharded store, the shard whose cluster is "
-                  "meant (default: the first one in the web process's --servers)",
-                  {"type": "integer", "minimum": 1, "maximum": SHARDS_MAX})
-_ABOUT_A_CLUSTER = ("status", "metrics", "log", "cluster")      # first segments of paths
-_SHARD = {"type": "object", "required": ["number", "addresses", "leader", "slots", "moving"],
-          "properties": {"number": {"type": "integer"},
-                         "addresses": {"type": "array", "items": {"type": "string"}},
-                         "leader": {"type": ["string", "null"]},
-                         "slots": {"type": "integer"}, "moving": {"type": "integer"}}}
+SHARD = Parameter(
+    "shard",
+    positive(SHARDS_MAX),
+    "in a sharded store, the shard whose cluster is "
+    "meant (default: the first one in the web process's --servers)",
+    {"type": "integer", "minimum": 1, "maximum": SHARDS_MAX},
+)
+_ABOUT_A_CLUSTER = ("status", "metrics", "log", "cluster")  # first segments of paths
+_SHARD = {
+    "type": "object",
+    "required": ["number", "addresses", "leader", "slots", "moving"],
+    "properties": {
+        "number": {"type": "integer"},
+        "addresses": {"type": "array", "items": {"type": "string"}},
+        "leader": {"type": ["string", "null"]},
+        "slots": {"type": "integer"},
+        "moving": {"type": "integer"},
+    },
+}
 
 
 def with_shard(route: Route) -> Route:
@@ -39,8 +49,23 @@ async def list_shards(call: Call) -> Response:
 
 
 ROUTES = (
-    Route("GET", "/shards", list_shards, "list the shards; an unsharded cluster is shard 1",
-          {200: Answer("each shard's number, slots, slots in its parcel, leader and addresses",
-                       LINES | as_json({"type": "object", "required": ["shards"], "properties": {
-                           "shards": {"type": "array", "items": _SHARD}}}))}),
+    Route(
+        "GET",
+        "/shards",
+        list_shards,
+        "list the shards; an unsharded cluster is shard 1",
+        {
+            200: Answer(
+                "each shard's number, slots, slots in its parcel, leader and addresses",
+                LINES
+                | as_json(
+                    {
+                        "type": "object",
+                        "required": ["shards"],
+                        "properties": {"shards": {"type": "array", "items": _SHARD}},
+                    }
+                ),
+            )
+        },
+    ),
 )

@@ -35,10 +35,31 @@ async def describe_api(call: Call) -> Response:
     return Response(200, _document(call.service.grant is not None), {"Content-Type": JSON})
 
 
-ROUTES: tuple[Route, ...] = tuple(map(shards.with_shard, (
-    *enqueueing.ROUTES, *consuming.ROUTES, *queues.ROUTES, *messages.ROUTES, *keys.ROUTES,
-    *lists.ROUTES, *jobs.ROUTES, *topics.ROUTES, *schedules.ROUTES, *changes.ROUTES, *logs.ROUTES,
-    *monitoring.ROUTES, *operating.ROUTES, *shards.ROUTES,
-    Route("GET", "/openapi.json", describe_api, "get the OpenAPI 3.1 description of this API",
-          {200: Answer("the OpenAPI document", as_json({"type": "object"}))}),
-)))
+ROUTES: tuple[Route, ...] = tuple(
+    map(
+        shards.with_shard,
+        (
+            *enqueueing.ROUTES,
+            *consuming.ROUTES,
+            *queues.ROUTES,
+            *messages.ROUTES,
+            *keys.ROUTES,
+            *lists.ROUTES,
+            *jobs.ROUTES,
+            *topics.ROUTES,
+            *schedules.ROUTES,
+            *changes.ROUTES,
+            *logs.ROUTES,
+            *monitoring.ROUTES,
+            *operating.ROUTES,
+            *shards.ROUTES,
+            Route(
+                "GET",
+                "/openapi.json",
+                describe_api,
+                "get the OpenAPI 3.1 description of this API",
+                {200: Answer("the OpenAPI document", as_json({"type": "object"}))},
+            ),
+        ),
+    )
+)

@@ -19,8 +19,11 @@ async def unsubscribe(call: Call) -> Response:
     """Remove the queue's subscription to the topic."""
     if await call.queue.unsubscribe(call.name("topic")):
         return Response(204)
-    raise Problem(404, "this queue is not subscribed to the topic "
-                  f"{answers.name_text(call.names['topic'])}: see GET /subscriptions")
+    raise Problem(
+        404,
+        "this queue is not subscribed to the topic "
+        f"{answers.name_text(call.names['topic'])}: see GET /subscriptions",
+    )
 
 
 async def list_subscriptions(call: Call) -> Response:
@@ -36,15 +39,37 @@ def _cells(pair: tuple[str, str]) -> list[str]:
 
 
 ROUTES = (
-    Route("PUT", "/queues/{queue}/topics/{topic}", subscribe, "subscribe a queue to a topic",
-          {201: "success", 204: "the queue was already subscribed",
-           409: "the topic's name belongs to a queue with messages or waiting consumers"},
-          headers=(IDEMPOTENCY_KEY,)),
-    Route("DELETE", "/queues/{queue}/topics/{topic}", unsubscribe,
-          "unsubscribe a queue from a topic", {204: "success", 404: "the queue is not subscribed"},
-          headers=(IDEMPOTENCY_KEY,)),
-    Route("GET", "/subscriptions", list_subscriptions, "list subscriptions, sorted by topic",
-          {200: Answer("one line per subscription, with its topic and queue",
-                       LINES | as_json(listed("Subscription")))},
-          (Parameter("topic", read_name, "only the subscriptions to this topic", NAME), QUEUE)),
+    Route(
+        "PUT",
+        "/queues/{queue}/topics/{topic}",
+        subscribe,
+        "subscribe a queue to a topic",
+        {
+            201: "success",
+            204: "the queue was already subscribed",
+            409: "the topic's name belongs to a queue with messages or waiting consumers",
+        },
+        headers=(IDEMPOTENCY_KEY,),
+    ),
+    Route(
+        "DELETE",
+        "/queues/{queue}/topics/{topic}",
+        unsubscribe,
+        "unsubscribe a queue from a topic",
+        {204: "success", 404: "the queue is not subscribed"},
+        headers=(IDEMPOTENCY_KEY,),
+    ),
+    Route(
+        "GET",
+        "/subscriptions",
+        list_subscriptions,
+        "list subscriptions, sorted by topic",
+        {
+            200: Answer(
+                "one line per subscription, with its topic and queue",
+                LINES | as_json(listed("Subscription")),
+            )
+        },
+        (Parameter("topic", read_name, "only the subscriptions to this topic", NAME), QUEUE),
+    ),
 )

@@ -24,9 +24,9 @@ from raftnet.web.http.room import RETRY
 from raftnet.web.service import Service
 
 CALLERS_MAX = 1_000
-_CHECKED_MAX = 8            # unknown tokens at a time
-_WAITING_MAX = 1_000        # unknown tokens that wait for their turn
-_IDLE_S = 600.0             # an unused caller is closed after this time
+_CHECKED_MAX = 8  # unknown tokens at a time
+_WAITING_MAX = 1_000  # unknown tokens that wait for their turn
+_IDLE_S = 600.0  # an unused caller is closed after this time
 _LOOK_S = 0.25
 _LOG = logging.getLogger(__name__)
 
@@ -48,8 +48,9 @@ class Caller:
     def is_valid(self) -> bool:
         """Whether the token may still be used."""
         watch = self.watch
-        return not (self.is_closed or watch.is_refused or watch.is_locked_out
-                    or watch.may_have_expired)
+        return not (
+            self.is_closed or watch.is_refused or watch.is_locked_out or watch.may_have_expired
+        )
 
     def note_request(self) -> asyncio.Task[None]:
         """Count the current task as a request in flight until it ends, and return it."""
@@ -65,13 +66,13 @@ class Callers:
     supplies the addresses, the pins and the observer, and no route is called with it."""
 
     def __init__(self, own: Service, router: Router) -> None:
-        self.own_fault = ""             # why the nodes refuse the process's own credential
+        self.own_fault = ""  # why the nodes refuse the process's own credential
         self._own = own
         self._router = router
         self._watch = TokenWatch(own.client.endpoint, Redials())
         self._redials = Redials()
         self._warning = ""
-        self._known: OrderedDict[str, Caller] = OrderedDict()       # least recently used first
+        self._known: OrderedDict[str, Caller] = OrderedDict()  # least recently used first
         self._checks: dict[str, asyncio.Task[Caller | None]] = {}
         self._turns = asyncio.Semaphore(_CHECKED_MAX)
         self._closing: set[asyncio.Task[None]] = set()
@@ -126,16 +127,21 @@ class Callers:
         is_refused = is_unreachable = False
         for pin in [credential.pin for credential in own.endpoint.credentials]:
             # A new Endpoint, because a derived one would keep the key of the secret file.
-            watch = TokenWatch(Endpoint(tuple(self._nodes), credentials=(Credential(pin, token),)),
-                               self._redials)
+            watch = TokenWatch(
+                Endpoint(tuple(self._nodes), credentials=(Credential(pin, token),)), self._redials
+            )
             try:
                 await watch.settle()
                 if watch.grant is not None and not watch.is_refused:
                     return self._add(token, watch)
                 if watch.may_have_expired and not watch.is_refused:
-                    raise Problem(503, "the token has expired by the clock of a follower, and no "
-                                  "leader is reachable to confirm that: retry later, or ask the "
-                                  "cluster's owner for a new token", RETRY)
+                    raise Problem(
+                        503,
+                        "the token has expired by the clock of a follower, and no "
+                        "leader is reachable to confirm that: retry later, or ask the "
+                        "cluster's owner for a new token",
+                        RETRY,
+                    )
                 is_refused |= watch.is_refused
                 is_unreachable |= not (watch.is_refused or watch.is_locked_out)
             finally:
@@ -143,23 +149,34 @@ class Callers:
                     watch.close()
         if is_refused and not is_unreachable:
             return None
-        raise Problem(503,
-                      "no node is reachable to check the token: retry later" if is_unreachable else
-                      "the nodes do not use the same secret as this web process: see the log of "
-                      "the web process", RETRY)
+        raise Problem(
+            503,
+            "no node is reachable to check the token: retry later"
+            if is_unreachable
+            else "the nodes do not use the same secret as this web process: see the log of "
+            "the web process",
+            RETRY,
+        )
 
     def _add(self, token: str, watch: TokenWatch) -> Caller:
         if len(self._known) >= CALLERS_MAX:
             idle = next((each for each, caller in self._known.items() if not caller.requests), None)
             if idle is None:
-                raise Problem(503, f"the limit of {CALLERS_MAX} tokens with requests in flight is "
-                              "reached: retry later, or start another web process", RETRY)
+                raise Problem(
+                    503,
+                    f"the limit of {CALLERS_MAX} tokens with requests in flight is "
+                    "reached: retry later, or start another web process",
+                    RETRY,
+                )
             self.drop(idle)
         assert watch.grant is not None
-        _, token_id = read_token(token)     # it stays the same under a new secret
+        _, token_id = read_token(token)  # it stays the same under a new secret
         endpoint = replace(watch.endpoint, store=self._own.client.store_endpoint.store)
-        service = self._own.for_token(AsyncClient(endpoint, nobody=stay_silent), watch.grant,
-                                      "" if token_id == ROOT_ID else f"{token_id:016x}")
+        service = self._own.for_token(
+            AsyncClient(endpoint, nobody=stay_silent),
+            watch.grant,
+            "" if token_id == ROOT_ID else f"{token_id:016x}",
+        )
         caller = self._known[token] = Caller(watch, service, self._router)
         return caller
 
@@ -199,15 +216,21 @@ class Callers:
         watch = self._watch
         self.own_fault = (
             "the cluster refuses the token of this web process (mistyped, revoked or expired): "
-            "restart the web process with a valid URL" if watch.is_refused else
-            "the nodes use a different secret from this web process, or none: restart the web "
+            "restart the web process with a valid URL"
+            if watch.is_refused
+            else "the nodes use a different secret from this web process, or none: restart the web "
             "process with their secret file or a URL created from "
-            "it" if watch.is_locked_out else "")
+            "it"
+            if watch.is_locked_out
+            else ""
+        )
         warning = self.own_fault or (
             "the token of this web process has a prefix, so the dashboard and /metrics are "
             "incomplete: restart the web process with a token that has no "
-            "prefix" if watch.grant and watch.grant.prefix
-            else "")
+            "prefix"
+            if watch.grant and watch.grant.prefix
+            else ""
+        )
         if warning and warning != self._warning:
             _LOG.warning("%s", warning)
         self._warning = warning

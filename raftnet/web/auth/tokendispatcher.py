@@ -27,7 +27,7 @@ class TokenDispatcher:
 
     def begin(self, head: Request) -> Work | asyncio.Future[Work]:
         """Route a request that the Guard has admitted. Raises Problem."""
-        if cors.is_preflight(head):         # browsers send no token with it
+        if cors.is_preflight(head):  # browsers send no token with it
             return Work(cors.preflight, headers=cors.headers_for(head))
         if head.path == HEALTH and head.method in ("GET", "HEAD"):
             return Work(self._answer_health, headers=cors.headers_for(head))
@@ -46,9 +46,10 @@ class TokenDispatcher:
     async def _check(self, head: Request, token: str) -> Caller:
         try:
             caller = await self._callers.check(token)
-        except Problem as problem:      # copied, because all requests with this token share it
-            raise self._refusal(head, Problem(problem.status, str(problem), problem.headers)
-                                ) from None
+        except Problem as problem:  # copied, because all requests with this token share it
+            raise self._refusal(
+                head, Problem(problem.status, str(problem), problem.headers)
+            ) from None
         if caller is None:
             raise self._refusal(head, unauthorized(head, REFUSED))
         return caller
@@ -57,15 +58,21 @@ class TokenDispatcher:
         work = first.api.begin(head)
 
         async def answer(request: Request) -> Response:
-            caller = await self._check(head, token)     # it may have gone while the body arrived
-            task = caller.note_request()                # it also sends the response
+            caller = await self._check(head, token)  # it may have gone while the body arrived
+            task = caller.note_request()  # it also sends the response
             response = await (work if caller is first else caller.api.begin(head)).answer(request)
             is_stream = not isinstance(response.body, bytes)
-            if response.status == 401 and isinstance(response.body, bytes) and (
-                    EXPIRED_HERE.encode() in response.body):
-                raise Problem(503, "the token has expired by the clock of the node that you asked "
-                              "for, but not by the leader's: use another node, and correct the "
-                              "clock (see /status)")
+            if (
+                response.status == 401
+                and isinstance(response.body, bytes)
+                and (EXPIRED_HERE.encode() in response.body)
+            ):
+                raise Problem(
+                    503,
+                    "the token has expired by the clock of the node that you asked "
+                    "for, but not by the leader's: use another node, and correct the "
+                    "clock (see /status)",
+                )
             if response.status == 401 or is_stream and not caller.is_valid:
                 if not (caller.is_closed or caller.watch.is_disputed):
                     self._callers.drop(token)
@@ -74,6 +81,7 @@ class TokenDispatcher:
                 caller.streams.add(task)
                 task.add_done_callback(caller.streams.discard)
             return response
+
         return work._replace(answer=answer)
 
     def _refusal(self, head: Request, problem: Problem) -> Problem:
@@ -85,8 +93,9 @@ class TokenDispatcher:
         """Answer without naming a node."""
         fault = self._callers.own_fault
         if not fault and not (await self._health()).serves:
-            fault = ("no listed shard is serving" if self._observer.shard else
-                     "no leader is available") + ": see /status for the reason"
+            fault = (
+                "no listed shard is serving" if self._observer.shard else "no leader is available"
+            ) + ": see /status for the reason"
         response = answers.line(fault or "ok", 503 if fault else 200)
         response.headers = ALWAYS | response.headers
         self._requests[f"GET {HEALTH}", response.status] += 1

@@ -8,10 +8,14 @@ from raftnet.security.credentials import is_url, read_token, read_url
 from raftnet.web.http.messages import Problem, Request
 
 _BASIC, _BEARER = "basic", "bearer"
-_HOW = ("send `Authorization: Bearer TOKEN`, or log in with any user name and the token as the "
-        "password; the token is the part of a raftnet:// URL before the @")
-REFUSED = ("the cluster does not accept this token: it is mistyped, revoked, expired or from "
-           "another cluster; check it, or get a new one with `raftnet token create`")
+_HOW = (
+    "send `Authorization: Bearer TOKEN`, or log in with any user name and the token as the "
+    "password; the token is the part of a raftnet:// URL before the @"
+)
+REFUSED = (
+    "the cluster does not accept this token: it is mistyped, revoked, expired or from "
+    "another cluster; check it, or get a new one with `raftnet token create`"
+)
 
 
 def _split(head: Request) -> tuple[str, str]:
@@ -38,13 +42,17 @@ def token_of(head: Request) -> str:
             return read_url(token)[1].token
         read_token(token)
     except (ValueError, MalformedError):
-        raise unauthorized(head, "malformed token (expected a name, a dot and 48 hex digits): "
-                           f"{_HOW}") from None
+        raise unauthorized(
+            head, f"malformed token (expected a name, a dot and 48 hex digits): {_HOW}"
+        ) from None
     return token
 
 
 def unauthorized(head: Request, text: str) -> Problem:
     """Return a 401. A browser then asks for a login, unless a script has sent a token itself."""
-    challenge = ('Bearer realm="raftnet", error="invalid_token"' if _split(head)[0] == _BEARER
-                 else 'Basic realm="raftnet", Bearer realm="raftnet"')
+    challenge = (
+        'Bearer realm="raftnet", error="invalid_token"'
+        if _split(head)[0] == _BEARER
+        else 'Basic realm="raftnet", Bearer realm="raftnet"'
+    )
     return Problem(401, text, {"WWW-Authenticate": challenge}, code=ErrorCode.UNAUTHENTICATED.name)

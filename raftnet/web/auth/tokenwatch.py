@@ -24,13 +24,13 @@ from raftnet.client.core.endpoint import Endpoint
 from raftnet.errors import ErrorCode, PinError, RaftnetError, RefusedError
 from raftnet.wire.auth import Grant
 
-CHECK_S = 10.0              # for the first answer of any node
-_OTHERS_S = 0.2             # after one node has accepted a token, others may still refuse it
-_KNOWERS_S = 1.0            # after one node did not know a token, others may still accept it
-_UNKNOWN = "is unknown to this cluster"     # in a node's refusal
+CHECK_S = 10.0  # for the first answer of any node
+_OTHERS_S = 0.2  # after one node has accepted a token, others may still refuse it
+_KNOWERS_S = 1.0  # after one node did not know a token, others may still accept it
+_UNKNOWN = "is unknown to this cluster"  # in a node's refusal
 _REDIAL_S = 0.5
-_HOLD_S = 60.0              # an idle connection can die unnoticed, so it is renewed
-_REDIALS_MAX = 2            # at a time to one node, or its restart would cause a storm of them
+_HOLD_S = 60.0  # an idle connection can die unnoticed, so it is renewed
+_REDIALS_MAX = 2  # at a time to one node, or its restart would cause a storm of them
 
 
 class _UnknownTokenError(RefusedError):
@@ -49,11 +49,11 @@ class TokenWatch:
 
     def __init__(self, endpoint: Endpoint, redials: Redials) -> None:
         self.endpoint = endpoint
-        self.grant: Grant | None = None         # once a node has accepted the token
+        self.grant: Grant | None = None  # once a node has accepted the token
         self._redials = redials
         self._is_refused = False
         self._tasks: dict[str, asyncio.Task[None]] = {}
-        self._outcomes: dict[str, type] = {}    # of the latest dial: Grant, or the error's class
+        self._outcomes: dict[str, type] = {}  # of the latest dial: Grant, or the error's class
         self._changed = asyncio.Event()
         self.follow(endpoint.servers)
 
@@ -68,8 +68,9 @@ class TokenWatch:
         """Whether the token has expired by the clock of a follower or of this process, and no node
         accepts it at the moment."""
         expires_ms, outcomes = self.grant.expires_ms if self.grant else 0, self._outcomes.values()
-        return Grant not in outcomes and (ExpiredHereError in outcomes
-                                          or 0 < expires_ms <= 1000 * time.time())
+        return Grant not in outcomes and (
+            ExpiredHereError in outcomes or 0 < expires_ms <= 1000 * time.time()
+        )
 
     @property
     def is_disputed(self) -> bool:
@@ -100,7 +101,8 @@ class TokenWatch:
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(CHECK_S):
                 while not (self.grant or self._is_refused or self.is_disputed) and (
-                        self._is_dialling or TokenTooNewError in self._outcomes.values()):
+                    self._is_dialling or TokenTooNewError in self._outcomes.values()
+                ):
                     await self._change()
             async with asyncio.timeout(_KNOWERS_S):
                 while not (self.grant or self._is_refused) and self._is_dialling:
@@ -125,7 +127,7 @@ class TokenWatch:
             async with self._redials[address]:
                 connection = await self._dial(address)
                 if connection is None:
-                    await asyncio.sleep(_REDIAL_S)      # all tokens wait for a node that is down
+                    await asyncio.sleep(_REDIAL_S)  # all tokens wait for a node that is down
         if connection is not None:
             connection.close()
 

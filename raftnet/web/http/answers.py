@@ -17,8 +17,10 @@ _WITHOUT_BODY = {204, 304}
 def http_date(seconds: float) -> str:
     """As RFC 9110 has it, whatever the language of this process."""
     now = time.gmtime(seconds)
-    return (f"{_DAYS[now.tm_wday]}, {now.tm_mday:02} {_MONTHS[now.tm_mon - 1]} {now.tm_year} "
-            f"{now.tm_hour:02}:{now.tm_min:02}:{now.tm_sec:02} GMT")
+    return (
+        f"{_DAYS[now.tm_wday]}, {now.tm_mday:02} {_MONTHS[now.tm_mon - 1]} {now.tm_year} "
+        f"{now.tm_hour:02}:{now.tm_min:02}:{now.tm_sec:02} GMT"
+    )
 
 
 class Heads:
@@ -26,7 +28,7 @@ class Heads:
 
     def __init__(self) -> None:
         self._date = ""
-        self._begins: dict[int, str] = {}       # by status: what all answers have in common
+        self._begins: dict[int, str] = {}  # by status: what all answers have in common
 
     def set_time(self, seconds: float) -> None:
         """So that the Date of the next answers is right."""
@@ -40,7 +42,8 @@ class Heads:
         begin = self._begins.get(status)
         if begin is None:
             begin = self._begins[status] = (
-                f"HTTP/1.1 {int(status)} {HTTPStatus(status).phrase}\r\nDate: {self._date}\r\n")
+                f"HTTP/1.1 {int(status)} {HTTPStatus(status).phrase}\r\nDate: {self._date}\r\n"
+            )
         headers = response.headers
         lines = "".join([f"{name}: {value}\r\n" for name, value in headers.items()])
         if not lines.count("\n") == lines.count("\r") == len(headers):

@@ -17,9 +17,9 @@ import sys
 
 from raftnet.web.http.room import Room
 
-_SO_NWRITE = 0x1024         # macOS; the socket module lacks the name
+_SO_NWRITE = 0x1024  # macOS; the socket module lacks the name
 _FIRST_CHECK_S, _CHECK_S_MAX = 0.002, 0.25
-_RESET_S = 0.1              # if a FIN crossed the answer, a reset follows within a round trip
+_RESET_S = 0.1  # if a FIN crossed the answer, a reset follows within a round trip
 
 
 def unacknowledged_bytes(sock: socket.socket) -> int | None:
@@ -29,6 +29,7 @@ def unacknowledged_bytes(sock: socket.socket) -> int | None:
             return sock.getsockopt(socket.SOL_SOCKET, _SO_NWRITE)
         import fcntl  # Windows lacks both
         import termios
+
         return int.from_bytes(fcntl.ioctl(sock.fileno(), termios.TIOCOUTQ, bytes(4)), sys.byteorder)
     return None
 
@@ -43,7 +44,7 @@ class Arrival:
         self._transport = transport
         self._sock: socket.socket = transport.get_extra_info("socket")
         self._room = room
-        self._left: int | None = None       # unacknowledged bytes at the last check
+        self._left: int | None = None  # unacknowledged bytes at the last check
         self._deadline = room.now + room.limits.unread_s
         self._written_at = self._loop.time()
         self._has_sent_more = self._has_closed = False
@@ -87,7 +88,8 @@ class Arrival:
 
     def _seems_read(self) -> bool:
         return self._has_sent_more or (
-            self._has_closed and self._loop.time() >= self._written_at + _RESET_S)
+            self._has_closed and self._loop.time() >= self._written_at + _RESET_S
+        )
 
     def _finish(self, arrived: bool) -> None:
         self.result.set_result(arrived)

@@ -16,7 +16,7 @@ class Body:
 
     def __init__(self, length: int) -> None:
         self._missing = length
-        self._data = bytearray()            # of many pieces each would cost more than it holds
+        self._data = bytearray()  # of many pieces each would cost more than it holds
 
     @property
     def size(self) -> int:
@@ -46,8 +46,8 @@ class ChunkedBody(Body):
     def __init__(self, bytes_max: int) -> None:
         super().__init__(0)
         self._bytes_max = bytes_max
-        self._unread = b"\r\n"              # less than a line; this is the end of no chunk
-        self._trailer_bytes = -1            # -1: the last chunk has not come
+        self._unread = b"\r\n"  # less than a line; this is the end of no chunk
+        self._trailer_bytes = -1  # -1: the last chunk has not come
 
     def feed(self, data: bytes) -> bytes | None:
         """As in Body. Chunks may have a single byte each, so little is done for one."""
@@ -71,7 +71,7 @@ class ChunkedBody(Body):
             if size > self._bytes_max:
                 raise too_large(self._bytes_max)
             if length:
-                kept += data[place:place + length]
+                kept += data[place : place + length]
                 self._missing = size - len(kept)
                 place += length
             else:
@@ -80,8 +80,7 @@ class ChunkedBody(Body):
 
     def _await_line(self, begin: bytes) -> None:
         """The rest of it, if it can still become one."""
-        if (begin[:2] != b"\r\n"[:len(begin)] or b"\n" in begin[2:]
-                or len(begin) > _LINE_BYTES_MAX):
+        if begin[:2] != b"\r\n"[: len(begin)] or b"\n" in begin[2:] or len(begin) > _LINE_BYTES_MAX:
             raise _bad_chunk()
         self._unread = begin
 
@@ -99,7 +98,7 @@ class ChunkedBody(Body):
             if end < 0:
                 return None
             place = end + 2
-        return data[place + 2:]
+        return data[place + 2 :]
 
 
 def body_of(length: int, bytes_max: int) -> Body:
@@ -115,5 +114,8 @@ def too_large(bytes_max: int) -> Problem:
 
 
 def _bad_chunk() -> Problem:
-    return Problem(400, "malformed chunked body: each chunk must be its length in hexadecimal, CR "
-                   "LF, the data, and CR LF")
+    return Problem(
+        400,
+        "malformed chunked body: each chunk must be its length in hexadecimal, CR "
+        "LF, the data, and CR LF",
+    )

@@ -39,9 +39,25 @@ _IDLE, _HEAD, _BODY, _ANSWER, _LEAVING = Phase
 class Connection(asyncio.BufferedProtocol):
     """`begin` gives the Work of a request, or a future of it. The body is not read before then."""
 
-    __slots__ = ("_ahead", "_asks_until_end", "_begin", "_body", "_body_began", "_deadline",
-                 "_head", "_held", "_loop", "_out", "_phase", "_reads", "_room", "_task",
-                 "_transport", "_work", "since")
+    __slots__ = (
+        "_ahead",
+        "_asks_until_end",
+        "_begin",
+        "_body",
+        "_body_began",
+        "_deadline",
+        "_head",
+        "_held",
+        "_loop",
+        "_out",
+        "_phase",
+        "_reads",
+        "_room",
+        "_task",
+        "_transport",
+        "_work",
+        "since",
+    )
 
     def __init__(self, begin: Begin, room: Room, loop: asyncio.AbstractEventLoop) -> None:
         self._begin = begin
@@ -50,17 +66,17 @@ class Connection(asyncio.BufferedProtocol):
         self._transport: asyncio.Transport
         self._out: Outgoing
         self._phase = _IDLE
-        self._deadline = inf                # of the phase
-        self._ahead = b""                   # what has come and is not read yet
+        self._deadline = inf  # of the phase
+        self._ahead = b""  # what has come and is not read yet
         self._reads = True
-        self._head: Head | None = None      # of the request that comes or is answered
+        self._head: Head | None = None  # of the request that comes or is answered
         self._work: Work | None = None
         self._body: bodies.Body | None = None
         self._body_began = 0.0
-        self._held = 0                      # bytes of the body that count in the room
+        self._held = 0  # bytes of the body that count in the room
         self._task: asyncio.Task[None] | None = None
-        self._asks_until_end = False        # it is cancelled when the client closes its side
-        self.since = 0.0                    # idle
+        self._asks_until_end = False  # it is cancelled when the client closes its side
+        self.since = 0.0  # idle
 
     # --- what asyncio tells
 
@@ -176,7 +192,7 @@ class Connection(asyncio.BufferedProtocol):
 
     def _read(self, data: bytes) -> None:
         """Begin the next request, if its head is whole."""
-        if data[0] in _LINE_ENDS:           # some clients put them behind a body
+        if data[0] in _LINE_ENDS:  # some clients put them behind a body
             data = data.lstrip(_LINE_ENDS)
             if not data:
                 return
@@ -189,7 +205,7 @@ class Connection(asyncio.BufferedProtocol):
         if head is None:
             self._await_head(data)
             return
-        self._start(head, data[head.end:], self._begin)
+        self._start(head, data[head.end :], self._begin)
 
     def _start(self, head: Head, rest: bytes, begin: Begin) -> None:
         """Begin a request. `rest` has the bytes that followed its head."""
@@ -197,9 +213,10 @@ class Connection(asyncio.BufferedProtocol):
             work = begin(head.request)
         except Problem as problem:
             work = refusing(problem, problem.headers)
-        except Exception:       # noqa: BLE001  # logged; the process goes on
-            _LOG.exception("%s %s: cannot start handling the request",
-                           head.request.method, head.request.path)
+        except Exception:  # noqa: BLE001  # logged; the process goes on
+            _LOG.exception(
+                "%s %s: cannot start handling the request", head.request.method, head.request.path
+            )
             work = refusing(_fault(), {})
         self._room.idle.pop(self, None)
         if not isinstance(work, Work):
@@ -219,7 +236,7 @@ class Connection(asyncio.BufferedProtocol):
         if work.cancelled():
             self.give_way()
         elif self._transport.is_closing():
-            work.exception()            # or asyncio would log it
+            work.exception()  # or asyncio would log it
         else:
             self._read_on()
             self._start(head, self._ahead, lambda _: work.result())
@@ -246,8 +263,11 @@ class Connection(asyncio.BufferedProtocol):
         length, limits, refusal = head.length, self._room.limits, work.refusal
         if refusal is not None:
             work = work._replace(body_bytes_max=limits.small_body_bytes)
-        if length > work.body_bytes_max or refusal is not None and (
-                head.expects or length == CHUNKED):
+        if (
+            length > work.body_bytes_max
+            or refusal is not None
+            and (head.expects or length == CHUNKED)
+        ):
             self.refuse(refusal or bodies.too_large(work.body_bytes_max))
         elif 0 < length <= len(data) and length <= limits.small_body_bytes:
             self._ahead = data[length:]
@@ -279,8 +299,9 @@ class Connection(asyncio.BufferedProtocol):
         elif self._out.ended:
             self.refuse(_incomplete())
         else:
-            self._deadline = (self._body_began + room.limits.body_s
-                              + body.size / room.limits.body_bytes_per_s_min)
+            self._deadline = (
+                self._body_began + room.limits.body_s + body.size / room.limits.body_bytes_per_s_min
+            )
 
     def _release(self) -> None:
         """Nothing is held of the request any more."""
@@ -313,12 +334,13 @@ class Connection(asyncio.BufferedProtocol):
             else:
                 keeps = await out.deliver(response, head, work.ends_with_client)
         except asyncio.CancelledError:
-            keeps = False                   # the client is gone, or the server stops
-        except Problem as problem:          # within a body: the client sees that it has no end
+            keeps = False  # the client is gone, or the server stops
+        except Problem as problem:  # within a body: the client sees that it has no end
             keeps = False
-            _LOG.warning("%s %s: the response was cut short: %s",
-                         request.method, request.path, problem)
-        except Exception:       # noqa: BLE001  # logged; the process goes on
+            _LOG.warning(
+                "%s %s: the response was cut short: %s", request.method, request.path, problem
+            )
+        except Exception:  # noqa: BLE001  # logged; the process goes on
             keeps = False
             _LOG.exception("%s %s: cannot write the response", request.method, request.path)
             if not out.begun:
@@ -330,7 +352,7 @@ class Connection(asyncio.BufferedProtocol):
     async def _ask(self, work: Work, request: Request) -> Response:
         """Whoever answers; the response says it where that fails."""
         if work.ends_with_client:
-            if self._out.ended or self._room.is_stopping:       # before it could be cancelled
+            if self._out.ended or self._room.is_stopping:  # before it could be cancelled
                 return work.explain(self._of_cancelled(work))
             self._asks_until_end = True
         try:
@@ -339,7 +361,7 @@ class Connection(asyncio.BufferedProtocol):
             return work.explain(problem)
         except asyncio.CancelledError:
             return work.explain(self._of_cancelled(work))
-        except Exception:       # noqa: BLE001  # logged; the process goes on
+        except Exception:  # noqa: BLE001  # logged; the process goes on
             _LOG.exception("%s %s failed", request.method, request.path)
             return work.explain(_fault())
         finally:
@@ -349,8 +371,12 @@ class Connection(asyncio.BufferedProtocol):
         if self._room.is_stopping:
             if work.ends_with_client:
                 return _stopping()
-            return Problem(504, "this web process stopped before the cluster replied: the request "
-                           "may have been executed, or may still be", outcome="unknown")
+            return Problem(
+                504,
+                "this web process stopped before the cluster replied: the request "
+                "may have been executed, or may still be",
+                outcome="unknown",
+            )
         if self._out.ended:
             return _hung_up()
         _LOG.error("a request was cancelled unexpectedly, by neither the client nor the server")
@@ -409,18 +435,25 @@ def _with_body(head: Request, body: bytes) -> Request:
 
 
 def _incomplete() -> Problem:
-    return Problem(400, "incomplete request: the client closed its side of the connection before "
-                   "sending the whole request")
+    return Problem(
+        400,
+        "incomplete request: the client closed its side of the connection before "
+        "sending the whole request",
+    )
 
 
 def _hung_up() -> Problem:
-    return Problem(400, "the request was cancelled because the client closed its side of the "
-                   "connection: keep it open until the response arrives (nc without -N)")
+    return Problem(
+        400,
+        "the request was cancelled because the client closed its side of the "
+        "connection: keep it open until the response arrives (nc without -N)",
+    )
 
 
 def _stopping() -> Problem:
-    return Problem(503, "this web process is shutting down: retry later, or use another web "
-                   "process", RETRY)
+    return Problem(
+        503, "this web process is shutting down: retry later, or use another web process", RETRY
+    )
 
 
 def _fault() -> Problem:

@@ -20,8 +20,8 @@ class Request(NamedTuple):
 
     method: str
     path: str
-    query: str = ""                     # without the question mark
-    headers: Mapping[str, str] = {}     # nobody changes it
+    query: str = ""  # without the question mark
+    headers: Mapping[str, str] = {}  # nobody changes it
     body: bytes = b""
 
 
@@ -45,8 +45,9 @@ class Problem(Exception):
     """A refusal: `detail` is one line that says what to do next. It becomes problem+json
     (RFC 9457), with `more` as further members."""
 
-    def __init__(self, status: int, detail: str, headers: dict[str, str] | None = None,
-                 **more: object) -> None:
+    def __init__(
+        self, status: int, detail: str, headers: dict[str, str] | None = None, **more: object
+    ) -> None:
         super().__init__(detail)
         self.status = HTTPStatus(status)
         self.headers = headers or {}
@@ -54,10 +55,13 @@ class Problem(Exception):
 
     def response(self) -> Response:
         """What the client gets."""
-        members = {"type": "about:blank", "title": self.status.phrase, "status": self.status.value,
-                   "detail": str(self)} | self.more
-        return Response(self.status, json_line(members),
-                        {"Content-Type": _PROBLEM} | self.headers)
+        members = {
+            "type": "about:blank",
+            "title": self.status.phrase,
+            "status": self.status.value,
+            "detail": str(self),
+        } | self.more
+        return Response(self.status, json_line(members), {"Content-Type": _PROBLEM} | self.headers)
 
 
 Explain = Callable[[Problem], Response]
@@ -69,20 +73,23 @@ class Work(NamedTuple):
 
     answer: Callable[[Request], Awaitable[Response]]
     body_bytes_max: int = 0
-    ends_with_client: bool = False      # `answer` is cancelled once the client closes its side
-    headers: Mapping[str, str] = {}     # added to any answer, also to the server's own errors
-    explain: Explain = Problem.response     # makes the answer to any Problem, also the server's own
-    refusal: Problem | None = None          # the request is refused, and its body does not matter
+    ends_with_client: bool = False  # `answer` is cancelled once the client closes its side
+    headers: Mapping[str, str] = {}  # added to any answer, also to the server's own errors
+    explain: Explain = Problem.response  # makes the answer to any Problem, also the server's own
+    refusal: Problem | None = None  # the request is refused, and its body does not matter
 
 
 Begin = Callable[[Request], Work | asyncio.Future[Work]]
 
 
-def refusing(problem: Problem, headers: Mapping[str, str],
-             explain: Explain = Problem.response) -> Work:
+def refusing(
+    problem: Problem, headers: Mapping[str, str], explain: Explain = Problem.response
+) -> Work:
     """Return the Work of a request that is refused because of its head."""
+
     async def answer(_: Request) -> Response:
         return explain(problem)
+
     return Work(answer, headers=headers, explain=explain, refusal=problem)
 
 

@@ -19,7 +19,7 @@ RETRY = {"Retry-After": "1"}
 class Connected(Protocol):
     """A connection."""
 
-    since: float                # it has no request
+    since: float  # it has no request
 
     def look(self) -> None:
         """End what takes too long."""
@@ -34,8 +34,8 @@ class Connected(Protocol):
 class Unread(Protocol):
     """The answers of a connection."""
 
-    unread: int                 # bytes that have not left
-    since: float                # when some did
+    unread: int  # bytes that have not left
+    since: float  # when some did
 
     def give_way(self) -> None:
         """End at once."""
@@ -55,9 +55,9 @@ class Room:
         self.empty = asyncio.Event()
         self.empty.set()
         self.connections: set[Connected] = set()
-        self.idle: dict[Connected, None] = {}        # the one that is so for longest first
-        self._stuck: dict[Unread, None] = {}    # the same of those that read no answer
-        self._body_bytes = 0                        # of requests that are under way
+        self.idle: dict[Connected, None] = {}  # the one that is so for longest first
+        self._stuck: dict[Unread, None] = {}  # the same of those that read no answer
+        self._body_bytes = 0  # of requests that are under way
         self._unread_bytes = 0
         self.look()
 
@@ -76,15 +76,21 @@ class Room:
         self.connections.add(client)
         self.empty.clear()
         if full:
-            raise Problem(503, f"all {self.limits.connections_max} connection slots are busy: "
-                          "retry later, or raise the open-file limit of the web process (ulimit "
-                          "-n)", RETRY)
+            raise Problem(
+                503,
+                f"all {self.limits.connections_max} connection slots are busy: "
+                "retry later, or raise the open-file limit of the web process (ulimit "
+                "-n)",
+                RETRY,
+            )
 
     @property
     def is_crowded(self) -> bool:
         """Whether not even those can stay that are refused."""
-        return (len(self.connections)
-                > self.limits.connections_max + self.limits.refused_connections_max)
+        return (
+            len(self.connections)
+            > self.limits.connections_max + self.limits.refused_connections_max
+        )
 
     def leave(self, client: Connected) -> None:
         """It has ended."""
@@ -107,8 +113,12 @@ class Room:
     def hold(self, count: int) -> int:
         """So many bytes more of a body; the same number. Raises Problem where that is too much."""
         if self._body_bytes + count > self.limits.bodies_bytes_max:
-            raise Problem(503, f"the memory for request bodies is nearly full ({self._body_bytes} "
-                          "bytes in use): retry later", RETRY)
+            raise Problem(
+                503,
+                f"the memory for request bodies is nearly full ({self._body_bytes} "
+                "bytes in use): retry later",
+                RETRY,
+            )
         self._body_bytes += count
         return count
 

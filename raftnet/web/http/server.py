@@ -13,8 +13,8 @@ from raftnet.web.http.limits import Limits
 from raftnet.web.http.messages import Begin
 from raftnet.web.http.room import Room
 
-_ACCEPTED_MAX = 100         # in one turn of the loop
-_BACKLOG = 1024             # who may wait for that
+_ACCEPTED_MAX = 100  # in one turn of the loop
+_BACKLOG = 1024  # who may wait for that
 # Of an answer, the system takes no more than this before the client's machine has the rest. Else it
 # would take megabytes, and what nobody reads would seem to have arrived.
 _UNSENT_BYTES = 16 * 1024
@@ -27,8 +27,9 @@ class HttpServer:
     Problem. `wrap` puts a layer such as TLS under each connection. Belongs to the event loop that
     runs."""
 
-    def __init__(self, begin: Begin, limits: Limits | None = None,
-                 wrap: Wrap | None = None) -> None:
+    def __init__(
+        self, begin: Begin, limits: Limits | None = None, wrap: Wrap | None = None
+    ) -> None:
         self._wrap = wrap
         self._loop = asyncio.get_running_loop()
         self._room = Room(limits or Limits())
@@ -38,13 +39,12 @@ class HttpServer:
 
     async def listen(self, host: str, port: int) -> tuple[str, int]:
         """Serve there too; port 0 is a free one. Gives where that is. Raises OSError."""
-        server = await self._loop.create_server(self._connection, host, port,
-                                                backlog=_ACCEPTED_MAX)
+        server = await self._loop.create_server(self._connection, host, port, backlog=_ACCEPTED_MAX)
         self._listening.append(server)
         for listening in server.sockets:
             with listening.dup() as same:
                 same.listen(_BACKLOG)
-                with contextlib.suppress(AttributeError, OSError):      # Windows has no such limit
+                with contextlib.suppress(AttributeError, OSError):  # Windows has no such limit
                     same.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, _UNSENT_BYTES)
         address: tuple[str, int] = server.sockets[0].getsockname()[:2]
         return address
@@ -66,7 +66,7 @@ class HttpServer:
         for server in self._listening:
             server.close()
         for _ in range(2):
-            await asyncio.sleep(0)              # what has come already is read first
+            await asyncio.sleep(0)  # what has come already is read first
         for harshly in (False, True):
             for connection in tuple(room.connections):
                 connection.stop(harshly)

@@ -18,10 +18,10 @@ from raftnet.wire.queueresults import Outcome
 from raftnet.wire.receives import LATE
 from raftnet.wire.slots import slot_of_delivery
 
-BYTES_MAX = 4 * 1024        # of a joined message; a larger one would gain little
-POLLS_BETWEEN_TRIES = 32    # see `_take`
+BYTES_MAX = 4 * 1024  # of a joined message; a larger one would gain little
+POLLS_BETWEEN_TRIES = 32  # see `_take`
 
-Receipt = tuple[int, int]       # message id and delivery
+Receipt = tuple[int, int]  # message id and delivery
 _Taken = TypeVar("_Taken")
 
 
@@ -40,14 +40,14 @@ class NewMessage(NamedTuple):
     """A message to enqueue."""
 
     data: bytes
-    dedup: str | bytes = ""         # empty: none
+    dedup: str | bytes = ""  # empty: none
 
 
 class Added(NamedTuple):
     """The result of enqueueing a message."""
 
     message_id: int
-    is_duplicate: bool      # then the id is that of the earlier message
+    is_duplicate: bool  # then the id is that of the earlier message
 
 
 class Source(NamedTuple):
@@ -61,14 +61,16 @@ class Source(NamedTuple):
 class JoinedCommands:
     """Commands of `client`. `give_back` returns the messages of a cancelled call to their queue."""
 
-    def __init__(self, client: AsyncClient,
-                 give_back: Callable[[list[AsyncLeasedMessage]], object]) -> None:
+    def __init__(
+        self, client: AsyncClient, give_back: Callable[[list[AsyncLeasedMessage]], object]
+    ) -> None:
         self._client = client
         self._enqueues = Joiner(self._enqueue)
         self._acks = Joiner(self._ack)
         self._leases = Joiner(self._lease, give_back)
-        self._receives = Joiner(self._receive,
-                                lambda received: give_back([each.message for each in received]))
+        self._receives = Joiner(
+            self._receive, lambda received: give_back([each.message for each in received])
+        )
         self._polls_until_try = POLLS_BETWEEN_TRIES
 
     # --- enqueueing
@@ -82,14 +84,26 @@ class JoinedCommands:
 
     async def _enqueue(self, to: Destination, messages: list[NewMessage]) -> list[Added]:
         queue = self._client.queue(to.queue)
-        if len(messages) == 1 and not messages[0].dedup:        # cheaper than a batch
-            message_id = await queue.enqueue(messages[0].data, to.priority, to.delay_s, to.ttl_s,
-                                             group=to.group, keep_s=to.keep_s)
+        if len(messages) == 1 and not messages[0].dedup:  # cheaper than a batch
+            message_id = await queue.enqueue(
+                messages[0].data,
+                to.priority,
+                to.delay_s,
+                to.ttl_s,
+                group=to.group,
+                keep_s=to.keep_s,
+            )
             return [Added(message_id, False)]
         dedup = [message.dedup for message in messages]
         ids = await queue.enqueue_batch(
-            [message.data for message in messages], to.priority, to.delay_s, to.ttl_s,
-            dedup if any(dedup) else None, group=to.group, keep_s=to.keep_s)
+            [message.data for message in messages],
+            to.priority,
+            to.delay_s,
+            to.ttl_s,
+            dedup if any(dedup) else None,
+            group=to.group,
+            keep_s=to.keep_s,
+        )
         duplicates = set(ids.duplicates)
         return [Added(message_id, place in duplicates) for place, message_id in enumerate(ids)]
 
@@ -108,8 +122,9 @@ class JoinedCommands:
 
     # --- leasing
 
-    def lease(self, source: Source, count: int,
-              wait_s: float) -> Awaitable[list[AsyncLeasedMessage]]:
+    def lease(
+        self, source: Source, count: int, wait_s: float
+    ) -> Awaitable[list[AsyncLeasedMessage]]:
         """Lease up to `count` messages. Only leases of one message are joined, because others
         could be cut short by the size limit of a shared reply."""
         if count > 1:
@@ -120,9 +135,14 @@ class JoinedCommands:
         """Lease up to `count` messages with late receipts, for a standard queue of SQS."""
         return self._take(self._receives, self._receive, source, count, wait_s)
 
-    async def _take(self, joiner: Joiner[Source, None, _Taken],
-                    send: Callable[[Source, list[None], float], Awaitable[list[_Taken]]],
-                    source: Source, count: int, wait_s: float) -> list[_Taken]:
+    async def _take(
+        self,
+        joiner: Joiner[Source, None, _Taken],
+        send: Callable[[Source, list[None], float], Awaitable[list[_Taken]]],
+        source: Source,
+        count: int,
+        wait_s: float,
+    ) -> list[_Taken]:
         """A command that waits cannot be shared. So a long poll first tries without waiting, as
         long as such tries find messages. After one that did not, the next polls wait at once."""
         wanted = [None] * count
@@ -137,12 +157,22 @@ class JoinedCommands:
         self._polls_until_try = POLLS_BETWEEN_TRIES
         return await send(source, wanted, max(0.0, deadline - clock()))
 
-    def _lease(self, source: Source, wanted: list[None],
-               wait_s: float = 0.0) -> Awaitable[list[AsyncLeasedMessage]]:
-        return self._client.queue(source.queue).lease(source.lease_s, len(wanted), wait_s,
-                                                      source.consumer)
+    def _lease(
+        self, source: Source, wanted: list[None], wait_s: float = 0.0
+    ) -> Awaitable[list[AsyncLeasedMessage]]:
+        return self._client.queue(source.queue).lease(
+            source.lease_s, len(wanted), wait_s, source.consumer
+        )
 
-    def _receive(self, source: Source, wanted: list[None],
-                 wait_s: float = 0.0) -> Awaitable[list[Received]]:
-        return receiving.receive(self._client, to_bytes(source.queue), source.lease_s, len(wanted),
-                                 wait_s, source.consumer, LATE)
+    def _receive(
+        self, source: Source, wanted: list[None], wait_s: float = 0.0
+    ) -> Awaitable[list[Received]]:
+        return receiving.receive(
+            self._client,
+            to_bytes(source.queue),
+            source.lease_s,
+            len(wanted),
+            wait_s,
+            source.consumer,
+            LATE,
+        )

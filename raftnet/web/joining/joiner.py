@@ -15,7 +15,7 @@ from typing import Generic, TypeVar
 
 from raftnet.errors import ErrorCode, RefusedError
 
-ITEMS_MAX = 128         # in a joined command; more would gain little
+ITEMS_MAX = 128  # in a joined command; more would gain little
 
 Key = TypeVar("Key", bound=Hashable)
 Item = TypeVar("Item")
@@ -27,7 +27,7 @@ class _Call(Generic[Item, Result]):
     """One caller's part of a batch."""
 
     items: list[Item]
-    results: asyncio.Future[list[Result] | None]        # None: send the items alone
+    results: asyncio.Future[list[Result] | None]  # None: send the items alone
 
 
 @dataclass(slots=True)
@@ -45,12 +45,15 @@ class Joiner(Generic[Key, Item, Result]):
     `send` sends one command, and returns a result for each item, in order. A lease may return fewer
     results. `give_back` gets the results of a caller that was cancelled."""
 
-    def __init__(self, send: Callable[[Key, list[Item]], Awaitable[list[Result]]],
-                 give_back: Callable[[list[Result]], object] | None = None) -> None:
+    def __init__(
+        self,
+        send: Callable[[Key, list[Item]], Awaitable[list[Result]]],
+        give_back: Callable[[list[Result]], object] | None = None,
+    ) -> None:
         self._send = send
         self._give_back = give_back
         self._unsent: dict[Key, _Batch[Item, Result]] = {}
-        self._running = 0           # calls that have not returned
+        self._running = 0  # calls that have not returned
 
     async def run(self, key: Key, items: list[Item]) -> list[Result]:
         """Return what `send(key, items)` would, or raise its error."""
@@ -83,7 +86,7 @@ class Joiner(Generic[Key, Item, Result]):
 
     def _leave(self, key: Key, batch: _Batch[Item, Result], call: _Call[Item, Result]) -> None:
         """Clean up after a cancelled call. The last caller to leave cancels the command."""
-        if not call.results.cancelled():        # its outcome had just arrived
+        if not call.results.cancelled():  # its outcome had just arrived
             if call.results.exception() is None:
                 self._abandon(call.results.result())
         elif all(each.results.cancelled() for each in batch.calls):
@@ -102,7 +105,7 @@ class Joiner(Generic[Key, Item, Result]):
             return
         try:
             results = await self._send(key, [item for call in calls for item in call.items])
-        except Exception as error:      # noqa: BLE001  # the callers raise it
+        except Exception as error:  # noqa: BLE001  # the callers raise it
             self._fail(calls, error)
         else:
             self._distribute(calls, results)
@@ -110,26 +113,27 @@ class Joiner(Generic[Key, Item, Result]):
     def _distribute(self, calls: list[_Call[Item, Result]], results: list[Result]) -> None:
         start = 0
         for call in calls:
-            own = results[start:start + len(call.items)]
+            own = results[start : start + len(call.items)]
             start += len(call.items)
             if call.results.cancelled():
                 self._abandon(own)
-            elif results and not own:       # the queue may have more messages than fit in a reply
+            elif results and not own:  # the queue may have more messages than fit in a reply
                 call.results.set_result(None)
             else:
                 call.results.set_result(own)
 
     def _fail(self, calls: list[_Call[Item, Result]], error: Exception) -> None:
         # The client reports a full disk only when the time limit of all these calls is over.
-        may_work_alone = (len(calls) > 1 and isinstance(error, RefusedError)
-                          and error.code != ErrorCode.DISK_FULL)
+        may_work_alone = (
+            len(calls) > 1 and isinstance(error, RefusedError) and error.code != ErrorCode.DISK_FULL
+        )
         for call in calls:
             if call.results.cancelled():
                 continue
             if may_work_alone:
                 call.results.set_result(None)
             else:
-                own_error = copy.copy(error)        # a caller may change its text
+                own_error = copy.copy(error)  # a caller may change its text
                 call.results.set_exception(own_error.with_traceback(error.__traceback__))
 
     def _abandon(self, results: list[Result] | None) -> None:

@@ -21,7 +21,7 @@ class Buckets(NamedTuple):
     times: int
 
 
-Sample = tuple[str, Number | Buckets]       # labels as pairs() has them, and the value
+Sample = tuple[str, Number | Buckets]  # labels as pairs() has them, and the value
 
 
 def label_of(name: bytes) -> str:

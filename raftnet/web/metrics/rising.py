@@ -18,9 +18,12 @@ from raftnet.web.observer.counters import WHOLE_HISTORY, Source, source_of
 from raftnet.wire.statistics import EVENT_COLUMNS, QueueStatistics, Statistics
 
 # A counter that is told by its reasons has no number of its own.
-COUNTED = tuple(column for column in EVENT_COLUMNS if column != "redriven" and not any(
-    other.startswith(f"{column}_") for other in EVENT_COLUMNS))
-_KNOWN_MAX = 10_000         # queues that were named before and are not now
+COUNTED = tuple(
+    column
+    for column in EVENT_COLUMNS
+    if column != "redriven" and not any(other.startswith(f"{column}_") for other in EVENT_COLUMNS)
+)
+_KNOWN_MAX = 10_000  # queues that were named before and are not now
 _Numbers = tuple[int, ...]
 _NONE: _Numbers = (0,) * len(COUNTED)
 
@@ -28,8 +31,8 @@ _NONE: _Numbers = (0,) * len(COUNTED)
 class _Known(NamedTuple):
     """A queue when it was named last."""
 
-    raw: _Numbers           # as the node said
-    offset: _Numbers        # less than that is shown
+    raw: _Numbers  # as the node said
+    offset: _Numbers  # less than that is shown
     look: int
 
 
@@ -37,21 +40,25 @@ class Rising:
     """Of one way to name queues."""
 
     def __init__(self) -> None:
-        self._source: Source | None = None      # whose counters they were
+        self._source: Source | None = None  # whose counters they were
         self._look = 0
         self._known: dict[str, _Known] = {}
-        self._had_all = False                   # the last look named all queues
+        self._had_all = False  # the last look named all queues
         self._sums = self._rest = self._rest_shown = _NONE
 
-    def take(self, leader: Statistics, queues: Mapping[str, QueueStatistics],
-             sums: Mapping[str, int | None]) -> tuple[dict[str, _Numbers], _Numbers]:
+    def take(
+        self,
+        leader: Statistics,
+        queues: Mapping[str, QueueStatistics],
+        sums: Mapping[str, int | None],
+    ) -> tuple[dict[str, _Numbers], _Numbers]:
         """What to show of each queue, in the order of COUNTED, and of the rest as one."""
         source = source_of(leader)
         goes_on, self._source = source == self._source, source
         has_all = source == WHOLE_HISTORY or leader.numbers.get("leader_changes", 0) <= 1
         self._look += 1
         shown: dict[str, _Numbers] = {}
-        named = _NONE                           # what the rest does not count
+        named = _NONE  # what the rest does not count
         for name, queue in queues.items():
             raw = tuple([getattr(queue, column) or 0 for column in COUNTED])
             known = self._known.get(name)
@@ -60,8 +67,9 @@ class Rising:
                 offset = _NONE if is_new or has_all else raw
                 if is_new:
                     named = _sum(named, raw)
-            elif (goes_on and known.look == self._look - 1
-                  and all(map(ge, raw, known.raw))):        # else the node had forgotten it
+            elif (
+                goes_on and known.look == self._look - 1 and all(map(ge, raw, known.raw))
+            ):  # else the node had forgotten it
                 offset = known.offset
                 named = _sum(named, _difference(raw, known.raw))
             else:
@@ -70,7 +78,7 @@ class Rising:
             shown[name] = _difference(raw, offset)
         all_of_them = tuple([sums.get(column) or 0 for column in COUNTED])
         if goes_on:
-            all_of_them = tuple(map(max, all_of_them, self._sums))      # it may be a moment behind
+            all_of_them = tuple(map(max, all_of_them, self._sums))  # it may be a moment behind
             happened = _difference(all_of_them, self._sums)
             self._rest = _sum(self._rest, _difference(happened, named))
         elif self._look == 1 and has_all:

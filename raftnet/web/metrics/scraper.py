@@ -31,7 +31,7 @@ class Scraper:
         self._observer = observer
         self._requests = requests
         self._fullest, self._all = Rising(), Rising()
-        self._alone = asyncio.Lock()            # one scrape of all queues at a time
+        self._alone = asyncio.Lock()  # one scrape of all queues at a time
 
     async def text(self, with_all_queues: bool) -> Iterator[str]:
         """Return the metrics text in pieces."""
@@ -47,22 +47,42 @@ class Scraper:
                 rows = _rows(self._fullest, leader, queues.queues, queues.sums)
         # a node may have been asked by two addresses
         nodes = list({told.address: told for told in report.told.values()}.values())
-        return _pieces(Scrape(nodes, rows, self._requests, len(report.view.clusters),
-                              view_of(report.view), figures.records if figures else ()))
+        return _pieces(
+            Scrape(
+                nodes,
+                rows,
+                self._requests,
+                len(report.view.clusters),
+                view_of(report.view),
+                figures.records if figures else (),
+            )
+        )
 
 
-def _rows(rising: Rising, leader: Statistics, named: Mapping[str, QueueStatistics],
-          sums: Mapping[str, int | None]) -> list[tuple[str, QueueStatistics]]:
+def _rows(
+    rising: Rising,
+    leader: Statistics,
+    named: Mapping[str, QueueStatistics],
+    sums: Mapping[str, int | None],
+) -> list[tuple[str, QueueStatistics]]:
     replies = {name: queue for name, queue in named.items() if is_celery_replies(to_bytes(name))}
     named = {name: queue for name, queue in named.items() if name not in replies}
     sums = sums_without(sums, replies.values())
     counters, rest_counters = rising.take(leader, named, sums)
-    rows = [(pairs(queue=label_of(name.encode("utf-8", "surrogateescape"))),
-             queue.of(name, queue.columns() | dict(zip(COUNTED, counters[name], strict=True))))
-            for name, queue in named.items()]
-    held = [max(0, (sums.get(column) or 0)
-                - sum(getattr(queue, column) or 0 for queue in named.values()))
-            for column in _HELD]
+    rows = [
+        (
+            pairs(queue=label_of(name.encode("utf-8", "surrogateescape"))),
+            queue.of(name, queue.columns() | dict(zip(COUNTED, counters[name], strict=True))),
+        )
+        for name, queue in named.items()
+    ]
+    held = [
+        max(
+            0,
+            (sums.get(column) or 0) - sum(getattr(queue, column) or 0 for queue in named.values()),
+        )
+        for column in _HELD
+    ]
     if (sums.get("queues") or 0) > len(named) or any(held) or any(rest_counters):
         rest = dict(zip((*_HELD, *COUNTED), (*held, *rest_counters), strict=True))
         rows.append((pairs(queue=""), QueueStatistics.of("", rest)))

@@ -41,11 +41,11 @@ class Scrape:
     """What the samples are made of."""
 
     nodes: list[Statistics]
-    queues: list[tuple[str, QueueStatistics]]   # each with its label, as pairs() has it
-    requests: Mapping[tuple[str, int], int]     # by route and status
-    clusters: int = 1                           # that answer for the server list
-    view: View | None = None                    # of the cluster, if it is a shard
-    records: Iterable[Record] = ()              # of worker pools
+    queues: list[tuple[str, QueueStatistics]]  # each with its label, as pairs() has it
+    requests: Mapping[tuple[str, int], int]  # by route and status
+    clusters: int = 1  # that answer for the server list
+    view: View | None = None  # of the cluster, if it is a shard
+    records: Iterable[Record] = ()  # of worker pools
 
 
 class Metric(NamedTuple):
@@ -58,20 +58,34 @@ class Metric(NamedTuple):
     samples: Callable[[Scrape], Iterable[Sample]]
 
 
-def _task(name: str, kind: str, samples: Callable[[Record], Iterable[Sample]], text: str,
-          **labels: tuple[str, ...]) -> Metric:
-    return Metric(f"raftnet_task_{name}", kind, {"queue": (), "task": (), "pool": (), **labels},
-                  text, lambda scrape: chain.from_iterable(map(samples, scrape.records)))
+def _task(
+    name: str,
+    kind: str,
+    samples: Callable[[Record], Iterable[Sample]],
+    text: str,
+    **labels: tuple[str, ...],
+) -> Metric:
+    return Metric(
+        f"raftnet_task_{name}",
+        kind,
+        {"queue": (), "task": (), "pool": (), **labels},
+        text,
+        lambda scrape: chain.from_iterable(map(samples, scrape.records)),
+    )
 
 
 # --- of queues
 
 
-def _queue(name: str, kind: str, columns: str | dict[str, str], text: str,
-           label: str = "reason") -> Metric:
+def _queue(
+    name: str, kind: str, columns: str | dict[str, str], text: str, label: str = "reason"
+) -> Metric:
     """`columns`: the one that it is, or one for each value of the other label."""
-    its = {"": columns} if isinstance(columns, str) else {
-        f",{pairs(**{label: value})}": column for value, column in columns.items()}
+    its = (
+        {"": columns}
+        if isinstance(columns, str)
+        else {f",{pairs(**{label: value})}": column for value, column in columns.items()}
+    )
 
     def samples(scrape: Scrape) -> Iterator[Sample]:
         for more, column in its.items():
@@ -80,6 +94,7 @@ def _queue(name: str, kind: str, columns: str | dict[str, str], text: str,
                 number = getattr(queue, column)
                 if number is not None:
                     yield queue_label + more, number / _MS if in_ms else number
+
     labels: dict[str, tuple[str, ...]] = {"queue": ()}
     if not isinstance(columns, str):
         labels[label] = tuple(columns)
@@ -95,11 +110,13 @@ def _by_reason(event: str, *reasons: str) -> dict[str, str]:
 
 def _node(name: str, kind: str, number: str, text: str) -> Metric:
     """`number`: its name among the numbers of a node."""
+
     def samples(scrape: Scrape) -> Iterator[Sample]:
         for node in scrape.nodes:
             value = node.numbers.get(number)
             if value is not None:
                 yield pairs(node=node.address), value
+
     return Metric(f"raftnet_{name}", kind, {"node": ()}, text, samples)
 
 
@@ -118,6 +135,7 @@ def _peer(name: str, number: Callable[[PeerStatistics], Number | None], text: st
                 value = number(peer)
                 if value is not None:
                     yield pairs(node=node.address, peer=peer.address), value
+
     return Metric(f"raftnet_raft_peer_{name}", GAUGE, {"node": (), "peer": ()}, text, samples)
 
 
@@ -127,9 +145,16 @@ def _duration(name: str, row: bytes, text: str) -> Metric:
             numbers = node.rows(DURATIONS).get(row)
             if numbers is not None:
                 counts = [numbers.get(f"up_to_{edge}_ms") or 0 for edge in EDGES_MS]
-                yield pairs(node=node.address), Buckets(
-                    [edge / _MS for edge in EDGES_MS], counts, (numbers.get("total_us") or 0) / _US,
-                    numbers.get("count") or 0)
+                yield (
+                    pairs(node=node.address),
+                    Buckets(
+                        [edge / _MS for edge in EDGES_MS],
+                        counts,
+                        (numbers.get("total_us") or 0) / _US,
+                        numbers.get("count") or 0,
+                    ),
+                )
+
     return Metric(f"raftnet_{name}_duration_seconds", HISTOGRAM, {"node": ()}, text, samples)
 
 
@@ -139,6 +164,7 @@ def _memory(name: str, field: str, text: str) -> Metric:
             use = memory_of(node)
             if use is not None:
                 yield pairs(node=node.address), int(getattr(use, field))
+
     return Metric(f"raftnet_memory_{name}", GAUGE, {"node": ()}, text, samples)
 
 
@@ -147,6 +173,7 @@ def _limit(field: str, text: str) -> Metric:
         for node in scrape.nodes:
             for limit in node.limits:
                 yield pairs(node=node.address, limit=limit.name), getattr(limit, field)
+
     return Metric(f"raftnet_limit_{field}", GAUGE, {"node": (), "limit": ()}, text, samples)
 
 
@@ -157,8 +184,12 @@ def _requests(scrape: Scrape) -> Iterator[Sample]:
         done = numbers.get("requests_executed", 0) + numbers.get("reads_answered", 0)
         for result, count in ((f"{_REFUSED}ok", done), *numbers.items()):
             if result.startswith(_REFUSED):
-                yield pairs(node=node.address, protocol="raftnet",
-                            result=result.removeprefix(_REFUSED)), count
+                yield (
+                    pairs(
+                        node=node.address, protocol="raftnet", result=result.removeprefix(_REFUSED)
+                    ),
+                    count,
+                )
 
 
 def _connections(scrape: Scrape) -> Iterator[Sample]:
@@ -173,6 +204,7 @@ def _shard(name: str, number: Callable[[View], Number], text: str) -> Metric:
     def samples(scrape: Scrape) -> Iterator[Sample]:
         if scrape.view is not None:
             yield pairs(shard=str(scrape.view.number)), number(scrape.view)
+
     return Metric(f"raftnet_shard_{name}", GAUGE, {"shard": ()}, text, samples)
 
 
@@ -184,6 +216,7 @@ def _process(name: str, look: Callable[[], int | None], text: str) -> Metric:
         value = look()
         if value is not None:
             yield "", value
+
     return Metric(f"process_{name}", GAUGE, {}, text, samples)
 
 

@@ -8,12 +8,15 @@ from raftnet.client.values.checks import to_bytes
 from raftnet.client.values.poolfigures import EDGES_S, Record
 from raftnet.web.metrics.format import Buckets, Sample, label_of, pairs
 
-_SHOWN = slice(20, 161, 10)     # two edges for each power of ten, from 1 ms to 10,000 s
+_SHOWN = slice(20, 161, 10)  # two edges for each power of ten, from 1 ms to 10,000 s
 
 
 def _labels(record: Record, task: str) -> str:
-    return pairs(queue=label_of(to_bytes(record.queue)), task=task,
-                 pool=f"{record.pool.name}/{record.pool.id}")
+    return pairs(
+        queue=label_of(to_bytes(record.queue)),
+        task=task,
+        pool=f"{record.pool.name}/{record.pool.id}",
+    )
 
 
 def attempts(record: Record) -> Iterator[Sample]:
@@ -25,8 +28,10 @@ def attempts(record: Record) -> Iterator[Sample]:
 def durations(record: Record) -> Iterator[Sample]:
     for task, figures in record.tasks.items():
         below = list(accumulate(figures.durations.get(at, 0) for at in range(len(EDGES_S))))
-        yield _labels(record, task), Buckets(EDGES_S[_SHOWN], below[_SHOWN], figures.total_s,
-                                             below[-1])
+        yield (
+            _labels(record, task),
+            Buckets(EDGES_S[_SHOWN], below[_SHOWN], figures.total_s, below[-1]),
+        )
 
 
 def running(record: Record) -> Iterator[Sample]:

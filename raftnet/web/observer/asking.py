@@ -23,7 +23,7 @@ from raftnet.wire.requests import NodeStatus
 from raftnet.wire.shards import View
 from raftnet.wire.statistics import Statistics
 
-_PAGE_S = 30.0              # for one that needs a look at all queues
+_PAGE_S = 30.0  # for one that needs a look at all queues
 
 
 class Asking:
@@ -32,8 +32,8 @@ class Asking:
     def __init__(self, client: AsyncClient) -> None:
         self._client = client
         client.keep_connections()
-        self._contacts: dict[str, Contact] = {}     # by address
-        self.views: dict[bytes, View] = {}          # the latest of each cluster, by its id
+        self._contacts: dict[str, Contact] = {}  # by address
+        self.views: dict[bytes, View] = {}  # the latest of each cluster, by its id
         shardmap.set_guard(client, self.guard)
 
     def _contact(self, address: str) -> Contact:
@@ -49,8 +49,9 @@ class Asking:
         """Wait for a node's reply. Raises NoAnswerError if the node is silent."""
         return await self._contact(address).guard(reply)
 
-    async def statuses(self, wanted: list[str], found: dict[str, NodeStatus | str],
-                       heard: Callable[[str], None]) -> None:
+    async def statuses(
+        self, wanted: list[str], found: dict[str, NodeStatus | str], heard: Callable[[str], None]
+    ) -> None:
         """Put into `found` how each node is, or why that is not known: the `wanted` nodes, and
         all that they name. `heard` gets each address as it answers. A cluster's view is read if it
         is not in `views`, and that of a shard each time that its leader answers."""
@@ -81,11 +82,10 @@ class Asking:
         async with asyncio.TaskGroup() as group:
             begin(wanted)
 
-    async def statistics(self, address: str, queues: int = 0,
-                         **page: Any) -> Statistics | str:
+    async def statistics(self, address: str, queues: int = 0, **page: Any) -> Statistics | str:
         """What that node tells in numbers, with so many queues, as Client.statistics has them; or
         why it does not."""
-        limit_s = _PAGE_S if queues else 2 * self.limit_s(address)      # `guard` is quicker
+        limit_s = _PAGE_S if queues else 2 * self.limit_s(address)  # `guard` is quicker
         try:
             async with asyncio.timeout(limit_s):
                 told: Statistics = await self._client.statistics(address, queues, **page)
@@ -107,8 +107,13 @@ class Asking:
     async def reason(self, address: str) -> str:
         """What a node without a cluster waits for."""
         try:
-            await ask_node(self._client.endpoint.only(address), Kind.READ, why.ANY_READ,
-                           Kind.READ_REPLY, self.limit_s(address))
+            await ask_node(
+                self._client.endpoint.only(address),
+                Kind.READ,
+                why.ANY_READ,
+                Kind.READ_REPLY,
+                self.limit_s(address),
+            )
         except RaftnetError as error:
             return why.reason_in(error, address)
         return why.BEGINS_TO_SERVE

@@ -6,7 +6,7 @@ from typing import NamedTuple
 from raftnet.report.syncfindings import WINDOW_S
 from raftnet.wire.statistics import DURATIONS, NUMBERS, Statistics
 
-_APART_S = 30.0     # between two samples of a node
+_APART_S = 30.0  # between two samples of a node
 
 
 class _Sample(NamedTuple):

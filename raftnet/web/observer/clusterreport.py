@@ -33,8 +33,8 @@ _OF_MEMBER = ("match_index", "rtt_ms", "rtt_slow_ms", "loss_permille")
 class Moment(NamedTuple):
     """The time at which the nodes were asked."""
 
-    at: float               # by clocks.clock
-    time: float             # for people: seconds since 1970
+    at: float  # by clocks.clock
+    time: float  # for people: seconds since 1970
 
 
 class ClusterReport:
@@ -42,13 +42,19 @@ class ClusterReport:
     in progress seems stuck. `told` has each node's statistics and `answered` the time of its last
     answer, both by the address that was asked."""
 
-    def __init__(self, moment: Moment, look: Look, earlier: Look | None,
-                 told: dict[str, Statistics], queues: Counters | None,
-                 answered: dict[str, float]) -> None:
+    def __init__(
+        self,
+        moment: Moment,
+        look: Look,
+        earlier: Look | None,
+        told: dict[str, Statistics],
+        queues: Counters | None,
+        answered: dict[str, float],
+    ) -> None:
         self.moment = moment
         self.look = look
         self.told = told
-        self.queues = queues            # as the leader counts them
+        self.queues = queues  # as the leader counts them
         self._earlier = earlier
         self._answered = answered
 
@@ -65,9 +71,18 @@ class ClusterReport:
     def leader(self) -> Statistics | None:
         """Return the statistics of the leader that has a quorum, or None if there are none."""
         leader = self.view.leader
-        return None if leader is None else next(
-            (told for address, told in self.told.items()
-             if self.look.answered[address].node_id == leader.node_id), None)
+        return (
+            None
+            if leader is None
+            else next(
+                (
+                    told
+                    for address, told in self.told.items()
+                    if self.look.answered[address].node_id == leader.node_id
+                ),
+                None,
+            )
+        )
 
     @cached_property
     def findings(self) -> list[Finding]:
@@ -77,8 +92,11 @@ class ClusterReport:
     @property
     def is_sure(self) -> bool:
         """Return whether the findings need no confirmation by another look a second later."""
-        return (self._earlier is not None or not self.look.answered
-                or not any(finding.wrong for finding in self.findings))
+        return (
+            self._earlier is not None
+            or not self.look.answered
+            or not any(finding.wrong for finding in self.findings)
+        )
 
     @cached_property
     def confirmed_findings(self) -> list[Finding]:
@@ -93,18 +111,30 @@ class ClusterReport:
         """Return the report as a JSON object, without the queues."""
         found = status_object(self.look.found, self.view.split_text)
         leader = self.view.leader
-        members = {member["node_id"]: member
-                   for member in members_object(leader.members if leader else [])}
+        members = {
+            member["node_id"]: member for member in members_object(leader.members if leader else [])
+        }
         # The statistics were fetched after the status, and may include newer entries.
-        next_indexes = {f"{peer.node_id:016x}": min(peer.next_index, leader.last_index + 1)
-                        for peer in (self.leader.peers if self.leader else ())
-                        if leader and peer.next_index}
-        nodes = [node | {name: members.get(node["node_id"], {}).get(name) for name in _OF_MEMBER}
-                 | {"next_index": next_indexes.get(node["node_id"])}
-                 | self._told_by(node["address"]) for node in found["nodes"]]
-        return {"time": round(self.moment.time, 3),
-                "findings": [finding.as_object() for finding in self.findings]} | found | {
-                    "nodes": nodes}
+        next_indexes = {
+            f"{peer.node_id:016x}": min(peer.next_index, leader.last_index + 1)
+            for peer in (self.leader.peers if self.leader else ())
+            if leader and peer.next_index
+        }
+        nodes = [
+            node
+            | {name: members.get(node["node_id"], {}).get(name) for name in _OF_MEMBER}
+            | {"next_index": next_indexes.get(node["node_id"])}
+            | self._told_by(node["address"])
+            for node in found["nodes"]
+        ]
+        return (
+            {
+                "time": round(self.moment.time, 3),
+                "findings": [finding.as_object() for finding in self.findings],
+            }
+            | found
+            | {"nodes": nodes}
+        )
 
     def _told_by(self, address: str) -> Object:
         """Return the fields that only this node reports."""
@@ -112,6 +142,11 @@ class ClusterReport:
         numbers: Object = dict(told.numbers) if told else {}
         if "voted_for" in numbers:
             numbers["voted_for"] = f"{numbers['voted_for']:016x}" if numbers["voted_for"] else None
-        return {"answered": None if answered is None else round(answered, 3), "numbers": numbers,
-                "limits": {limit.name: {"used": limit.used, "maximum": limit.maximum}
-                           for limit in (told.limits if told else ())}}
+        return {
+            "answered": None if answered is None else round(answered, 3),
+            "numbers": numbers,
+            "limits": {
+                limit.name: {"used": limit.used, "maximum": limit.maximum}
+                for limit in (told.limits if told else ())
+            },
+        }

@@ -16,12 +16,12 @@ from raftnet.client.core.clocks import clock
 from raftnet.errors import NoAnswerError, RaftnetError
 from raftnet.wire.requests import NodeStatus
 
-NODE_S = 1.0                # for an answer, if the node is not far away
+NODE_S = 1.0  # for an answer, if the node is not far away
 _NODE_S_MAX = 8.0
-_ROUND_TRIPS = 6            # in a far node's time limit; a new connection with TLS takes four
-_BRIEF_S = 0.05             # for a node that is silent, or that its leader cannot reach
-_AGAIN_S = 3.0              # a silent node is asked again this often
-_LATE_S = 10.0              # a STATUS is abandoned this long after its time limit
+_ROUND_TRIPS = 6  # in a far node's time limit; a new connection with TLS takes four
+_BRIEF_S = 0.05  # for a node that is silent, or that its leader cannot reach
+_AGAIN_S = 3.0  # a silent node is asked again this often
+_LATE_S = 10.0  # a STATUS is abandoned this long after its time limit
 _Request = asyncio.Task[NodeStatus | RaftnetError]
 
 
@@ -31,9 +31,9 @@ class Contact:
     def __init__(self, client: AsyncClient, address: str) -> None:
         self._client = client
         self._address = address
-        self._requests: list[_Request] = []     # in flight, the oldest first
-        self._asked_at = -inf                   # when the newest was sent
-        self._waiting_since = inf               # when the first unanswered one was sent
+        self._requests: list[_Request] = []  # in flight, the oldest first
+        self._asked_at = -inf  # when the newest was sent
+        self._waiting_since = inf  # when the first unanswered one was sent
         self._measured_at = -inf
         self._took_s: deque[float] = deque(maxlen=2)
 
@@ -71,7 +71,7 @@ class Contact:
         """Wait for the reply to another request, as long as the node is alive. Raises NoAnswerError
         if it is not."""
         task = asyncio.ensure_future(reply)
-        quiet_s = self.limit_s / 2      # before each probe
+        quiet_s = self.limit_s / 2  # before each probe
         try:
             if not self._is_silent:
                 await asyncio.wait([task], timeout=quiet_s)
@@ -82,10 +82,10 @@ class Contact:
                     break
                 answer = probe.result() if probe.done() else self._no_reply()
                 if isinstance(answer, NoAnswerError):
-                    raise NoAnswerError(str(answer), True)      # a copy: the probe is shared
+                    raise NoAnswerError(str(answer), True)  # a copy: the probe is shared
                 await asyncio.wait([task], timeout=quiet_s)
             body = task.result()
-            self._waiting_since = inf   # only the probe's connection may be slow
+            self._waiting_since = inf  # only the probe's connection may be slow
             return body
         finally:
             task.cancel()
@@ -119,16 +119,17 @@ class Contact:
         except TimeoutError:
             return self._no_reply()
         except RaftnetError as error:
-            if clock() - began < self.limit_s:      # a prompt error keeps nobody waiting
+            if clock() - began < self.limit_s:  # a prompt error keeps nobody waiting
                 self._waiting_since = inf
             return error
         self._waiting_since = inf
-        if began >= self._measured_at:              # or one pause would be measured twice
+        if began >= self._measured_at:  # or one pause would be measured twice
             self._measured_at = clock()
             self._took_s.append(self._measured_at - began)
         return status
 
 
-async def _wait_for_either(first: asyncio.Future[Any], second: asyncio.Future[Any],
-                           limit_s: float) -> None:
+async def _wait_for_either(
+    first: asyncio.Future[Any], second: asyncio.Future[Any], limit_s: float
+) -> None:
     await asyncio.wait([first, second], timeout=limit_s, return_when=asyncio.FIRST_COMPLETED)

@@ -8,14 +8,14 @@ from typing import NamedTuple
 from raftnet.web.observer.past import APART_S
 from raftnet.wire.statistics import EVENT_COLUMNS, QueueStatistics, Statistics
 
-STEADY_S = 30.0             # the rates that people read are averages over this time
-GAP_S_MAX = 60.0            # counters that are further apart say nothing about the current rate
-RATED = EVENT_COLUMNS[:EVENT_COLUMNS.index("returned_nack")]
-WHOLE_HISTORY = "", 0, 0    # the source of all nodes that have counted since the cluster began
-_SAMPLES = 3                # in one span of a RateWindow
+STEADY_S = 30.0  # the rates that people read are averages over this time
+GAP_S_MAX = 60.0  # counters that are further apart say nothing about the current rate
+RATED = EVENT_COLUMNS[: EVENT_COLUMNS.index("returned_nack")]
+WHOLE_HISTORY = "", 0, 0  # the source of all nodes that have counted since the cluster began
+_SAMPLES = 3  # in one span of a RateWindow
 _NEW_QUEUE = QueueStatistics.of("", dict.fromkeys(RATED, 0))
 
-Rates = dict[str, float | None]     # events per second, by column; None: not known
+Rates = dict[str, float | None]  # events per second, by column; None: not known
 Source = tuple[str, int | None, int | None]
 
 
@@ -23,13 +23,14 @@ def source_of(node: Statistics) -> Source:
     """Return a value that is equal for two replies whose counters can be compared. Each node
     counts for itself, from its start or from the last snapshot that it installed."""
     numbers = node.numbers
-    if numbers.get("counted_after", inf) <= 1:      # entry 1 founds the cluster
+    if numbers.get("counted_after", inf) <= 1:  # entry 1 founds the cluster
         return WHOLE_HISTORY
     return node.address, numbers.get("starts"), numbers.get("counted_after")
 
 
-def sums_without(sums: Mapping[str, int | None],
-                 queues: Collection[QueueStatistics]) -> dict[str, int | None]:
+def sums_without(
+    sums: Mapping[str, int | None], queues: Collection[QueueStatistics]
+) -> dict[str, int | None]:
     """Return the sums of all queues but these."""
     found = dict(sums)
     for queue in queues:
@@ -73,8 +74,10 @@ class Interval(NamedTuple):
     @property
     def has_gone_back(self) -> bool:
         """Whether a total has fallen, as it does while a new leader applies its last entries."""
-        return any((self.later.sums.get(column) or 0) < (self.earlier.sums.get(column) or 0)
-                   for column in RATED)
+        return any(
+            (self.later.sums.get(column) or 0) < (self.earlier.sums.get(column) or 0)
+            for column in RATED
+        )
 
     def rates(self, name: str) -> Rates | None:
         """Return the rates of a queue of the later scan, or None if the earlier one left it out."""
@@ -82,8 +85,9 @@ class Interval(NamedTuple):
         if before is None:
             return None
         now = self.later.queues[name]
-        return {column: self._rate(getattr(before, column), getattr(now, column))
-                for column in RATED}
+        return {
+            column: self._rate(getattr(before, column), getattr(now, column)) for column in RATED
+        }
 
     def rates_without(self, names: Collection[str]) -> Rates:
         """Return the summed rates of all queues, except for these queues of the later scan."""
@@ -105,14 +109,15 @@ class RateWindow:
     def __init__(self, span_s: float) -> None:
         self._span_s = span_s
         self._apart_s = max(APART_S, span_s / _SAMPLES)
-        self._samples: deque[Counters] = deque()        # the oldest first
+        self._samples: deque[Counters] = deque()  # the oldest first
         self.latest: Counters | None = None
 
     def add(self, counters: Counters) -> None:
         """Note a new scan."""
         samples = self._samples
-        if samples and (counters.source != samples[-1].source
-                        or counters.at - samples[-1].at > GAP_S_MAX):
+        if samples and (
+            counters.source != samples[-1].source or counters.at - samples[-1].at > GAP_S_MAX
+        ):
             samples.clear()
         while len(samples) > 1 and counters.at - samples[1].at >= self._span_s:
             samples.popleft()

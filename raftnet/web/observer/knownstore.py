@@ -14,7 +14,7 @@ from raftnet.web.observer.asking import Asking
 from raftnet.wire.requests import NO_CLUSTER
 from raftnet.wire.shards import Shard, ShardMap, View
 
-_SURVEY_S = 5.0         # the least time between two reads of every shard's map
+_SURVEY_S = 5.0  # the least time between two reads of every shard's map
 
 
 class KnownStore:
@@ -24,7 +24,7 @@ class KnownStore:
     def __init__(self) -> None:
         self._own: AsyncClient | None = None
         self._clients: weakref.WeakSet[AsyncClient] = weakref.WeakSet()
-        self._shared: ShardMap | None = None        # the map that the clients were last given
+        self._shared: ShardMap | None = None  # the map that the clients were last given
         self._surveyed_at = -math.inf
         self._survey: asyncio.Task[None] | None = None
 
@@ -36,8 +36,15 @@ class KnownStore:
     @property
     def addresses(self) -> list[str]:
         """The nodes of all shards."""
-        return [address for number in self.map.in_use()
-                for address in self.map.shards[number - 1].addresses] if self.map else []
+        return (
+            [
+                address
+                for number in self.map.in_use()
+                for address in self.map.shards[number - 1].addresses
+            ]
+            if self.map
+            else []
+        )
 
     def attach(self, client: AsyncClient) -> None:
         """Give the client every later map."""
@@ -51,14 +58,20 @@ class KnownStore:
             return
         shardmap.meet(self._own, address, cluster_id, view)
         newest = self.map
-        if (newest and newest != self._shared and view.map.store_id == newest.store_id
-                and view.number in newest.in_use() and not view.is_restored):
+        if (
+            newest
+            and newest != self._shared
+            and view.map.store_id == newest.store_id
+            and view.number in newest.in_use()
+            and not view.is_restored
+        ):
             self._shared, view = newest, view._replace(map=newest)
             for client in self._clients:
                 shardmap.meet(client, address, newest.shards[view.number - 1].cluster_id, view)
 
     def refresh(self, asking: Asking) -> None:
         """Read every shard's map in the background, unless that was done recently."""
+
         async def read(shard: Shard) -> None:
             for address in shard.addresses:
                 if view := await asking.view(address):
@@ -67,6 +80,9 @@ class KnownStore:
         async def survey(known: ShardMap) -> None:
             await asyncio.gather(*(read(known.shards[number - 1]) for number in known.in_use()))
 
-        if self.map and clock() >= self._surveyed_at + _SURVEY_S and (
-                self._survey is None or self._survey.done()):
+        if (
+            self.map
+            and clock() >= self._surveyed_at + _SURVEY_S
+            and (self._survey is None or self._survey.done())
+        ):
             self._surveyed_at, self._survey = clock(), asyncio.create_task(survey(self.map))

@@ -46,22 +46,22 @@ from raftnet.web.observer.sharedread import SharedRead
 from raftnet.wire.requests import NodeStatus
 from raftnet.wire.statistics import QueueStatistics, Statistics
 
-EVERY_MAX = 100_000         # maximum number of queues from `every_queue`
-_EXPLAINS_S = 10.0          # an older poll cannot show what is stuck now
-_HEALTH_S = 0.7             # timeout of a health check
-_OTHERS_S = 0.1             # after a leader answered, other clusters' nodes get this long
-_LED_S = 1.0                # a leader that answered this recently is not asked again
-_LED_S_MAX = 3.0            # a leader is trusted for this long, unless a node contradicts it
-_FIGURES_S = 0.5            # then a poll uses the earlier figures of the pools
-_BACKLOGS_S = 0.25          # the same for the backlogs
-_PAGES_MAX = 100            # cached queries for queues
+EVERY_MAX = 100_000  # maximum number of queues from `every_queue`
+_EXPLAINS_S = 10.0  # an older poll cannot show what is stuck now
+_HEALTH_S = 0.7  # timeout of a health check
+_OTHERS_S = 0.1  # after a leader answered, other clusters' nodes get this long
+_LED_S = 1.0  # a leader that answered this recently is not asked again
+_LED_S_MAX = 3.0  # a leader is trusted for this long, unless a node contradicts it
+_FIGURES_S = 0.5  # then a poll uses the earlier figures of the pools
+_BACKLOGS_S = 0.25  # the same for the backlogs
+_PAGES_MAX = 100  # cached queries for queues
 
 
 class Health(NamedTuple):
     """The health of the cluster, as a client sees it."""
 
     serves: bool
-    text: str               # one line
+    text: str  # one line
 
 
 class _Page:
@@ -89,26 +89,26 @@ class Observer:
         # shards
         self.store = store or KnownStore()
         self.store.attach(client)
-        self.shard = 0                              # the one that is observed; 0: unsharded
-        self._listed: set[int] = set()              # those in the server list
+        self.shard = 0  # the one that is observed; 0: unsharded
+        self._listed: set[int] = set()  # those in the server list
         # looks
         self._looking: asyncio.Task[ClusterReport] | None = None
-        self._has_asked = False                     # the running poll has sent its requests
+        self._has_asked = False  # the running poll has sent its requests
         self._looks: Past[Look] = Past(_EXPLAINS_S)
         self._scans = Scans(self._asking)
-        self._answered: dict[str, float] = {}       # time of the last answer, by address
+        self._answered: dict[str, float] = {}  # time of the last answer, by address
         self._pages: OrderedDict[tuple[object, ...], _Page] = OrderedDict()
         self._figures = SharedRead[Figures]()
         self._backlogs = SharedRead[Backlogs]()
         self._baselines = Baselines()
         # health
-        self._leader: NodeStatus | None = None      # the latest leader that had a quorum
-        self._led_at = -inf                         # when it reported that
+        self._leader: NodeStatus | None = None  # the latest leader that had a quorum
+        self._led_at = -inf  # when it reported that
         self._checking: asyncio.Task[Look] | None = None
-        self._found: dict[str, NodeStatus | str] = {}       # answers to the latest check
-        self._complete: dict[str, NodeStatus | str] = {}    # the last round that ended
-        self._has_run = False                       # some node has answered this process
-        self._led: asyncio.Future[None] | None = None       # done when a leader answers
+        self._found: dict[str, NodeStatus | str] = {}  # answers to the latest check
+        self._complete: dict[str, NodeStatus | str] = {}  # the last round that ended
+        self._has_run = False  # some node has answered this process
+        self._led: asyncio.Future[None] | None = None  # done when a leader answers
 
     def guard(self, client: AsyncClient) -> None:
         """End another client's requests to a named node when this observer finds it silent."""
@@ -121,7 +121,7 @@ class Observer:
         running = self._looking
         if running is not None and self._has_asked:
             await asyncio.wait([running])
-            if self._looking is running:        # else another caller has started a new poll
+            if self._looking is running:  # else another caller has started a new poll
                 self._begin()
         return await self._joined()
 
@@ -138,7 +138,7 @@ class Observer:
         if self._looking is None or self._looking.done():
             self._begin()
         assert self._looking is not None
-        return await asyncio.shield(self._looking)      # other callers may wait for it too
+        return await asyncio.shield(self._looking)  # other callers may wait for it too
 
     def _begin(self) -> None:
         self._has_asked = False
@@ -155,19 +155,27 @@ class Observer:
         leader = ClusterView(own).leader
         outside = [a for a, s in answered.items() if s.role in ("founding", "joining")]
         scans, said = await asyncio.gather(
-            asyncio.gather(*(self._scans.of_leader(address, status.term, moment.at)
-                             if status is leader else self._scans.without_queues(address)
-                             for address, status in answered.items())),
-            asyncio.gather(*map(asking.reason, outside)))
+            asyncio.gather(
+                *(
+                    self._scans.of_leader(address, status.term, moment.at)
+                    if status is leader
+                    else self._scans.without_queues(address)
+                    for address, status in answered.items()
+                )
+            ),
+            asyncio.gather(*map(asking.reason, outside)),
+        )
         scanned = {a: scan for a, scan in zip(answered, scans, strict=True) if scan is not None}
         numbers = {a: scan.told for a, scan in scanned.items()}
         look = own._replace(
-            said=dict(zip(outside, said, strict=True)), statistics=numbers,
+            said=dict(zip(outside, said, strict=True)),
+            statistics=numbers,
             memory={a: use for a, each in numbers.items() if (use := why.memory_of(each))},
             limits={a: each.limits for a, each in numbers.items()},
-            baselines=self._baselines.advance(moment.at, numbers))
+            baselines=self._baselines.advance(moment.at, numbers),
+        )
         if not self.shard and all("shard" in each.numbers for each in numbers.values()):
-            asking.views.clear()        # the cluster may have become a shard
+            asking.views.clear()  # the cluster may have become a shard
             if numbers:
                 self._start_check()
         counters = None
@@ -180,29 +188,39 @@ class Observer:
                     look = look._replace(backlogs=await self._recent_backlogs(address, each))
         earlier = self._looks.before(moment.at)
         self._looks.note(moment.at, look)
-        return ClusterReport(moment, look, earlier and earlier[1], numbers, counters,
-                             dict(self._answered))
+        return ClusterReport(
+            moment, look, earlier and earlier[1], numbers, counters, dict(self._answered)
+        )
 
     async def figures(self, leader: str, wait_s: float) -> Figures:
         """Return recent figures of the pools. If they cannot be read, their `gaps` say why."""
         found = await self._figures.get(
-            lambda: perform(self._client, lambda _: surveys.figures_at(leader)), wait_s)
+            lambda: perform(self._client, lambda _: surveys.figures_at(leader)), wait_s
+        )
         return Figures(gaps=[surveys.gap(self.shard, found)]) if isinstance(found, str) else found
 
     async def _recent_backlogs(self, leader: str, told: Statistics) -> Backlogs:
         """Return the recent backlogs, or none if they cannot be read."""
         found = await self._backlogs.get(
             lambda: perform(self._client, lambda caller: read_backlogs(caller, leader, told)),
-            _BACKLOGS_S)
+            _BACKLOGS_S,
+        )
         if isinstance(found, str):
             return Backlogs()
         return found
 
     # --- queues
 
-    async def queues(self, count: int = 100, order: str = "ready", prefix: str = "",
-                     part: str = "", has_ready: bool = False,
-                     after: QueueStatistics | None = None, fold_dead: bool = False) -> Object:
+    async def queues(
+        self,
+        count: int = 100,
+        order: str = "ready",
+        prefix: str = "",
+        part: str = "",
+        has_ready: bool = False,
+        after: QueueStatistics | None = None,
+        fold_dead: bool = False,
+    ) -> Object:
         """Return the queues that the leader selects for these arguments of Client.statistics.
 
         Each of `queues` has the columns of `stats` (peers.md, Queue statistics), `queue_base64`
@@ -222,15 +240,28 @@ class Observer:
         for name, queue in counters.queues.items():
             # The polls' window comes first, because it is already full when a query is new.
             steady = self._scans.window.rates(name) or page.steady.rates(name)
-            rates = {"rates": _rounded(steady),
-                     "momentary_rates": _rounded(page.momentary.rates(name))}
-            queues.append(text_object("queue", name.encode("utf-8", "surrogateescape"))
-                          | queue.columns() | rates)
+            rates = {
+                "rates": _rounded(steady),
+                "momentary_rates": _rounded(page.momentary.rates(name)),
+            }
+            queues.append(
+                text_object("queue", name.encode("utf-8", "surrogateescape"))
+                | queue.columns()
+                | rates
+            )
         return {"time": round(moment.time, 3), "queues": queues, "all_queues": counters.sums}
 
-    async def _ask_queues(self, page: _Page, count: int, order: str, prefix: str, part: str,
-                          has_ready: bool, after: QueueStatistics | None,
-                          fold_dead: bool) -> tuple[Moment, Counters]:
+    async def _ask_queues(
+        self,
+        page: _Page,
+        count: int,
+        order: str,
+        prefix: str,
+        part: str,
+        has_ready: bool,
+        after: QueueStatistics | None,
+        fold_dead: bool,
+    ) -> tuple[Moment, Counters]:
         leader = self._leader if clock() - self._led_at <= _LED_S_MAX else None
         if leader is None and self.has_other_cluster:
             leader = ClusterView(await self._ask_all({})).leader
@@ -238,9 +269,16 @@ class Observer:
                 raise NoAnswerError(f"shard {self.shard} has no leader", True)
         address = (leader or await self._client.leader_status()).address
         moment = Moment(clock(), time.time())
-        told = await self._asking.statistics(address, count, order=order, prefix=prefix,
-                                             part=part, has_ready=has_ready, after=after,
-                                             fold_dead=fold_dead)
+        told = await self._asking.statistics(
+            address,
+            count,
+            order=order,
+            prefix=prefix,
+            part=part,
+            has_ready=has_ready,
+            after=after,
+            fold_dead=fold_dead,
+        )
         if isinstance(told, str):
             raise NoAnswerError(told, True)
         counters = Counters(told, moment.at, is_filtered=True)
@@ -256,11 +294,12 @@ class Observer:
         found: dict[str, QueueStatistics] = {}
         last = None
         while len(found) < EVERY_MAX:
-            told = await self._asking.statistics(leader.address, EVERY_MAX, order=BY_NAME,
-                                                 after=last)
+            told = await self._asking.statistics(
+                leader.address, EVERY_MAX, order=BY_NAME, after=last
+            )
             if isinstance(told, str):
                 return {}
-            queues = await asyncio.to_thread(getattr, told, "queues")       # decoding is slow
+            queues = await asyncio.to_thread(getattr, told, "queues")  # decoding is slow
             if not queues:
                 break
             found |= {queue.name: queue for queue in queues}
@@ -281,8 +320,14 @@ class Observer:
             return Health(False, now.split_text)
         leader, view = self._leader, shardfindings.view_of(now)
         if view is not None and (view.is_restored or shardfindings.retired(now)):
-            return Health(False, next(finding.line for finding in why.explain(now.look)
-                                      if finding.kind.startswith("shard_") or now.leader is None))
+            return Health(
+                False,
+                next(
+                    finding.line
+                    for finding in why.explain(now.look)
+                    if finding.kind.startswith("shard_") or now.leader is None
+                ),
+            )
         if leader is not None and clock() - self._led_at <= _LED_S_MAX:
             return Health(True, f"{leader.address} leads in term {leader.term}")
         return Health(False, why.explain(self._own(self._found), has_run=self._has_run)[0].line)
@@ -315,8 +360,11 @@ class Observer:
             own = self._own(found)
             # The client does not know these nodes if its own shard has left the store.
             listed = own.store.shards[own.shard - 1].addresses if own.store and own.shard else ()
-            wanted = [address for address in listed
-                      if address not in found and ClusterView(own).view is None]
+            wanted = [
+                address
+                for address in listed
+                if address not in found and ClusterView(own).view is None
+            ]
         self._complete = found
         self.store.refresh(self._asking)
         return own
@@ -329,7 +377,8 @@ class Observer:
         if view := self._asking.views.get(status.cluster_id):
             self.store.learn(address, status.cluster_id, view)
         if any(each.number for each in self._asking.views.values()) and (
-                address not in self._own(found).found):
+            address not in self._own(found).found
+        ):
             return
         if ClusterView(Look([], {status.address: status})).leader is not None:
             self._leader, self._led_at = status, clock()
@@ -344,10 +393,15 @@ class Observer:
         """Return a look at the observed cluster alone, and note which shards are listed."""
         client, views = self._client, self._asking.views
         running = {status.cluster_id for status in Look([], found).answered.values()}
-        parts = storeview.split(Look(
-            client.servers, found, has_credential=bool(client.endpoint.credentials),
-            store=self.store.map,
-            views={each: view for each, view in views.items() if each in running}))
+        parts = storeview.split(
+            Look(
+                client.servers,
+                found,
+                has_credential=bool(client.endpoint.credentials),
+                store=self.store.map,
+                views={each: view for each, view in views.items() if each in running},
+            )
+        )
         self.shard, self._listed = parts[0].shard, {part.shard for part in parts}
         return parts[0]
 
@@ -361,8 +415,11 @@ class Observer:
         """Whether the client is bound to another cluster than the observed shard, because its own
         was removed, or replaced by a backup."""
         known = self.store.map
-        return known is not None and 0 < self.shard <= len(known.shards) and (
-            self.shard != shardmap.home_of(self._client))
+        return (
+            known is not None
+            and 0 < self.shard <= len(known.shards)
+            and (self.shard != shardmap.home_of(self._client))
+        )
 
     @property
     def other_shards(self) -> set[int]:

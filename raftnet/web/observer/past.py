@@ -2,7 +2,7 @@
 
 from typing import Generic, TypeVar
 
-APART_S = 1.0               # what moves within it does not stand still
+APART_S = 1.0  # what moves within it does not stand still
 _Value = TypeVar("_Value")
 
 
@@ -16,8 +16,9 @@ class Past(Generic[_Value]):
 
     def before(self, at: float) -> tuple[float, _Value] | None:
         """The newest that is `APART_S` older or more, with its time."""
-        return next((kept for kept in reversed(self._kept)
-                     if APART_S <= at - kept[0] <= self._far_s), None)
+        return next(
+            (kept for kept in reversed(self._kept) if APART_S <= at - kept[0] <= self._far_s), None
+        )
 
     def note(self, at: float, value: _Value) -> None:
         """So it is now."""

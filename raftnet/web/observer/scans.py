@@ -12,12 +12,12 @@ from raftnet.web.observer.asking import Asking
 from raftnet.web.observer.counters import STEADY_S, Counters, RateWindow
 from raftnet.wire.statistics import Statistics
 
-QUEUES_SHOWN = 500          # the fullest queues in a report
-_REST = 10                  # the pause after a scan, as a multiple of its duration
+QUEUES_SHOWN = 500  # the fullest queues in a report
+_REST = 10  # the pause after a scan, as a multiple of its duration
 _REST_S_MAX = 15.0
-_QUICK_S = 0.1              # a scan that needs no pause
+_QUICK_S = 0.1  # a scan that needs no pause
 _FEW_QUEUES = 1_000
-_WAIT_S = 2.0               # for a pause, and for a scan; Prometheus allows a scrape 10 s
+_WAIT_S = 2.0  # for a pause, and for a scan; Prometheus allows a scrape 10 s
 
 
 class Scan(NamedTuple):
@@ -41,7 +41,7 @@ class Scans:
     def __init__(self, asking: Asking) -> None:
         self._asking = asking
         self.window = RateWindow(STEADY_S)
-        self._leader = "", 0                        # the address and the term of the latest scan
+        self._leader = "", 0  # the address and the term of the latest scan
         self._task: asyncio.Task[None] | None = None
         self._began = 0.0
         self._latest: Scan | None = None
@@ -64,7 +64,7 @@ class Scans:
             left_s = self._began + max(_WAIT_S, self._asking.limit_s(address)) - clock()
             finished, _ = await asyncio.wait([self._task], timeout=left_s)
             for task in finished:
-                task.result()       # raises an unexpected error
+                task.result()  # raises an unexpected error
         if self._latest is not None or not self._is_running:
             return self._latest
         return await self.without_queues(address)

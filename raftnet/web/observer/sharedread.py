@@ -9,8 +9,8 @@ from raftnet.client.core.clocks import clock
 from raftnet.errors import RaftnetError
 from raftnet.web.http.messages import Problem
 
-_REST = 20          # the pause after a read, as a multiple of its duration
-_FRESH_S = 0.9      # a little less than the time between two requests of a dashboard
+_REST = 20  # the pause after a read, as a multiple of its duration
+_FRESH_S = 0.9  # a little less than the time between two requests of a dashboard
 Value = TypeVar("Value")
 
 
@@ -36,7 +36,7 @@ class SharedRead(Generic[Value]):
         if self._reading is not None and left_s > 0:
             finished, _ = await asyncio.wait([self._reading], timeout=left_s)
             for task in finished:
-                task.result()       # raises an unexpected error
+                task.result()  # raises an unexpected error
         return self._result
 
     async def _read(self, read: Callable[[], Awaitable[Value]]) -> None:

@@ -13,8 +13,8 @@ from raftnet.web.page.rings import Rings
 from raftnet.wire.requests import MemberStatus, NodeStatus
 
 _KEPT = 300
-_NEWS_S = 60.0              # how long the dashboard announces a new leader
-Event = dict[str, Any]      # time and text; for a new leader also term
+_NEWS_S = 60.0  # how long the dashboard announces a new leader
+Event = dict[str, Any]  # time and text; for a new leader also term
 # Every release finds open outages in the plots file by the stored wording, so that must not change.
 _DOWN, _DOWN_STORED = " became unreachable", " fell silent"
 
@@ -28,13 +28,13 @@ class Events:
 
     def __init__(self, rings: Rings) -> None:
         self._rings = rings
-        self.all: list[Event] = _reworded(rings.read_events(), _DOWN_STORED, _DOWN)   # newest first
-        self.number = 0                     # increases whenever events are added
-        self.silent: dict[str, float | None] = {}       # start of the outage if known, by address
-        self._led: tuple[str, int] | None = None        # address and term of the newest leader
-        self._lost: tuple[str, float] | None = None     # the last leader that failed, and when
+        self.all: list[Event] = _reworded(rings.read_events(), _DOWN_STORED, _DOWN)  # newest first
+        self.number = 0  # increases whenever events are added
+        self.silent: dict[str, float | None] = {}  # start of the outage if known, by address
+        self._led: tuple[str, int] | None = None  # address and term of the newest leader
+        self._lost: tuple[str, float] | None = None  # the last leader that failed, and when
         self._members: dict[int, MemberStatus] = {}
-        self._seen: set[int] = set()        # ids of the members that this process saw running
+        self._seen: set[int] = set()  # ids of the members that this process saw running
 
     def look(self, report: ClusterReport) -> None:
         """Record the changes since the previous report."""
@@ -61,12 +61,15 @@ class Events:
         at = now - since_ms / 1000
         known = next((event for event in self.all if event.get("term") is not None), None)
         if known is not None and known["term"] == term:
-            return {"time": at, "text": ""}             # recorded before this process started
+            return {"time": at, "text": ""}  # recorded before this process started
         text = f"{address} became leader in term {term}"
         old = report.view.member_at(self._led[0]) if self._led is not None else None
         silent_ms = report.view.silent_ms(old) if old is not None else None
-        if (old is not None and silent_ms is not None
-                and not isinstance(report.look.found.get(old.address), NodeStatus)):
+        if (
+            old is not None
+            and silent_ms is not None
+            and not isinstance(report.look.found.get(old.address), NodeStatus)
+        ):
             text += f" after {duration(max(0, silent_ms - since_ms))} without a leader"
             self._lost = old.address, now - silent_ms / 1000
         return {"time": round(at, 3), "text": text, "term": term}
@@ -83,25 +86,31 @@ class Events:
                 texts.append(f"{member.address} became a voter")
             elif old.address != member.address:
                 texts.append(f"{old.address} moved to {member.address}")
-        texts += [f"{old.address} was removed" for node_id, old in before.items()
-                  if node_id not in self._members]
+        texts += [
+            f"{old.address} was removed"
+            for node_id, old in before.items()
+            if node_id not in self._members
+        ]
         return [{"time": round(now, 3), "text": text} for text in texts]
 
     def _silent(self, report: ClusterReport) -> list[Event]:
         """Report members that stopped running or came back. A member never seen has no outage."""
         found, view, now = [], report.view, report.moment.time
         answered = {node["address"]: node["answered"] or 0.0 for node in report.status["nodes"]}
-        members = view.members or self._members.values()        # last known, if no node answers
+        members = view.members or self._members.values()  # last known, if no node answers
         # A new leader counts every member as reachable before it has heard any.
-        self._seen |= {member.node_id for member in view.members if member.node_id in view.nodes
-                       or member.reachable and member.match_index}
+        self._seen |= {
+            member.node_id
+            for member in view.members
+            if member.node_id in view.nodes or member.reachable and member.match_index
+        }
         gone = {member.address: member for member in members if not view.runs(member)}
         for address, member in gone.items():
             if address not in self.silent:
                 silent_ms = view.silent_ms(member)
                 heard = 0.0 if silent_ms is None else now - silent_ms / 1000
                 if self._lost is not None and self._lost[0] == address:
-                    heard = self._lost[1]       # its successor counts from its own election
+                    heard = self._lost[1]  # its successor counts from its own election
                 # Without a leader, nodes rarely hear from each other.
                 heard = round(max(heard, answered.get(address, 0.0)), 3)
                 if member.node_id in self._seen:

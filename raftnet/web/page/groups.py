@@ -21,16 +21,23 @@ async def get_groups(call: Call) -> Response:
     """Return the largest groups, in the form of the reasons of dead letters."""
     stream, name = stream_of(call), call.names["queue"]
     leader, counts = await stream.leader(), _COUNTS.setdefault(stream, {})
-    count = counts[name] = counts.pop(name, SharedRead())      # the most recently used is last
+    count = counts[name] = counts.pop(name, SharedRead())  # the most recently used is last
     if len(counts) > _QUEUES_MAX:
         del counts[next(iter(counts))]
-    found = await count.get(lambda: perform(call.client, lambda _: largest_groups(leader, name)),
-                            _WAIT_S)
+    found = await count.get(
+        lambda: perform(call.client, lambda _: largest_groups(leader, name)), _WAIT_S
+    )
     if isinstance(found, str):
         raise Problem(503, f"The groups cannot be counted: {found}")
-    return answers.document({"complete": True, "groups": [
-        {"key": path_of(group), "label": printable(group), "count": messages}
-        for group, messages in found]})
+    return answers.document(
+        {
+            "complete": True,
+            "groups": [
+                {"key": path_of(group), "label": printable(group), "count": messages}
+                for group, messages in found
+            ],
+        }
+    )
 
 
 ROUTES = (page_route("/page/queues/{queue}/groups", get_groups),)

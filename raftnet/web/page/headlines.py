@@ -31,7 +31,7 @@ from raftnet.web.page.sentences import finding_object
 from raftnet.wire.queuenotes import NoteKind, QueueNote
 from raftnet.wire.text.limits import DISK
 
-_NAME_MAX = 30              # characters of a queue's name
+_NAME_MAX = 30  # characters of a queue's name
 # These findings stop writes if they are about the leader, or leave too few voters for a quorum.
 _STOP_THE_LEADER = ("disk_full", "limit_reached", "apply_stands")
 _STOP_A_VOTER = ("disk_full", "disk_stands", "voter_stuck")
@@ -39,15 +39,28 @@ _STOP_A_VOTER = ("disk_full", "disk_stands", "voter_stuck")
 _ABOUT_QUEUES = (*NOTE_KINDS, FAILING, "old_messages", "held_calls")
 # For each kind: the headline for one queue, the headline for several, and the queue's tab.
 _NOTES: dict[int, tuple[str, str, str]] = {
-    NoteKind.LOSING_MESSAGES: ("Queue {} is losing messages.",
-                               "Queue {} and {} are losing messages.", "ready"),
-    NoteKind.NEW_DEAD_LETTERS: ("Queue {} has new dead letters.",
-                                "Queue {} and {} have new dead letters.", "dead"),
-    NoteKind.NO_CONSUMER: ("Queue {} has no consumer.",
-                           "Queue {} and {} have no consumer.", "ready"),
-    NoteKind.LONG_JOB: ("Queue {} has a job running for over an hour.",
-                        "Queue {} and {} have jobs running for over an hour.", "running"),
-    NoteKind.PAUSED: ("Queue {} is paused.", "Queue {} and {} are paused.", "ready")}
+    NoteKind.LOSING_MESSAGES: (
+        "Queue {} is losing messages.",
+        "Queue {} and {} are losing messages.",
+        "ready",
+    ),
+    NoteKind.NEW_DEAD_LETTERS: (
+        "Queue {} has new dead letters.",
+        "Queue {} and {} have new dead letters.",
+        "dead",
+    ),
+    NoteKind.NO_CONSUMER: (
+        "Queue {} has no consumer.",
+        "Queue {} and {} have no consumer.",
+        "ready",
+    ),
+    NoteKind.LONG_JOB: (
+        "Queue {} has a job running for over an hour.",
+        "Queue {} and {} have jobs running for over an hour.",
+        "running",
+    ),
+    NoteKind.PAUSED: ("Queue {} is paused.", "Queue {} and {} are paused.", "ready"),
+}
 
 
 def finding_objects(report: ClusterReport) -> list[Object]:
@@ -56,12 +69,17 @@ def finding_objects(report: ClusterReport) -> list[Object]:
     notes = [_failure_object(each) for each in failures(report.look.figures)]
     notes += [_old_queue_object(each) for each in report.look.backlogs.old]
     notes += [_crowded_queue_object(each) for each in report.look.backlogs.crowded]
-    notes += [_note_object(list(same))
-              for _, same in groupby(notes_of(report.view), lambda note: note.kind)]
+    notes += [
+        _note_object(list(same))
+        for _, same in groupby(notes_of(report.view), lambda note: note.kind)
+    ]
     others = [finding_object(finding) for finding in findings if not _is_problem(finding)]
     causes = _outage_causes(report)
-    problems = [finding_object(finding) | ({"level": NOW} if finding in causes else {})
-                for finding in findings if _is_problem(finding)]
+    problems = [
+        finding_object(finding) | ({"level": NOW} if finding in causes else {})
+        for finding in findings
+        if _is_problem(finding)
+    ]
     if problems:
         others = [other for other in others if other["kind"] != "all_well"]
         problems.sort(key=lambda problem: problem["level"] != NOW)
@@ -69,12 +87,18 @@ def finding_objects(report: ClusterReport) -> list[Object]:
             problems[0]["headline"] += " The cluster is still serving."
         return [*problems, *notes, *others]
     well, view = others.pop(0), report.view
-    if well["kind"] != "all_well":     # a shard that was removed
+    if well["kind"] != "all_well":  # a shard that was removed
         return [well]
     if view.leader is not None:
-        well["steps"] = [(f"{view.leader.address} is the leader" + (
-            f". {reachable_text(view)}." if len(view.voters) > 1 else " and the only voter."),
-                          None)]
+        well["steps"] = [
+            (
+                f"{view.leader.address} is the leader"
+                + (
+                    f". {reachable_text(view)}." if len(view.voters) > 1 else " and the only voter."
+                ),
+                None,
+            )
+        ]
     if all(note["level"] == WELL for note in notes):
         return [well, *notes, *others]
     return [*notes, *others, well | {"headline": "The cluster itself is healthy.", "steps": []}]
@@ -94,12 +118,17 @@ def _outage_causes(report: ClusterReport) -> list[Finding]:
     wrong = [finding for finding in report.confirmed_findings if finding.wrong]
     if view.leader is None:
         return wrong
-    causes = [finding for finding in wrong if finding.kind == "change_stuck"
-              or finding.kind in _STOP_THE_LEADER
-              and finding.address in (view.leader.address, view.server)]
+    causes = [
+        finding
+        for finding in wrong
+        if finding.kind == "change_stuck"
+        or finding.kind in _STOP_THE_LEADER
+        and finding.address in (view.leader.address, view.server)
+    ]
     voters = {member.address for member in view.heard_voters}
-    stopped = [finding for finding in wrong
-               if finding.kind in _STOP_A_VOTER and finding.address in voters]
+    stopped = [
+        finding for finding in wrong if finding.kind in _STOP_A_VOTER and finding.address in voters
+    ]
     if len(voters - {finding.address for finding in stopped}) < view.needed:
         causes += stopped
     return causes
@@ -107,9 +136,13 @@ def _outage_causes(report: ClusterReport) -> list[Finding]:
 
 def _failure_object(failure: Failure) -> Object:
     subject = failure.subject(_NAME_MAX)
-    return {"kind": FAILING, "level": SOON, "link": "#/tasks",
-            "headline": f"{subject[0].upper()}{subject[1:]} is failing.",
-            "steps": [(f"{failure.facts}.", None)]}
+    return {
+        "kind": FAILING,
+        "level": SOON,
+        "link": "#/tasks",
+        "headline": f"{subject[0].upper()}{subject[1:]} is failing.",
+        "steps": [(f"{failure.facts}.", None)],
+    }
 
 
 def _old_queue_object(queue: OldQueue) -> Object:
@@ -118,16 +151,24 @@ def _old_queue_object(queue: OldQueue) -> Object:
     if queue.leased:
         tab = "running"
         advice = "If its running jobs hang, restart their workers. Otherwise add workers."
-    return {"kind": "old_messages", "level": SOON, "link": _tab_link(queue.name, tab),
-            "headline": f"Queue {shown_name(queue.name, _NAME_MAX)} is not keeping up.",
-            "steps": [(f"{old_facts(queue)}.", None), (advice, None)]}
+    return {
+        "kind": "old_messages",
+        "level": SOON,
+        "link": _tab_link(queue.name, tab),
+        "headline": f"Queue {shown_name(queue.name, _NAME_MAX)} is not keeping up.",
+        "steps": [(f"{old_facts(queue)}.", None), (advice, None)],
+    }
 
 
 def _crowded_queue_object(queue: CrowdedQueue) -> Object:
     advice = "Raise the limit, or cancel those calls. A job's view says whether it is held."
-    return {"kind": "held_calls", "level": SOON, "link": _tab_link(queue.name, "scheduled"),
-            "headline": f"Queue {shown_name(queue.name, _NAME_MAX)} is running out of room.",
-            "steps": [(f"{crowded_facts(queue)}.", None), (advice, None)]}
+    return {
+        "kind": "held_calls",
+        "level": SOON,
+        "link": _tab_link(queue.name, "scheduled"),
+        "headline": f"Queue {shown_name(queue.name, _NAME_MAX)} is running out of room.",
+        "steps": [(f"{crowded_facts(queue)}.", None), (advice, None)],
+    }
 
 
 def _note_object(notes: list[QueueNote]) -> Object:
@@ -144,10 +185,13 @@ def _note_object(notes: list[QueueNote]) -> Object:
             steps.append((f"{loss_advice(first)}.", None))
         return found | {"headline": one.format(_name(first)), "steps": steps}
     return found | {
-        "headline": several.format(_name(first), counted(first.queues - 1, "other")), "steps": [],
-        "queues": [{"name": _name(note), "link": _link(note), "fact": _short_fact(note)}
-                   for note in notes],
-        "more": first.queues - len(notes)}
+        "headline": several.format(_name(first), counted(first.queues - 1, "other")),
+        "steps": [],
+        "queues": [
+            {"name": _name(note), "link": _link(note), "fact": _short_fact(note)} for note in notes
+        ],
+        "more": first.queues - len(notes),
+    }
 
 
 def _name(note: QueueNote) -> str:
@@ -165,7 +209,7 @@ def _short_fact(note: QueueNote) -> str:
 def _link(note: QueueNote) -> str:
     """Return the address of the tab that shows the note's messages."""
     queue, tab = note.origin or note.queue, _NOTES[note.kind][2]
-    if note.origin and not note.is_direct:      # the origin's tab shows another dead-letter queue
+    if note.origin and not note.is_direct:  # the origin's tab shows another dead-letter queue
         queue, tab = note.queue, "ready"
     return _tab_link(queue, tab)
 

@@ -21,17 +21,22 @@ from raftnet.web.http.messages import Response
 from raftnet.web.page.routing import number_up_to, page_route
 
 _LIMIT_MAX = 100
-_REQUESTS_MAX = 50          # to the nodes, for one HTTP request
+_REQUESTS_MAX = 50  # to the nodes, for one HTTP request
 
 
 async def list_finished(call: Call) -> Response:
     """Return matching records, the newest first. The dashboard continues with `after`."""
     given = call.given
-    query = Query(find=given.get("find", b"").decode("utf-8", "surrogateescape"),
-                  task=given.get("task", ""))
+    query = Query(
+        find=given.get("find", b"").decode("utf-8", "surrogateescape"), task=given.get("task", "")
+    )
     limit = given.get("limit") or _LIMIT_MAX
-    found: Found = await perform(call.client, lambda _: search(
-        call.queue.name, query, limit, given.get("after"), requests_max=_REQUESTS_MAX))
+    found: Found = await perform(
+        call.client,
+        lambda _: search(
+            call.queue.name, query, limit, given.get("after"), requests_max=_REQUESTS_MAX
+        ),
+    )
     document: Object = {"jobs": [record_row(match.record) for match in found.matches]}
     if found.after is not None:
         document["after"] = str(found.after)
@@ -46,7 +51,8 @@ async def list_finished(call: Call) -> Response:
 async def find_by_id(call: Call, job_id: int) -> Found:
     """Return the newest record of a job, or else how far back the history goes."""
     found: Found = await perform(
-        call.client, lambda _: search(call.queue.name, Query(id=job_id), limit=1))
+        call.client, lambda _: search(call.queue.name, Query(id=job_id), limit=1)
+    )
     return found
 
 
@@ -61,10 +67,18 @@ def record_row(record: Record) -> Object:
     return row
 
 
-ROUTES = (page_route(
-    "/page/queues/{queue}/history", list_finished,
-    Parameter("find", short, "only jobs with this text in their task, their reason, or the first "
-              f"{MESSAGE_BYTES} bytes of their message"),
-    Parameter("task", str, "only jobs of this task"),
-    Parameter("limit", number_up_to(_LIMIT_MAX), "maximum number of jobs"),
-    Parameter("after", Cursor.parse, "the `after` value of the previous response")),)
+ROUTES = (
+    page_route(
+        "/page/queues/{queue}/history",
+        list_finished,
+        Parameter(
+            "find",
+            short,
+            "only jobs with this text in their task, their reason, or the first "
+            f"{MESSAGE_BYTES} bytes of their message",
+        ),
+        Parameter("task", str, "only jobs of this task"),
+        Parameter("limit", number_up_to(_LIMIT_MAX), "maximum number of jobs"),
+        Parameter("after", Cursor.parse, "the `after` value of the previous response"),
+    ),
+)

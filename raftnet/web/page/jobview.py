@@ -26,7 +26,7 @@ from raftnet.wire.reservedkeys import JobKeys
 
 _LIMIT_S = 10.0
 _HISTORY_LIMIT_S = 5.0
-_RESULT_SHOWN = 10_000      # characters
+_RESULT_SHOWN = 10_000  # characters
 
 
 async def get_job(call: Call) -> Response:
@@ -34,10 +34,14 @@ async def get_job(call: Call) -> Response:
     try:
         async with asyncio.timeout(_LIMIT_S):
             return answers.document(
-                await _job(call, read_id(call.names["id"].decode(errors="replace"))))
+                await _job(call, read_id(call.names["id"].decode(errors="replace")))
+            )
     except TimeoutError:
-        raise Problem(503, "This job cannot be read, because the leader of its queue does not "
-                      "answer. Retrying automatically.") from None
+        raise Problem(
+            503,
+            "This job cannot be read, because the leader of its queue does not "
+            "answer. Retrying automatically.",
+        ) from None
 
 
 async def _job(call: Call, id: int) -> Object:
@@ -50,21 +54,39 @@ async def _job(call: Call, id: int) -> Object:
         queue, (now_ms, page) = dead, await dead.inspect(1, id=id)
     message, now = next(iter(page), None), time.time()
     found: Details = await perform(
-        call.client, lambda _: details(JobKeys(call.queue.name, id), message, now))
+        call.client, lambda _: details(JobKeys(call.queue.name, id), message, now)
+    )
     grant = call.service.grant
     job: Object = {
-        "queue": link(call.queue.name), "stored_in": link(queue.name), "now": now,
+        "queue": link(call.queue.name),
+        "stored_in": link(queue.name),
+        "now": now,
         "message": message and message_object(without_envelope(message), Clock(now_ms)),
-        "state": found.outcome.state if message is None else
-        "dead" if message.origin else tab_of(message),
-        "status": status_text(message, now_ms, found, now), "held": found.is_held,
-        "result": excerpt(printable(found.outcome.data), _RESULT_SHOWN), "progress": found.progress,
+        "state": found.outcome.state
+        if message is None
+        else "dead"
+        if message.origin
+        else tab_of(message),
+        "status": status_text(message, now_ms, found, now),
+        "held": found.is_held,
+        "result": excerpt(printable(found.outcome.data), _RESULT_SHOWN),
+        "progress": found.progress,
         "parent": found.parent and {"queue": link(found.parent.queue), "id": found.parent.id},
         "may_write": grant is None or grant.role >= Role.WRITE,
-        "omitted": found.omitted, "missing": found.gaps,
-        "steps": [step | {"text": step_text(step, now), "children": [
-            child | ({"queue": link(child["queue"])} if "id" in child else {})
-            for child in step.get("children", ())]} for step in found.steps]}
+        "omitted": found.omitted,
+        "missing": found.gaps,
+        "steps": [
+            step
+            | {
+                "text": step_text(step, now),
+                "children": [
+                    child | ({"queue": link(child["queue"])} if "id" in child else {})
+                    for child in step.get("children", ())
+                ],
+            }
+            for step in found.steps
+        ],
+    }
     if message is None:
         await _add_record(call, id, job)
     return job
@@ -72,7 +94,7 @@ async def _job(call: Call, id: int) -> Object:
 
 async def _add_record(call: Call, id: int, job: Object) -> None:
     """Add what the history knows about a job that has left its queue."""
-    is_unknown = job["state"] == "unknown"      # it has no stored result
+    is_unknown = job["state"] == "unknown"  # it has no stored result
     try:
         async with asyncio.timeout(_HISTORY_LIMIT_S):
             found = await find_by_id(call, id)
@@ -90,10 +112,11 @@ async def _add_record(call: Call, id: int, job: Object) -> None:
 
     record = found.matches[0].record
     if record.outcome == "failed" and job["state"] == "done":
-        return      # the job was redriven, and has no record of its success yet
+        return  # the job was redriven, and has no record of its success yet
     job["record"] = record_row(record)
-    job["steps"] = [step | {"text": step_text(step, job["now"]), "children": []}
-                    for step in step_rows(record)]
+    job["steps"] = [
+        step | {"text": step_text(step, job["now"]), "children": []} for step in step_rows(record)
+    ]
     job["omitted"] = record.steps_omitted
     if is_unknown:
         job["state"] = job["record"]["outcome"]

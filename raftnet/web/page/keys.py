@@ -11,16 +11,17 @@ from raftnet.web.page.queues import path_of
 from raftnet.web.page.stream import Stream
 
 _SHOWN = 100
-_ASKED = 20                 # at once: their values come with them
-SCANNED_MAX = 20_000        # keys that one request of a search examines
-SCANNED_BYTES_MAX = 4 << 20     # it also stops once it has read this much
+_ASKED = 20  # at once: their values come with them
+SCANNED_MAX = 20_000  # keys that one request of a search examines
+SCANNED_BYTES_MAX = 4 << 20  # it also stops once it has read this much
 _SCANNED_AT_ONCE = 2_000
-_TEXT_MAX = 60              # characters of a value
+_TEXT_MAX = 60  # characters of a value
 _KEY_BYTES_MAX = WireConfig().queue_name_bytes_max
 
 
-async def list_folder(stream: Stream, client: AsyncClient, prefix: bytes,
-                      after: bytes) -> dict[str, Any]:
+async def list_folder(
+    stream: Stream, client: AsyncClient, prefix: bytes, after: bytes
+) -> dict[str, Any]:
     """What is in a folder, behind that key. `more`: behind which the rest is; or null."""
     leader = await stream.leader()
     folders: list[dict[str, Any]] = []
@@ -31,8 +32,8 @@ async def list_folder(stream: Stream, client: AsyncClient, prefix: bytes,
         more = more and bool(found)
         for place, (key, version, value) in enumerate(found, 1):
             if key <= after:
-                continue                    # of a folder that is known
-            name, slash, _ = key[len(prefix):].partition(b"/")
+                continue  # of a folder that is known
+            name, slash, _ = key[len(prefix) :].partition(b"/")
             after = key
             if slash:
                 folder = prefix + name + slash
@@ -47,8 +48,9 @@ async def list_folder(stream: Stream, client: AsyncClient, prefix: bytes,
     return {"folders": folders, "keys": keys, "more": path_of(after) if more else None}
 
 
-async def search(stream: Stream, client: AsyncClient, prefix: bytes, find: bytes,
-                 after: bytes) -> dict[str, Any]:
+async def search(
+    stream: Stream, client: AsyncClient, prefix: bytes, find: bytes, after: bytes
+) -> dict[str, Any]:
     """Return the keys after `after` whose name contains `find` after the prefix, ignoring case.
 
     One call examines a bounded number of keys (`scanned`), so it may find none although there are
@@ -65,20 +67,25 @@ async def search(stream: Stream, client: AsyncClient, prefix: bytes, find: bytes
                 more = True
                 break
             after, scanned, size = key, scanned + 1, size + len(key) + len(value)
-            if wanted in printable(key[len(prefix):]).casefold():
+            if wanted in printable(key[len(prefix) :]).casefold():
                 keys.append(_row(prefix, key, version, value))
     return {"keys": keys, "scanned": scanned, "more": path_of(after) if more else None}
 
 
 def _row(prefix: bytes, key: bytes, version: int, value: bytes) -> dict[str, Any]:
-    return {"name": printable(key[len(prefix):]), "path": path_of(key), "version": version,
-            "size": len(value), "text": _beginning(value)}
+    return {
+        "name": printable(key[len(prefix) :]),
+        "path": path_of(key),
+        "version": version,
+        "size": len(value),
+        "text": _beginning(value),
+    }
 
 
 def _beginning(value: bytes) -> str | None:
     """Of a text; None: it is none."""
     try:
-        text = codecs.getincrementaldecoder("utf-8")().decode(value[:4 * _TEXT_MAX])
+        text = codecs.getincrementaldecoder("utf-8")().decode(value[: 4 * _TEXT_MAX])
     except UnicodeDecodeError:
         return None
     return text[:_TEXT_MAX]

@@ -16,41 +16,53 @@ from raftnet.web.http.messages import Problem
 from raftnet.web.page.stream import Stream
 from raftnet.wire.text.describevalues import MESSAGE_BYTES_SHOWN, MESSAGES_SHOWN
 
-Logs = dict[str, dict[int, Entry]]          # by address and index
+Logs = dict[str, dict[int, Entry]]  # by address and index
 _FIRST_ASKED = 16
 _ASKED_MAX = 256
-_BYTES_MAX = 2_000_000      # approximate limit on the bytes read from all nodes for one response
-_SEARCHED_MAX = 5_000       # entries
-_LINES_MAX = 20             # shown per entry
-_SEARCHED_TEXT = (f"The search covers only the first {MESSAGE_BYTES_SHOWN} bytes of each message "
-                  f"or value, and the first {MESSAGES_SHOWN} messages of each command.")
+_BYTES_MAX = 2_000_000  # approximate limit on the bytes read from all nodes for one response
+_SEARCHED_MAX = 5_000  # entries
+_LINES_MAX = 20  # shown per entry
+_SEARCHED_TEXT = (
+    f"The search covers only the first {MESSAGE_BYTES_SHOWN} bytes of each message "
+    f"or value, and the first {MESSAGES_SHOWN} messages of each command."
+)
 
 
-async def read_logs(stream: Stream, client: AsyncClient, before: int | None, limit: int, find: str,
-                    node: str | None) -> Object:
+async def read_logs(
+    stream: Stream, client: AsyncClient, before: int | None, limit: int, find: str, node: str | None
+) -> Object:
     """Return up to `limit` entries that contain `find`, below index `before` or from the newest.
     `node` selects a single node's log. In the result, `before` is the index to continue from, or
     null. Raises Problem if no node answers."""
     report = await stream.newest()
-    commits = {status.address: status.commit_index for status in report.look.answered.values()
-               if node in (None, status.address)}
+    commits = {
+        status.address: status.commit_index
+        for status in report.look.answered.values()
+        if node in (None, status.address)
+    }
     if not commits:
         who = f"{node} is unreachable" if node else "No node is reachable"
         raise Problem(503, f"{who}. Retrying automatically.")
     found: list[Object] = []
     end = min(before or 2**63, max(commits.values()) + 1)
     asked, size, searched = _FIRST_ASKED, 0, 0
-    silent = sorted({member.address for member in report.view.members
-                     if node in (None, member.address)} - set(commits))
+    silent = sorted(
+        {member.address for member in report.view.members if node in (None, member.address)}
+        - set(commits)
+    )
     is_held = True
-    while end > 1 and is_held and len(found) < limit and (
-            size < _BYTES_MAX and searched < _SEARCHED_MAX):
+    while (
+        end > 1
+        and is_held
+        and len(found) < limit
+        and (size < _BYTES_MAX and searched < _SEARCHED_MAX)
+    ):
         first = max(1, end - asked)
         logs = await _ask(client, commits, first, end)
         size += sum(len(entry.data) for log in logs.values() for entry in log.values())
         entries = await asyncio.to_thread(_compare, logs, first, end, find)
         is_held = any(logs.values())
-        taken = entries[:limit - len(found)]
+        taken = entries[: limit - len(found)]
         found += taken
         searched += end - first
         end = taken[-1]["index"] if len(taken) < len(entries) else first
@@ -63,14 +75,19 @@ async def read_logs(stream: Stream, client: AsyncClient, before: int | None, lim
 
 async def _ask(client: AsyncClient, commits: dict[str, int], first: int, end: int) -> Logs:
     """Fetch the entries in range(first, end) that each node still has."""
+
     async def ask(address: str) -> dict[int, Entry]:
         if commits[address] < first:
             return {}
         try:
-            return {entry.index: entry async for entry in client.log(
-                first, end - first, address) if entry.index < end}
+            return {
+                entry.index: entry
+                async for entry in client.log(first, end - first, address)
+                if entry.index < end
+            }
         except RaftnetError:
             return {}
+
     return dict(zip(commits, await asyncio.gather(*map(ask, commits)), strict=True))
 
 
@@ -87,10 +104,15 @@ def _compare(logs: Logs, first: int, end: int, find: str) -> list[Object]:
         lines = entry_commands(entry, readable=True)
         if find and not any(find.casefold() in line.casefold() for line in lines):
             continue
-        found.append({
-            "index": index, "term": entry.term, "lines": _some(lines),
-            "absent": sorted(address for address in logs if last[address] < index),
-            "others": [_other(data, entries) for data, _ in others]})
+        found.append(
+            {
+                "index": index,
+                "term": entry.term,
+                "lines": _some(lines),
+                "absent": sorted(address for address in logs if last[address] < index),
+                "others": [_other(data, entries) for data, _ in others],
+            }
+        )
     return found
 
 
@@ -98,8 +120,11 @@ def _other(data: bytes, entries: dict[str, Entry]) -> Object:
     """Describe an entry that some nodes have instead of the most common one."""
     nodes = sorted(address for address, entry in entries.items() if entry.data == data)
     entry = entries[nodes[0]]
-    return {"nodes": nodes, "term": entry.term,
-            "lines": _some(entry_commands(entry, readable=True))}
+    return {
+        "nodes": nodes,
+        "term": entry.term,
+        "lines": _some(entry_commands(entry, readable=True)),
+    }
 
 
 def _some(lines: list[str]) -> list[str]:

@@ -22,13 +22,21 @@ from raftnet.web.page.reasons import keys_of, last_reason, reason_of, search_tex
 from raftnet.wire.listings import Listed
 from raftnet.wire.queueresults import Event, Inspected, LeaseUnderWay, Reason
 
-STATES = {"ready": "ready", "scheduled": "scheduled", "retrying": "retrying", "running": "leased",
-          "waiting": "waiting", "behind": "behind", "dead": "ready", "groups": "all"}    # by tab
+STATES = {
+    "ready": "ready",
+    "scheduled": "scheduled",
+    "retrying": "retrying",
+    "running": "leased",
+    "waiting": "waiting",
+    "behind": "behind",
+    "dead": "ready",
+    "groups": "all",
+}  # by tab
 PAGE_MAX = MachineConfig().shown_count_max
-REQUESTS_MAX = 10           # to the node, for one HTTP request
+REQUESTS_MAX = 10  # to the node, for one HTTP request
 PREVIEW_BYTES, _PREVIEW_LINES = 200, 3
-_NEVER_ESCAPED = re.compile(r"[A-Za-z0-9_.:-]{1,200}")      # by any encoder of JSON
-_FIGURES_NAME_MAX = 100     # characters of a task's name that a worker reports to its pool
+_NEVER_ESCAPED = re.compile(r"[A-Za-z0-9_.:-]{1,200}")  # by any encoder of JSON
+_FIGURES_NAME_MAX = 100  # characters of a task's name that a worker reports to its pool
 
 
 class Clock:
@@ -46,12 +54,12 @@ class Selection(NamedTuple):
     """Some messages of a tab. Empty fields select all."""
 
     tab: str
-    find: str = ""          # in the body or a reason; a number also selects that id
-    reason: str = ""        # the key of a group (reasons.py)
+    find: str = ""  # in the body or a reason; a number also selects that id
+    reason: str = ""  # the key of a group (reasons.py)
     origin: bytes = b""
-    until_ms: int = 0       # only messages that were enqueued, and last failed, by this time
+    until_ms: int = 0  # only messages that were enqueued, and last failed, by this time
     group: bytes = b""
-    task: str = ""          # the exact name, or the name that the task has in the pools' figures
+    task: str = ""  # the exact name, or the name that the task has in the pools' figures
 
     @property
     def preview_bytes(self) -> int:
@@ -71,9 +79,12 @@ class Selection(NamedTuple):
         if self.task and not _calls_task(message, self.task):
             return False
         changed_ms = message.history[-1].ended_ms if message.history else message.sent_ms
-        return (self.origin in (b"", message.origin) and changed_ms <= (self.until_ms or U64_MAX)
-                and self.group in (b"", message.group)
-                and (not self.reason or self.reason in keys_of(last_reason(message))))
+        return (
+            self.origin in (b"", message.origin)
+            and changed_ms <= (self.until_ms or U64_MAX)
+            and self.group in (b"", message.group)
+            and (not self.reason or self.reason in keys_of(last_reason(message)))
+        )
 
 
 class Selected(NamedTuple):
@@ -81,36 +92,46 @@ class Selected(NamedTuple):
 
     now_ms: int
     messages: list[Listed]
-    after: str | None       # the cursor for the next step; None at the end
-    total: int              # all messages of the tab
-    share: float            # about this part of the tab was examined; 0 unless it must continue
+    after: str | None  # the cursor for the next step; None at the end
+    total: int  # all messages of the tab
+    share: float  # about this part of the tab was examined; 0 unless it must continue
 
 
-async def select(queue: AsyncQueue, leader: str, selection: Selection, after: str | None,
-                 limit: int) -> Selected:
+async def select(
+    queue: AsyncQueue, leader: str, selection: Selection, after: str | None, limit: int
+) -> Selected:
     """Return up to `limit` selected messages after the cursor. The message with the selection's id
     comes first, in addition to them."""
     state, number = STATES[selection.tab], selection.id
     options: dict[str, Any] = {
-        "state": state, "preview": selection.preview_bytes, "requests_max": 1,
+        "state": state,
+        "preview": selection.preview_bytes,
+        "requests_max": 1,
         "group": selection.group or None,
-        "find": (to_bytes(selection.find) or search_text(selection.reason)
-                 or _task_text(selection.task) or None)}
+        "find": (
+            to_bytes(selection.find)
+            or search_text(selection.reason)
+            or _task_text(selection.task)
+            or None
+        ),
+    }
     found: list[Listed] = []
     if number and after is None:
-        _, page = await queue.inspect(1, leader, state=state, id=number,
-                                      preview=selection.preview_bytes)
+        _, page = await queue.inspect(
+            1, leader, state=state, id=number, preview=selection.preview_bytes
+        )
         found += filter(selection.admits, page)
         limit += len(found)
     is_filtered = selection.reason or selection.origin or selection.task
-    full = partial = 0          # messages in full pages, and pages that the node ended early
+    full = partial = 0  # messages in full pages, and pages that the node ended early
     for _ in range(REQUESTS_MAX):
         wanted = limit - len(found)
         size = PAGE_MAX if is_filtered else min(wanted, PAGE_MAX)
         now_ms, page = await queue.inspect(size, leader, after=after, **options)
-        places = [at for at, each in enumerate(page)
-                  if each.id != number and selection.admits(each)]
-        if len(places) > wanted:    # only a page's end has a cursor
+        places = [
+            at for at, each in enumerate(page) if each.id != number and selection.admits(each)
+        ]
+        if len(places) > wanted:  # only a page's end has a cursor
             _, page = await queue.inspect(places[wanted - 1] + 1, leader, after=after, **options)
         found += [each for each in page if each.id != number and selection.admits(each)]
         after = page.after
@@ -142,8 +163,9 @@ def _task_text(task: str) -> bytes:
     return max(parts, key=len, default="").encode()
 
 
-async def _share(queue: AsyncQueue, leader: str, after: str | None, full: int,
-                 partial: int) -> float:
+async def _share(
+    queue: AsyncQueue, leader: str, after: str | None, full: int, partial: int
+) -> float:
     """Estimate a search's progress. The node does not say how many messages it examined, so assume
     that each took as much of a page's work limit as the next one will."""
     _, page = await queue.inspect(1, leader, after=after)
@@ -151,8 +173,11 @@ async def _share(queue: AsyncQueue, leader: str, after: str | None, full: int,
         return 0
     (sample,), counts = page, page.counts
     work = 1 + sample.size // 1_024 + len(sample.history)
-    total = (counts.scheduled + counts.retrying if sample.state == "delayed"
-             else getattr(counts, sample.state))
+    total = (
+        counts.scheduled + counts.retrying
+        if sample.state == "delayed"
+        else getattr(counts, sample.state)
+    )
     return (full + partial * MachineConfig().page_work_max / work) / total
 
 
@@ -170,32 +195,48 @@ def message_object(message: Inspected, clock: Clock) -> Object:
     is_cut = len(start) < size
     last = message.history[-1] if message.history else None
     found = {
-        "id": message.id, "size": size, "cut": is_cut,
+        "id": message.id,
+        "size": size,
+        "cut": is_cut,
         "text": codecs.getincrementaldecoder("utf-8")("backslashreplace").decode(start, not is_cut),
         "priority": message.priority,
         # A dead letter's own count starts at 0 again.
         "attempts": message.deliveries or (last.deliveries if last and message.origin else 0),
-        "sent": clock.time(message.sent_ms), "expires": clock.time(message.expires_ms),
+        "sent": clock.time(message.sent_ms),
+        "expires": clock.time(message.expires_ms),
         "group": printable(message.group) if message.group else None,
         "origin": link_to(message.origin) if message.origin else None,
-        "last": event_object(last, clock) if last else None} | task_object(message.message)
+        "last": event_object(last, clock) if last else None,
+    } | task_object(message.message)
     found |= celery_object(message.message)
     if isinstance(message, Listed):
-        found |= {"due": clock.time(message.due_ms), "taken": clock.time(message.taken_ms),
-                  "consumer": printable(message.consumer)}
+        found |= {
+            "due": clock.time(message.due_ms),
+            "taken": clock.time(message.taken_ms),
+            "consumer": printable(message.consumer),
+        }
     return found
 
 
 def lease_object(lease: LeaseUnderWay, clock: Clock) -> Object:
     """Return the row of a running message in a cluster that cannot list its body."""
-    return {"id": lease.id, "attempts": lease.deliveries, "due": clock.time(lease.deadline_ms),
-            "taken": clock.time(lease.taken_ms), "consumer": printable(lease.consumer)}
+    return {
+        "id": lease.id,
+        "attempts": lease.deliveries,
+        "due": clock.time(lease.deadline_ms),
+        "taken": clock.time(lease.taken_ms),
+        "consumer": printable(lease.consumer),
+    }
 
 
 def event_object(event: Event, clock: Clock) -> Object:
     """Return one step of a message's history."""
-    return {"time": clock.time(event.ended_ms), "consumer": printable(event.consumer),
-            "attempt": event.deliveries if event.taken_ms else None,
-            "held": (event.ended_ms - event.taken_ms) / 1000 if event.taken_ms else None,
-            "reason": reason_of(event), "failed": event.reason != Reason.REDRIVEN,
-            "raised": bool(failure_in(event.text))}     # so a pool may have stored a traceback
+    return {
+        "time": clock.time(event.ended_ms),
+        "consumer": printable(event.consumer),
+        "attempt": event.deliveries if event.taken_ms else None,
+        "held": (event.ended_ms - event.taken_ms) / 1000 if event.taken_ms else None,
+        "reason": reason_of(event),
+        "failed": event.reason != Reason.REDRIVEN,
+        "raised": bool(failure_in(event.text)),
+    }  # so a pool may have stored a traceback

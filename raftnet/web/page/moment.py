@@ -10,8 +10,21 @@ from raftnet.web.page.headlines import finding_objects
 from raftnet.web.page.recorder import message_totals
 from raftnet.wire.address import parse_address
 
-_COPIED = ("address", "term", "voter", "lag", "rtt_ms", "match_index", "next_index", "log_bytes",
-           "disk_full", "note", "commit_index", "applied_index", "last_index")
+_COPIED = (
+    "address",
+    "term",
+    "voter",
+    "lag",
+    "rtt_ms",
+    "match_index",
+    "next_index",
+    "log_bytes",
+    "disk_full",
+    "note",
+    "commit_index",
+    "applied_index",
+    "last_index",
+)
 
 
 def moment_object(report: ClusterReport, events: Events, is_read_only: bool) -> Object:
@@ -21,7 +34,9 @@ def moment_object(report: ClusterReport, events: Events, is_read_only: bool) -> 
     statuses = report.look.answered.values()
     contact = leader.address if leader else report.look.servers[0]
     return {
-        "time": status["time"], "page": version(), "read_only": is_read_only,
+        "time": status["time"],
+        "page": version(),
+        "read_only": is_read_only,
         "index": max((status.applied_index for status in statuses), default=0),
         "term": status["term"],
         "findings": finding_objects(report),
@@ -31,13 +46,15 @@ def moment_object(report: ClusterReport, events: Events, is_read_only: bool) -> 
         "has_celery": bool(report.look.figures and report.look.figures.celery_queues()),
         "program": CLIENT_PROGRAM,
         "join": new_node_command(NEW_ADDRESS, contact, is_secured=report.look.has_credential),
-        "nodes": nodes(report, events)} | ({"shard": shard} if (shard := shard_of(report)) else {})
+        "nodes": nodes(report, events),
+    } | ({"shard": shard} if (shard := shard_of(report)) else {})
 
 
 def shard_of(report: ClusterReport) -> int:
     """Return the number of the shard that the report is about, or 0 if it is no shard."""
-    return max([report.look.shard,
-                *(told.numbers.get("shard", 0) for told in report.told.values())])
+    return max(
+        [report.look.shard, *(told.numbers.get("shard", 0) for told in report.told.values())]
+    )
 
 
 def nodes(report: ClusterReport, events: Events) -> list[Object]:
@@ -51,9 +68,9 @@ def nodes(report: ClusterReport, events: Events) -> list[Object]:
         member = members.get(node_id)
         key = node_id or node["address"]
         if key in found and (member is None or node["address"] != member.address):
-            continue                        # the same node under a second address
+            continue  # the same node under a second address
         if member is None and not node["reachable"] and view.view is not None:
-            continue                        # `why` reports this wrong server address
+            continue  # `why` reports this wrong server address
         is_silent = member is not None and not view.runs(member)
         numbers, limits = node["numbers"], node["limits"]
         found[key] = {name: node.get(name) for name in _COPIED} | {
@@ -66,5 +83,6 @@ def nodes(report: ClusterReport, events: Events) -> list[Object]:
             "voted_for": names.get(numbers.get("voted_for")),
             "disk_free": numbers.get("disk_free_bytes"),
             "memory": limits.get("memory", {}).get("used"),
-            "memory_limit": limits.get("memory", {}).get("maximum")}
+            "memory_limit": limits.get("memory", {}).get("maximum"),
+        }
     return sorted(found.values(), key=lambda node: parse_address(node["address"]))

@@ -14,20 +14,22 @@ from raftnet.web.observer.knownstore import KnownStore
 from raftnet.web.observer.sharedread import SharedRead
 from raftnet.web.page.headlines import finding_objects
 
-_WAIT_S = 0.5               # then a poll uses the shard's earlier headline
-_PAUSE_S_MAX = 5.0          # after a slow poll of a shard
+_WAIT_S = 0.5  # then a poll uses the shard's earlier headline
+_PAUSE_S_MAX = 5.0  # after a slow poll of a shard
 _URGENCY = {WELL: 0, SOON: 1, NOW: 2}
 
 
 class OtherShards:
     """The headlines of all shards, which their dashboards share. `report_of` polls one shard."""
 
-    def __init__(self, store: KnownStore,
-                 report_of: Callable[[int], Awaitable[ClusterReport]]) -> None:
+    def __init__(
+        self, store: KnownStore, report_of: Callable[[int], Awaitable[ClusterReport]]
+    ) -> None:
         self._store = store
         self._report_of = report_of
         self._headlines: dict[int, SharedRead[Object]] = defaultdict(
-            lambda: SharedRead(rest_max_s=_PAUSE_S_MAX))
+            lambda: SharedRead(rest_max_s=_PAUSE_S_MAX)
+        )
 
     async def problems(self, shown: int) -> list[Object]:
         """Return a finding for each shard, except the shown one, whose headline is not green."""
@@ -41,9 +43,13 @@ class OtherShards:
         headline = await self._headlines[number].get(lambda: self._headline(number), _WAIT_S)
         if isinstance(headline, str):
             headline = {"level": SOON, "headline": "It has not answered yet."}
-        return {"kind": "other_shard", "level": headline["level"], "link": f"?shard={number}#/",
-                "headline": f"Shard {number} needs attention.",
-                "steps": [(headline["headline"], None)]}
+        return {
+            "kind": "other_shard",
+            "level": headline["level"],
+            "link": f"?shard={number}#/",
+            "headline": f"Shard {number} needs attention.",
+            "steps": [(headline["headline"], None)],
+        }
 
     async def _headline(self, number: int) -> Object:
         return finding_objects(await self._report_of(number))[0]
@@ -55,7 +61,7 @@ def with_other_shards(own: list[Object], problems: list[Object]) -> list[Object]
     if not problems:
         return own
     findings = [*own, *sorted(problems, key=_urgency, reverse=True)]
-    headline = max([own[0], *problems], key=_urgency)       # the first of the most urgent
+    headline = max([own[0], *problems], key=_urgency)  # the first of the most urgent
     rest = [each for each in findings if each is not headline and each["kind"] != "all_well"]
     return [headline, *rest]
 

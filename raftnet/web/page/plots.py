@@ -5,9 +5,9 @@ import time
 from raftnet.report.jsonforms import Object
 from raftnet.web.page.rings import POINTS, STEPS, Point, Rings
 
-_WATCHED_S_MIN = 2.0        # a rate over less time would be mostly chance
+_WATCHED_S_MIN = 2.0  # a rate over less time would be mostly chance
 _IDLE = Point(0, 0, 0, 0)
-_RATES = {"in": "into", "out": "out", "failed": "failed"}       # a line's name, and Point's field
+_RATES = {"in": "into", "out": "out", "failed": "failed"}  # a line's name, and Point's field
 
 
 class Period:
@@ -33,8 +33,10 @@ class Period:
         """Return a queue's stored points. An idle queue stores none, so its points are 0 for the
         steps that the web process has watched."""
         line = self._rings.line(name, self._step, self._now)
-        return [point or (_IDLE if watched else None)
-                for point, watched in zip(line, self._watched, strict=True)]
+        return [
+            point or (_IDLE if watched else None)
+            for point, watched in zip(line, self._watched, strict=True)
+        ]
 
     def rates(self, points: list[Point | None], field: str) -> list[float | None]:
         """Return the events per second in each step. If a step was only partly watched, as the
@@ -56,9 +58,13 @@ class Period:
         """Return all lines of a queue, and the number of events of each kind in the period."""
         points = self.points(name)
         known = [point for point in points if point is not None]
-        lines = {"ready": [point and point.ready for point in points],
-                 "leased": [point and point.leased for point in points]}
+        lines = {
+            "ready": [point and point.ready for point in points],
+            "leased": [point and point.leased for point in points],
+        }
         lines |= {line: self.rates(points, field) for line, field in _RATES.items()}
-        totals = {line: round(self._step * sum(getattr(point, field) for point in known))
-                  for line, field in _RATES.items()}
+        totals = {
+            line: round(self._step * sum(getattr(point, field) for point in known))
+            for line, field in _RATES.items()
+        }
         return self.axis() | lines | {"totals": totals}

@@ -12,20 +12,24 @@ from raftnet.web.api.envelopes import with_data, without_envelope
 from raftnet.wire.envelope import MARK
 from raftnet.wire.listings import Listed
 
-_LONGER_BYTES = (2 * 1024, 32 * 1024, WireConfig().message_bytes_max)       # tried in this order
-_READ_BYTES_MAX = 4 * 1024 * 1024       # for each of these lengths
+_LONGER_BYTES = (2 * 1024, 32 * 1024, WireConfig().message_bytes_max)  # tried in this order
+_READ_BYTES_MAX = 4 * 1024 * 1024  # for each of these lengths
 
 
-async def body_previews(queue: AsyncQueue, leader: str, messages: list[Listed],
-                        length: int) -> list[Listed]:
+async def body_previews(
+    queue: AsyncQueue, leader: str, messages: list[Listed], length: int
+) -> list[Listed]:
     """Return the messages with the size and the first `length` bytes of their bodies. A preview is
     shorter, or empty, if its message has left the queue or the limit is reached."""
     found = {each.id: each for each in messages}
     for longer in _LONGER_BYTES:
         short = [each.id for each in found.values() if _is_short(each, length)]
-        for _, page in await asyncio.gather(*(
+        for _, page in await asyncio.gather(
+            *(
                 queue.inspect(1, leader, id=number, preview=longer)
-                for number in short[:_READ_BYTES_MAX // longer])):
+                for number in short[: _READ_BYTES_MAX // longer]
+            )
+        ):
             for each in page:
                 found[each.id] = with_data(found[each.id], each.message)
     return [_preview(each, length) for each in found.values()]

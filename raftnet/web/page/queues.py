@@ -13,8 +13,8 @@ from raftnet.web.page.stream import Stream
 from raftnet.wire.statistics import QUEUE_COLUMNS, QueueStatistics
 
 _COLUMNS = ("ready", "leased", "delayed", "behind", "dead_letters")
-_DEAD = b".dead"            # dead letters are not expected to have consumers
-_ACTIVE_S = 60              # a queue has consumers for this long after a message was done
+_DEAD = b".dead"  # dead letters are not expected to have consumers
+_ACTIVE_S = 60  # a queue has consumers for this long after a message was done
 _UNUSED: Object = {"rates": dict.fromkeys(RATED, 0.0), **dict.fromkeys(QUEUE_COLUMNS, 0)}
 
 
@@ -28,24 +28,35 @@ def link_to(name: bytes) -> Object:
     return {"name": printable(name), "path": path_of(name)}
 
 
-async def list_queues(stream: Stream, limit: int, order: str, find: str, backlog: bool,
-                      after: str) -> Object:
+async def list_queues(
+    stream: Stream, limit: int, order: str, find: str, backlog: bool, after: str
+) -> Object:
     """Return a page of queues. `after` is the previous page's `more`. Raises MalformedError."""
     await stream.leader()
     # The extra queue shows whether there is a next page. A search for NAME.dead finds NAME.
     found = await stream.observer.queues(
-        limit + 1, order, part=find.removesuffix(_DEAD.decode()) or find, has_ready=backlog,
-        after=_behind(after, order) if after else None, fold_dead=True)
+        limit + 1,
+        order,
+        part=find.removesuffix(_DEAD.decode()) or find,
+        has_ready=backlog,
+        after=_behind(after, order) if after else None,
+        fold_dead=True,
+    )
     shown = found["queues"][:limit]
     last = shown[-1] if 0 < limit < len(found["queues"]) else None
     celery_queues = _celery_queues(stream)
     period = Period(stream.rings, STEPS[0])
-    return {"time": found["time"], "count": found["all_queues"].get("queues") or 0,
-            "behind": found["all_queues"].get("behind") or 0,
-            "queues": [_row(queue, period) | {"celery": name_of(queue) in celery_queues}
-                       for queue in shown],
-            "lines": period.axis(), "totals_since": _totals_since(stream),
-            "more": last and f"{last.get(order) or 0}/{path_of(name_of(last))}"}
+    return {
+        "time": found["time"],
+        "count": found["all_queues"].get("queues") or 0,
+        "behind": found["all_queues"].get("behind") or 0,
+        "queues": [
+            _row(queue, period) | {"celery": name_of(queue) in celery_queues} for queue in shown
+        ],
+        "lines": period.axis(),
+        "totals_since": _totals_since(stream),
+        "more": last and f"{last.get(order) or 0}/{path_of(name_of(last))}",
+    }
 
 
 def _behind(after: str, order: str) -> QueueStatistics:
@@ -65,19 +76,31 @@ def name_of(queue: Object) -> bytes:
 def _row(queue: Object, period: Period) -> Object:
     name = name_of(queue)
     points = period.points(name)
-    lines = {"line": [point and point.ready for point in points],
-             "out_line": period.rates(points, "out")}
-    return ({"name": queue["queue"], "path": path_of(name)} | lines
-            | {column: queue[column] for column in _COLUMNS} | _activity(queue, points))
+    lines = {
+        "line": [point and point.ready for point in points],
+        "out_line": period.rates(points, "out"),
+    }
+    return (
+        {"name": queue["queue"], "path": path_of(name)}
+        | lines
+        | {column: queue[column] for column in _COLUMNS}
+        | _activity(queue, points)
+    )
 
 
 def _activity(queue: Object, line: list[Point | None]) -> Object:
     """Return the figures that both the table and a queue's view show."""
     rates = queue["rates"]
-    return {"in": rates["enqueued"], "out": rates["acknowledged"], "failing": rates["returned"],
-            "pool": _pool(queue, rates, line), "paused": bool(queue["paused"])} | {
+    return {
+        "in": rates["enqueued"],
+        "out": rates["acknowledged"],
+        "failing": rates["returned"],
+        "pool": _pool(queue, rates, line),
+        "paused": bool(queue["paused"]),
+    } | {
         column: queue[column]
-        for column in ("waiting", "oldest_ready_ms", "acknowledged", "returned")}
+        for column in ("waiting", "oldest_ready_ms", "acknowledged", "returned")
+    }
 
 
 def _celery_queues(stream: Stream) -> set[bytes]:
@@ -95,9 +118,9 @@ def _pool(queue: Object, rates: Object, line: list[Point | None]) -> str | None:
         return "idle"
     if queue["leased"]:
         return "busy"
-    if queue["paused"]:         # its backlog says nothing about its consumers
+    if queue["paused"]:  # its backlog says nothing about its consumers
         return None
-    recent = line[-(_ACTIVE_S // STEPS[0]):]
+    recent = line[-(_ACTIVE_S // STEPS[0]) :]
     if rates["delivered"] or queue["ready"] and any(point and point.out for point in recent):
         return "active"
     has_backlog = queue["ready"] and not name_of(queue).endswith(_DEAD)
@@ -108,7 +131,7 @@ def _totals_since(stream: Stream) -> float | None:
     """Return when the leader's process started, or None if its totals cover the whole log."""
     report = stream.report
     numbers = report.leader.numbers if report and report.leader else {}
-    if report is None or numbers.get("counted_after", 0) <= 1:      # entry 1 founds the cluster
+    if report is None or numbers.get("counted_after", 0) <= 1:  # entry 1 founds the cluster
         return None
     return round(report.moment.time - numbers["uptime_ms"] / 1000)
 
@@ -118,4 +141,6 @@ async def figures(stream: Stream, name: bytes) -> Object:
     found = await stream.observer.queues(1, "name", prefix=name.decode("utf-8", "surrogateescape"))
     counted = next((each for each in found["queues"] if name_of(each) == name), _UNUSED)
     return _activity(counted, Period(stream.rings, STEPS[0]).points(name)) | {
-        "totals_since": _totals_since(stream), "celery": name in _celery_queues(stream)}
+        "totals_since": _totals_since(stream),
+        "celery": name in _celery_queues(stream),
+    }

@@ -51,7 +51,7 @@ from raftnet.wire.queuecommands import Setting
 from raftnet.wire.queueresults import Bound, Description, Inspected
 from raftnet.wire.reservedkeys import JobKeys
 
-_SHOWN = 25                 # messages per page
+_SHOWN = 25  # messages per page
 _T = TypeVar("_T")
 
 
@@ -93,8 +93,10 @@ async def get_queue(call: Call) -> Response:
     stream, queue, name = stream_of(call), call.queue, call.names["queue"]
     leader = await stream.leader()
     description, numbers, listed = await asyncio.gather(
-        queue.describe(leader), figures(stream, name),
-        _if_supported(queue.inspect(1, leader, state="ready", preview=1)))
+        queue.describe(leader),
+        figures(stream, name),
+        _if_supported(queue.inspect(1, leader, state="ready", preview=1)),
+    )
     first: list[Inspected] = list(listed[1]) if listed else []
     idle_s = 0.0
     if not listed or description.bound == Bound.RATE:
@@ -105,23 +107,43 @@ async def get_queue(call: Call) -> Response:
     dead_letters = stored.ready if stored else 0
     unlisted = stored.leased + stored.delayed + stored.behind if stored else 0
     told = stream.report and stream.report.leader
-    jobs = await jobs_object(call.client, queue.name, description, leader,
-                             told.numbers if told else {}, idle_s)
+    jobs = await jobs_object(
+        call.client, queue.name, description, leader, told.numbers if told else {}, idle_s
+    )
     holds_dead = any(each.origin for each in first)
-    return answers.document(jobs | numbers | _link(queue) | {
-        "now": time.time(), "configured": description.configured, "ready": description.ready,
-        "leased": description.leased, "delayed": description.delayed,
-        "waiting": description.waiting, "dead_letters": dead_letters, "limited": not listed,
-        "paused": bool(description.settings.get(Setting.PAUSED)),
-        "tabs": {"ready": description.ready, "running": description.leased,
-                 **{tab: listed and listed[1].by_state[tab]
-                    for tab in ("scheduled", "retrying", "waiting")},
-                 "behind": description.behind, "dead": dead_letters},
-        "settings": {option: printable(value) if isinstance(value, bytes) else value
-                     for option, value in setting_rows(description.settings, queue.name, True)},
-        "dead": dead and _link(dead) | {"count": dead_letters, "unlisted": unlisted},
-        "holds_dead": holds_dead,
-        "owner": await _owner(call, leader) if holds_dead or not first else None})
+    return answers.document(
+        jobs
+        | numbers
+        | _link(queue)
+        | {
+            "now": time.time(),
+            "configured": description.configured,
+            "ready": description.ready,
+            "leased": description.leased,
+            "delayed": description.delayed,
+            "waiting": description.waiting,
+            "dead_letters": dead_letters,
+            "limited": not listed,
+            "paused": bool(description.settings.get(Setting.PAUSED)),
+            "tabs": {
+                "ready": description.ready,
+                "running": description.leased,
+                **{
+                    tab: listed and listed[1].by_state[tab]
+                    for tab in ("scheduled", "retrying", "waiting")
+                },
+                "behind": description.behind,
+                "dead": dead_letters,
+            },
+            "settings": {
+                option: printable(value) if isinstance(value, bytes) else value
+                for option, value in setting_rows(description.settings, queue.name, True)
+            },
+            "dead": dead and _link(dead) | {"count": dead_letters, "unlisted": unlisted},
+            "holds_dead": holds_dead,
+            "owner": await _owner(call, leader) if holds_dead or not first else None,
+        }
+    )
 
 
 async def _owner(call: Call, leader: str) -> Object | None:
@@ -139,9 +161,15 @@ async def _owner(call: Call, leader: str) -> Object | None:
 
 def _selection(call: Call) -> Selection:
     given = call.given
-    return Selection(given.get("tab", "ready"), given.get("find", ""), given.get("reason", ""),
-                     given.get("origin", b""), given.get("until", 0), given.get("group", b""),
-                     given.get("task", ""))
+    return Selection(
+        given.get("tab", "ready"),
+        given.get("find", ""),
+        given.get("reason", ""),
+        given.get("origin", b""),
+        given.get("until", 0),
+        given.get("group", b""),
+        given.get("task", ""),
+    )
 
 
 async def _source(call: Call, tab: str, leader: str) -> AsyncQueue:
@@ -159,12 +187,18 @@ async def list_messages(call: Call) -> Response:
     stream, selection, after = stream_of(call), _selection(call), call.given.get("after") or None
     leader = await stream.leader()
     queue = await _source(call, selection.tab, leader)
-    found = await _if_supported(select(queue, leader, selection, after,
-                                       call.given.get("limit") or _SHOWN))
+    found = await _if_supported(
+        select(queue, leader, selection, after, call.given.get("limit") or _SHOWN)
+    )
     if found is None:
-        return answers.document({
-            "queue": _link(queue), "limited": True, "after": None,
-            "messages": await _first_messages(stream, queue, selection.tab, leader)})
+        return answers.document(
+            {
+                "queue": _link(queue),
+                "limited": True,
+                "after": None,
+                "messages": await _first_messages(stream, queue, selection.tab, leader),
+            }
+        )
     clock = Clock(found.now_ms)
     messages = await body_previews(queue, leader, found.messages, selection.preview_bytes)
     rows = await asyncio.gather(*(_row(call, queue, each, clock) for each in messages))
@@ -172,10 +206,16 @@ async def list_messages(call: Call) -> Response:
         for row, message in zip(rows, messages, strict=True):
             row["task"] = selection.task
             row["call"] = f"{selection.task}({stored_call(message.message).arguments})"
-    return answers.document({
-        "queue": _link(queue), "after": found.after, "total": found.total, "share": found.share,
-        "messages": rows,
-        "elsewhere": None if after else await _elsewhere(call, selection, leader)})
+    return answers.document(
+        {
+            "queue": _link(queue),
+            "after": found.after,
+            "total": found.total,
+            "share": found.share,
+            "messages": rows,
+            "elsewhere": None if after else await _elsewhere(call, selection, leader),
+        }
+    )
 
 
 async def _row(call: Call, queue: AsyncQueue, message: Listed, clock: Clock) -> Object:
@@ -209,8 +249,9 @@ async def _elsewhere(call: Call, selection: Selection, leader: str) -> str | Non
         return None
     _, page = await call.queue.inspect(1, leader, id=selection.id, preview=1)
     tab = tab_of(page[0]) if page else None
-    if not page and (dead := dead_queue(call, call.names["queue"],
-                                        await call.queue.describe(leader))):
+    if not page and (
+        dead := dead_queue(call, call.names["queue"], await call.queue.describe(leader))
+    ):
         _, page = await dead.inspect(1, leader, state="ready", id=selection.id, preview=1)
         tab = "dead" if page else None
     return None if tab == selection.tab else tab
@@ -225,13 +266,20 @@ async def list_ids(call: Call) -> Response:
     if not selection.until_ms:
         now_ms, _ = await queue.inspect(1, leader, state="ready", preview=1)
         selection = selection._replace(until_ms=now_ms)
-    found = await select(queue, leader, selection, call.given.get("after") or None,
-                         REQUESTS_MAX * PAGE_MAX + 1)
+    found = await select(
+        queue, leader, selection, call.given.get("after") or None, REQUESTS_MAX * PAGE_MAX + 1
+    )
     origins = Counter(each.origin for each in found.messages if each.origin)
-    return answers.document({
-        "queue": _link(queue), "after": found.after, "until": selection.until_ms,
-        "share": found.share, "ids": [each.id for each in found.messages],
-        "origins": [[printable(name), count] for name, count in origins.items()]})
+    return answers.document(
+        {
+            "queue": _link(queue),
+            "after": found.after,
+            "until": selection.until_ms,
+            "share": found.share,
+            "ids": [each.id for each in found.messages],
+            "origins": [[printable(name), count] for name, count in origins.items()],
+        }
+    )
 
 
 async def get_reasons(call: Call) -> Response:
@@ -239,7 +287,8 @@ async def get_reasons(call: Call) -> Response:
     stream, selection = stream_of(call), _selection(call)
     queue = await _source(call, selection.tab, await stream.leader())
     return answers.document(
-        await _if_supported(deadletters.summary(stream, queue, selection.origin)))
+        await _if_supported(deadletters.summary(stream, queue, selection.origin))
+    )
 
 
 async def get_message(call: Call) -> Response:
@@ -253,8 +302,12 @@ async def get_message(call: Call) -> Response:
     if message is None:
         raise Problem(404, f"Message {number} is no longer in this queue.")
     clock = Clock(now_ms if listed else _current_ms(stream, now_ms))
-    return answers.document({"text": printable(without_envelope(message).message),
-                             "history": [event_object(each, clock) for each in message.history]})
+    return answers.document(
+        {
+            "text": printable(without_envelope(message).message),
+            "history": [event_object(each, clock) for each in message.history],
+        }
+    )
 
 
 def _tab(text: str) -> str:
@@ -270,19 +323,30 @@ def _find(text: str) -> str:
 
 _TAB = Parameter("tab", _tab, "the tab whose messages are listed")
 _ORIGIN = Parameter("origin", to_bytes, "only the dead letters of this queue")
-_SELECTION = (_TAB, _ORIGIN,
-              Parameter("find", _find, "only messages with this text or id"),
-              Parameter("reason", str, "only messages in the group with this key"),
-              Parameter("group", short, "only the messages of this group"),
-              Parameter("task", str, "only the calls of the task with exactly this name"),
-              Parameter("after", str, "the `after` value of the previous result"))
+_SELECTION = (
+    _TAB,
+    _ORIGIN,
+    Parameter("find", _find, "only messages with this text or id"),
+    Parameter("reason", str, "only messages in the group with this key"),
+    Parameter("group", short, "only the messages of this group"),
+    Parameter("task", str, "only the calls of the task with exactly this name"),
+    Parameter("after", str, "the `after` value of the previous result"),
+)
 
 ROUTES = (
     page_route("/page/queues/{queue}", get_queue),
-    page_route("/page/queues/{queue}/messages", list_messages, *_SELECTION,
-               Parameter("limit", number_up_to(100), "maximum number of messages")),
+    page_route(
+        "/page/queues/{queue}/messages",
+        list_messages,
+        *_SELECTION,
+        Parameter("limit", number_up_to(100), "maximum number of messages"),
+    ),
     page_route("/page/queues/{queue}/messages/{id}", get_message),
-    page_route("/page/queues/{queue}/ids", list_ids, *_SELECTION,
-               Parameter("until", number_up_to(U64_MAX), "the `until` value of the first result")),
+    page_route(
+        "/page/queues/{queue}/ids",
+        list_ids,
+        *_SELECTION,
+        Parameter("until", number_up_to(U64_MAX), "the `until` value of the first result"),
+    ),
     page_route("/page/queues/{queue}/reasons", get_reasons, _TAB, _ORIGIN),
 )

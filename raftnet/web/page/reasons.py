@@ -15,9 +15,9 @@ from collections import Counter
 from raftnet.report.jsonforms import Object, printable
 from raftnet.wire.queueresults import Event, Inspected, Reason
 
-VARIANTS_MAX = 5            # more variants of a pattern or type are merged
-KINDS_MAX = 1_000           # types and patterns without a type that are counted
-GROUPS_MAX = 50             # that are reported
+VARIANTS_MAX = 5  # more variants of a pattern or type are merged
+KINDS_MAX = 1_000  # types and patterns without a type that are counted
+GROUPS_MAX = 50  # that are reported
 _GAP = "…"
 _NO_REASON = "No failure was recorded."
 _NAMES: dict[int, str] = {
@@ -26,7 +26,8 @@ _NAMES: dict[int, str] = {
     Reason.REJECTED: "The consumer rejected the message.",
     Reason.TTL_EXPIRED: "The time to live (TTL) expired.",
     Reason.OVERFLOW: "The queue was full.",
-    Reason.REDRIVEN: "Retried from the dead-letter queue."}
+    Reason.REDRIVEN: "Retried from the dead-letter queue.",
+}
 _TYPE = re.compile(r"[A-Za-z_][\w.]*(?=: | \(|\Z)")
 # The line number that the worker pool adds is kept, because another line is another failure.
 _VARIABLE = re.compile(r"""(?<!\w)'[^']*'|"[^"]*"|(?<![\w.-])(?<!\.py:)[\w.-]*[\d@][\w.@-]*""")
@@ -81,8 +82,11 @@ class _Group:
         """Return the counts of the smallest groups that were kept apart."""
         if not self.variants:
             return {key: self.count}
-        return {found: count for its_key, variant in self.variants.items()
-                for found, count in variant.counts(its_key).items()}
+        return {
+            found: count
+            for its_key, variant in self.variants.items()
+            for found, count in variant.counts(its_key).items()
+        }
 
 
 class Reasons:
@@ -104,5 +108,12 @@ class Reasons:
         """Return the largest groups, the largest first."""
         counts = [pair for key, kind in self._kinds.items() for pair in kind.counts(key).items()]
         counts.sort(key=lambda pair: (-pair[1], pair[0]))
-        return [{"key": key, "label": key.partition(":")[2], "count": count,
-                 "merged": not key.startswith("text:")} for key, count in counts[:GROUPS_MAX]]
+        return [
+            {
+                "key": key,
+                "label": key.partition(":")[2],
+                "count": count,
+                "merged": not key.startswith("text:"),
+            }
+            for key, count in counts[:GROUPS_MAX]
+        ]

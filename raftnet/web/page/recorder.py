@@ -16,7 +16,7 @@ class Recorder:
 
     def __init__(self, rings: Rings) -> None:
         self._rings = rings
-        self._recorded: Counters | None = None      # the plots cover the time up to this scan
+        self._recorded: Counters | None = None  # the plots cover the time up to this scan
 
     def record(self, counters: Counters, time: float) -> None:
         """Record the interval that ends with this scan, at that time in seconds since 1970."""
@@ -35,8 +35,10 @@ def message_totals(counters: Counters) -> dict[str, int]:
 
 
 def _totals(counters: Counters, hidden: dict[str, QueueStatistics]) -> dict[str, int]:
-    sums = {column: number or 0
-            for column, number in sums_without(counters.sums, hidden.values()).items()}
+    sums = {
+        column: number or 0
+        for column, number in sums_without(counters.sums, hidden.values()).items()
+    }
     dead = sums.get(DEAD_READY, 0) + sums.get(OTHER_DEAD_READY, 0)
     totals = {state: sums.get(state, 0) for state in ("leased", "delayed", "behind")}
     return totals | {"ready": max(0, sums.get("ready", 0) - dead), "dead": dead}
@@ -55,8 +57,13 @@ def _points(interval: Interval) -> list[tuple[bytes, Point]]:
 
 
 def _point(ready: int | None, leased: int | None, rates: Rates) -> Point:
-    return Point(ready or 0, leased or 0, into=rates.get("enqueued") or 0,
-                 out=rates.get("acknowledged") or 0, failed=rates.get("returned") or 0)
+    return Point(
+        ready or 0,
+        leased or 0,
+        into=rates.get("enqueued") or 0,
+        out=rates.get("acknowledged") or 0,
+        failed=rates.get("returned") or 0,
+    )
 
 
 def _without_plot(counters: Counters) -> dict[str, QueueStatistics]:

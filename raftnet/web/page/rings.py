@@ -24,19 +24,19 @@ from raftnet.storage.defaultpaths import PARENT_NAME, directory_name, installed_
 
 try:
     import fcntl
-except ImportError:             # Windows: nobody is told that two processes share a file
-    fcntl = None                # type: ignore[assignment]
+except ImportError:  # Windows: nobody is told that two processes share a file
+    fcntl = None  # type: ignore[assignment]
 
-STEPS = 10, 120, 960            # seconds between points
-POINTS = 90                     # 15 minutes, 3 hours, a day
+STEPS = 10, 120, 960  # seconds between points
+POINTS = 90  # 15 minutes, 3 hours, a day
 SLOTS = 501
-ALL = b""                       # the name of the slot for all queues
+ALL = b""  # the name of the slot for all queues
 
 _ROOT = os.path.dirname(os.path.dirname(os.path.abspath(raftnet.__file__)))
 _MAGIC = b"raftnet plots 1\n"
 _EVENTS_BYTES = 1 << 16
-_EVENTS = struct.Struct("<I")                   # length of the JSON text behind it
-_HEAD = struct.Struct("<IB255s")                # when it was written last, the name
+_EVENTS = struct.Struct("<I")  # length of the JSON text behind it
+_HEAD = struct.Struct("<IB255s")  # when it was written last, the name
 # Time / step, `watched`, `failed`, and the rest of a Point. For 0.1.0, `failed` is the upper half
 # of `watched`, which it leaves at 0.
 _POINT = struct.Struct("<IHe4f")
@@ -44,7 +44,7 @@ _HALF_MAX = 65_504
 # `watched` is _UNWATCHED plus the recorded time, in ticks of the step. Up to 0.3.0, it was a small
 # number of samples, and the point stood for its whole step.
 _UNWATCHED = 1 << 15
-_TICKS = 10_000                                 # in one step
+_TICKS = 10_000  # in one step
 _RING_BYTES = POINTS * _POINT.size
 _SLOT_BYTES = _HEAD.size + len(STEPS) * _RING_BYTES
 _CLUSTER_BYTES = 16
@@ -67,9 +67,9 @@ class _Part(NamedTuple):
     """The part of an interval that lies within one step."""
 
     step: int
-    moment: int             # the time / step
-    share: float            # of the step
-    ticks: int              # the same, rounded so that the parts of a step add up
+    moment: int  # the time / step
+    share: float  # of the step
+    ticks: int  # the same, rounded so that the parts of a step add up
 
 
 def _parts(step: int, since: float, until: float) -> Iterator[_Part]:
@@ -103,8 +103,9 @@ def default_path(servers: Iterable[str], port: int) -> str | None:
     if not port:
         return None
     parent = default_folder(servers)
-    if IS_CHECKOUT and not any(os.path.exists(os.path.join(parent, directory_name(address)))
-                               for address in servers):
+    if IS_CHECKOUT and not any(
+        os.path.exists(os.path.join(parent, directory_name(address))) for address in servers
+    ):
         return None
     return os.path.join(parent, f"web-{port}.plots")
 
@@ -116,19 +117,26 @@ def _claim(file: BinaryIO) -> None:
         file.seek(0)
         head = file.read(len(_MAGIC))
         if not head:
-            file.write(_MAGIC)      # first, so that the file is recognized after a failed start
+            file.write(_MAGIC)  # first, so that the file is recognized after a failed start
             file.flush()
             return
         # A crash can leave a plots file whose first block never reached the disk.
         if head == _MAGIC or found.st_size == SIZE and not any(head):
             return
-    raise FileExistsError(errno.EEXIST, "not a plots file, so it was left unchanged: delete it, or "
-                          "choose another file with --plots")
+    raise FileExistsError(
+        errno.EEXIST,
+        "not a plots file, so it was left unchanged: delete it, or "
+        "choose another file with --plots",
+    )
 
 
 def _is_event(event: object) -> bool:
-    return (isinstance(event, dict) and isinstance(event.get("text"), str)
-            and isinstance(event.get("time"), int | float) and math.isfinite(event["time"]))
+    return (
+        isinstance(event, dict)
+        and isinstance(event.get("text"), str)
+        and isinstance(event.get("time"), int | float)
+        and math.isfinite(event["time"])
+    )
 
 
 class Rings:
@@ -150,12 +158,12 @@ class Rings:
                 self._file.flush()
                 self._map = mmap.mmap(self._file.fileno(), SIZE)
                 stack.pop_all()
-        if self._map[:len(_MAGIC)] != _MAGIC:
+        if self._map[: len(_MAGIC)] != _MAGIC:
             self._map[:] = _MAGIC.ljust(SIZE, b"\0")
         self._find_slots()
 
     def _find_slots(self) -> None:
-        self._places = {ALL: _FIRST}            # by name
+        self._places = {ALL: _FIRST}  # by name
         self._free: list[int] = []
         for place in range(SIZE - _SLOT_BYTES, _FIRST, -_SLOT_BYTES):
             written, length, name = _HEAD.unpack_from(self._map, place)
@@ -167,13 +175,13 @@ class Rings:
     def begin(self, cluster_id: bytes) -> bool:
         """Forget all where it is another cluster than before; whether it was."""
         at = len(_MAGIC)
-        known = self._map[at:at + _CLUSTER_BYTES]
+        known = self._map[at : at + _CLUSTER_BYTES]
         if known == cluster_id:
             return False
         if any(known):
             self._map[at:] = bytes(SIZE - at)
             self._find_slots()
-        self._map[at:at + _CLUSTER_BYTES] = cluster_id
+        self._map[at : at + _CLUSTER_BYTES] = cluster_id
         return any(known)
 
     def __enter__(self) -> Self:
@@ -211,35 +219,48 @@ class Rings:
         elif point.failed:
             failed = self._failed_in_finer_ring(ring, part)
         watched = min(_UNWATCHED + _ticks(watched) + part.ticks, _HALF_MAX)
-        _POINT.pack_into(self._map, place, part.moment, watched, max(0, min(failed, _HALF_MAX)),
-                         max(ready, point.ready), max(leased, point.leased),
-                         into + point.into * part.share, out + point.out * part.share)
+        _POINT.pack_into(
+            self._map,
+            place,
+            part.moment,
+            watched,
+            max(0, min(failed, _HALF_MAX)),
+            max(ready, point.ready),
+            max(leased, point.leased),
+            into + point.into * part.share,
+            out + point.out * part.share,
+        )
 
     def _failed_in_finer_ring(self, ring: int, part: _Part) -> float:
         """Add up the next finer ring, because 16 bits are too few for a long running sum."""
         ratio = part.step // STEPS[STEPS.index(part.step) - 1]
-        finer = _POINT.iter_unpack(self._map[ring - _RING_BYTES:ring])
-        return sum(failed for moment, _, failed, *_ in finer
-                   if moment // ratio == part.moment) / ratio
+        finer = _POINT.iter_unpack(self._map[ring - _RING_BYTES : ring])
+        return (
+            sum(failed for moment, _, failed, *_ in finer if moment // ratio == part.moment) / ratio
+        )
 
     def _take_place(self, name: bytes) -> int:
         """A free slot, or that of the queue that was written least lately."""
         if self._free:
             place = self._free.pop()
         else:
-            oldest = min((queue for queue in self._places if queue != ALL),
-                         key=lambda queue: _HEAD.unpack_from(self._map, self._places[queue])[0])
+            oldest = min(
+                (queue for queue in self._places if queue != ALL),
+                key=lambda queue: _HEAD.unpack_from(self._map, self._places[queue])[0],
+            )
             place = self._places.pop(oldest)
-        self._map[place:place + _SLOT_BYTES] = bytes(_SLOT_BYTES)
+        self._map[place : place + _SLOT_BYTES] = bytes(_SLOT_BYTES)
         self._places[name] = place
         return place
 
     def line(self, name: bytes, step: int, now: float) -> list[Point | None]:
         """Return the stored points of a ring, the oldest first, with None for a step that has none.
         Their rates are the events divided by the whole step, however much of it was watched."""
-        found = {moment: Point(ready, leased, into, out, failed)
-                 for moment, _, failed, ready, leased, into, out in self._stored(name, step)
-                 if math.isfinite(failed + ready + leased + into + out)}
+        found = {
+            moment: Point(ready, leased, into, out, failed)
+            for moment, _, failed, ready, leased, into, out in self._stored(name, step)
+            if math.isfinite(failed + ready + leased + into + out)
+        }
         return [found.get(moment) for moment in _moments(step, now)]
 
     def watched(self, step: int, now: float) -> list[float]:
@@ -251,7 +272,7 @@ class Rings:
         if name not in self._places:
             return ()
         ring = _ring(self._places[name], step)
-        return _POINT.iter_unpack(self._map[ring:ring + _RING_BYTES])
+        return _POINT.iter_unpack(self._map[ring : ring + _RING_BYTES])
 
     # --- events
 
@@ -259,7 +280,7 @@ class Rings:
         """Return the events that were written last, without the damaged ones."""
         start = _EVENTS_AT
         (length,) = _EVENTS.unpack_from(self._map, start)
-        text = self._map[start + _EVENTS.size:start + _EVENTS.size + min(length, _EVENTS_BYTES)]
+        text = self._map[start + _EVENTS.size : start + _EVENTS.size + min(length, _EVENTS_BYTES)]
         try:
             events = json.loads(text)
         except ValueError:
@@ -272,6 +293,6 @@ class Rings:
             text = json.dumps(events).encode()
             if len(text) <= _EVENTS_BYTES - _EVENTS.size:
                 break
-            events = events[:len(events) * 3 // 4]
+            events = events[: len(events) * 3 // 4]
         start = _EVENTS_AT
-        self._map[start:start + _EVENTS.size + len(text)] = _EVENTS.pack(len(text)) + text
+        self._map[start : start + _EVENTS.size + len(text)] = _EVENTS.pack(len(text)) + text

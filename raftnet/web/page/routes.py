@@ -1,6 +1,5 @@
 """The dashboard's own routes. To change queues, keys and nodes, it uses the public API."""
 
-
 from raftnet.client.values.checks import to_bytes
 from raftnet.client.values.statistics import ORDERS
 from raftnet.errors import MalformedError
@@ -64,10 +63,16 @@ async def events(call: Call) -> Response:
 async def list_queues(call: Call) -> Response:
     """Return a page of the queue list."""
     given = call.given
-    return answers.document(await queues.list_queues(
-        stream_of(call), given.get("limit", 100), given.get("order", "ready"),
-        given.get("find", b"").decode("utf-8", "surrogateescape"), "backlog" in given,
-        given.get("after", "")))
+    return answers.document(
+        await queues.list_queues(
+            stream_of(call),
+            given.get("limit", 100),
+            given.get("order", "ready"),
+            given.get("find", b"").decode("utf-8", "surrogateescape"),
+            "backlog" in given,
+            given.get("after", ""),
+        )
+    )
 
 
 async def plot_all(call: Call) -> Response:
@@ -83,23 +88,39 @@ async def plot_queue(call: Call) -> Response:
 async def read_log(call: Call) -> Response:
     """Return log entries, the newest first."""
     given = call.given
-    return answers.document(await log.read_logs(
-        stream_of(call), call.client, given.get("before"), given.get("limit", 100),
-        given.get("find", ""), given.get("node") or None))
+    return answers.document(
+        await log.read_logs(
+            stream_of(call),
+            call.client,
+            given.get("before"),
+            given.get("limit", 100),
+            given.get("find", ""),
+            given.get("node") or None,
+        )
+    )
 
 
 async def folder(call: Call) -> Response:
     """List the keys in a folder."""
-    return answers.document(await keys.list_folder(
-        stream_of(call), call.client, call.given.get("in", b""), call.given.get("after", b"")))
+    return answers.document(
+        await keys.list_folder(
+            stream_of(call), call.client, call.given.get("in", b""), call.given.get("after", b"")
+        )
+    )
 
 
 async def search_keys(call: Call) -> Response:
     """Search some of the keys in a folder and its subfolders."""
     given = call.given
-    return answers.document(await keys.search(
-        stream_of(call), call.client, given.get("in", b""), given.get("find", b""),
-        given.get("after", b"")))
+    return answers.document(
+        await keys.search(
+            stream_of(call),
+            call.client,
+            given.get("in", b""),
+            given.get("find", b""),
+            given.get("after", b""),
+        )
+    )
 
 
 _LIMIT = Parameter("limit", number_up_to(_COUNT_MAX), "maximum number of results")
@@ -110,11 +131,15 @@ ROUTES = (
     page_route("/", index),
     page_route("/page/stream", stream),
     page_route("/page/events", events),
-    page_route("/page/queues", list_queues, _LIMIT,
-               Parameter("find", short, "only queues whose name contains this text"),
-               Parameter("order", _order, "column to sort by"),
-               Parameter("backlog", str, "only queues with ready messages"),
-               Parameter("after", str, "the `more` value of the previous page")),
+    page_route(
+        "/page/queues",
+        list_queues,
+        _LIMIT,
+        Parameter("find", short, "only queues whose name contains this text"),
+        Parameter("order", _order, "column to sort by"),
+        Parameter("backlog", str, "only queues with ready messages"),
+        Parameter("after", str, "the `more` value of the previous page"),
+    ),
     page_route("/page/plot", plot_all, _SPAN),
     *queueview.ROUTES,
     *jobview.ROUTES,
@@ -124,13 +149,26 @@ ROUTES = (
     *workers.ROUTES,
     *schedules.ROUTES,
     page_route("/page/queues/{queue}/plot", plot_queue, _SPAN),
-    page_route("/page/log", read_log, _LIMIT, _FIND,
-               Parameter("before", number_up_to(2**64), "only entries before this index"),
-               Parameter("node", str, "read only this node's log")),
-    page_route("/page/keys", folder, Parameter("in", to_bytes, "the folder to list"),
-               Parameter("after", to_bytes, "only keys after this key")),
-    page_route("/page/keys/search", search_keys, Parameter("in", to_bytes, "the folder to search"),
-               Parameter("find", short, "only keys whose name contains this text"),
-               Parameter("after", to_bytes, "the `more` value of the previous response")),
+    page_route(
+        "/page/log",
+        read_log,
+        _LIMIT,
+        _FIND,
+        Parameter("before", number_up_to(2**64), "only entries before this index"),
+        Parameter("node", str, "read only this node's log"),
+    ),
+    page_route(
+        "/page/keys",
+        folder,
+        Parameter("in", to_bytes, "the folder to list"),
+        Parameter("after", to_bytes, "only keys after this key"),
+    ),
+    page_route(
+        "/page/keys/search",
+        search_keys,
+        Parameter("in", to_bytes, "the folder to search"),
+        Parameter("find", short, "only keys whose name contains this text"),
+        Parameter("after", to_bytes, "the `more` value of the previous response"),
+    ),
     page_route("/page/{file}", file),
 )

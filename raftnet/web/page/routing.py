@@ -13,10 +13,12 @@ from raftnet.web.page.stream import Stream
 
 def number_up_to(most: int) -> Callable[[str], int]:
     """Return a parser for a parameter that is a number."""
+
     def read(text: str) -> int:
         if not (text.isascii() and text.isdecimal() and len(text) <= 20 and int(text) <= most):
             raise MalformedError(f"expected a number from 0 to {most}, got {text[:50]!a}")
         return int(text)
+
     return read
 
 
@@ -30,5 +32,6 @@ def stream_of(call: Call) -> Stream:
 
 def page_route(path: str, answer: Any, *parameters: Parameter) -> Route:
     """Return a GET route that serves data for the dashboard."""
-    return Route("GET", path, answer, "data for the dashboard", {200: "the data"},
-                 (*parameters, SHARD))
+    return Route(
+        "GET", path, answer, "data for the dashboard", {200: "the data"}, (*parameters, SHARD)
+    )

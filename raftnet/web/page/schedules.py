@@ -26,10 +26,10 @@ from raftnet.web.page.queues import link_to, path_of
 from raftnet.web.page.routing import number_up_to, stream_of
 from raftnet.web.page.stream import Stream
 
-SHOWN = 100                 # schedules per page
-_REST_MAX_S = 5.0           # the longest pause after a slow listing
-_READ_S = 10.0              # after this time, a leader counts as unreachable
-_WAIT_S = 2.0               # for one shard of a store, so that it does not delay the others
+SHOWN = 100  # schedules per page
+_REST_MAX_S = 5.0  # the longest pause after a slow listing
+_READ_S = 10.0  # after this time, a leader counts as unreachable
+_WAIT_S = 2.0  # for one shard of a store, so that it does not delay the others
 
 
 class _Listing(NamedTuple):
@@ -47,8 +47,9 @@ async def _listing(call: Call, shard: int) -> _Listing:
     service = shard and await call.service.shards.get(shard) or call.service
     assert service.page is not None
     shared = _READS.setdefault(service.page, SharedRead(_READ_S, _REST_MAX_S))
-    listing = await shared.get(partial(_read, service.page, service.client),
-                               _WAIT_S if shard else inf)
+    listing = await shared.get(
+        partial(_read, service.page, service.client), _WAIT_S if shard else inf
+    )
     if isinstance(listing, str):
         return _Listing(None)
     return listing
@@ -60,50 +61,79 @@ async def _read(stream: Stream, client: AsyncClient) -> _Listing:
     if not status:
         return _Listing(await client.schedules(None, leader))
     late_max_s = status.numbers.get("schedule_late_ms", 0) / 1000
-    if not status.numbers.get("schedules"):     # nodes that are too old for schedules count none
+    if not status.numbers.get("schedules"):  # nodes that are too old for schedules count none
         return _Listing([], late_max_s)
     return _Listing(await client.schedules(None, leader), late_max_s)
 
 
-def schedules_object(listings: dict[int, _Listing], find: str, only_late: bool,
-                     start: int) -> Object:
+def schedules_object(
+    listings: dict[int, _Listing], find: str, only_late: bool, start: int
+) -> Object:
     """Return the page that has the match at position `start`, or else the last page. The order is
     by queue and name, so that a tick moves no button."""
     find = find.casefold()
-    every = [(each, shard, lateness_s(each, listing.late_max_s) if listing.late_max_s else None)
-             for shard, listing in listings.items() for each in listing.schedules or ()]
+    every = [
+        (each, shard, lateness_s(each, listing.late_max_s) if listing.late_max_s else None)
+        for shard, listing in listings.items()
+        for each in listing.schedules or ()
+    ]
     # A schedule that is moving may be in the listings of two shards.
-    found = {each[:2]: (each, shard) for each, shard, late_s in every if (late_s or not only_late)
-             and (find in each.queue.casefold() or find in each.name.casefold())}
+    found = {
+        each[:2]: (each, shard)
+        for each, shard, late_s in every
+        if (late_s or not only_late)
+        and (find in each.queue.casefold() or find in each.name.casefold())
+    }
     start = max(0, min(start, len(found) - 1)) // SHOWN * SHOWN
     return {
-        "count": len(found), "start": start, "limit": SHOWN,
+        "count": len(found),
+        "start": start,
+        "limit": SHOWN,
         "late": sum(1 for _, _, late_s in every if late_s),
         "unreachable": [shard for shard, each in listings.items() if each.schedules is None],
         "schedules": [
-            schedule_row(each, listings[shard].late_max_s) | {
-                "path": path_of(to_bytes(each.name)), "queue": link_to(to_bytes(each.queue)),
-                "shard": shard}
-            for each, shard in map(found.__getitem__, sorted(found)[start:start + SHOWN])]}
+            schedule_row(each, listings[shard].late_max_s)
+            | {
+                "path": path_of(to_bytes(each.name)),
+                "queue": link_to(to_bytes(each.queue)),
+                "shard": shard,
+            }
+            for each, shard in map(found.__getitem__, sorted(found)[start : start + SHOWN])
+        ],
+    }
 
 
 async def get_schedules(call: Call) -> Response:
     """Return a page of the schedules, and the shards that could not be read."""
     stream, given = stream_of(call), call.given
     if stream.report is None:
-        await stream.newest()       # finds out whether the cluster is a shard
+        await stream.newest()  # finds out whether the cluster is a shard
     known = call.service.store.map
     shards = list(known.in_use()) if known else [0]
     listings = await asyncio.gather(*(_listing(call, shard) for shard in shards))
     if not known and listings[0].schedules is None:
         raise Problem(503, "The cluster has no leader that responds. Retrying automatically.")
-    return answers.document(schedules_object(
-        dict(zip(shards, listings, strict=True)), as_text(given.get("find", b"")), "late" in given,
-        given.get("start", 0)))
+    return answers.document(
+        schedules_object(
+            dict(zip(shards, listings, strict=True)),
+            as_text(given.get("find", b"")),
+            "late" in given,
+            given.get("start", 0),
+        )
+    )
 
 
-ROUTES = (Route("GET", "/page/schedules", get_schedules, "data for the dashboard",
-                {200: "the data"}, (
-    Parameter("find", short, "only schedules whose name or queue contains this text"),
-    Parameter("late", str, "only schedules whose next tick is overdue"),
-    Parameter("start", number_up_to(COUNT_MAX), "position of the first schedule"))),)
+ROUTES = (
+    Route(
+        "GET",
+        "/page/schedules",
+        get_schedules,
+        "data for the dashboard",
+        {200: "the data"},
+        (
+            Parameter("find", short, "only schedules whose name or queue contains this text"),
+            Parameter("late", str, "only schedules whose next tick is overdue"),
+            Parameter("start", number_up_to(COUNT_MAX), "position of the first schedule"),
+        ),
+    ),
+)

@@ -29,8 +29,13 @@ def finding_object(finding: Finding) -> dict:
     steps = _steps(_ADVICE.get(finding.kind, finding.advice))
     if needs_text:
         steps.insert(0, (sentence, None))
-    return {"kind": finding.kind, "level": level, "headline": headline, "text": finding.text,
-            "steps": steps}
+    return {
+        "kind": finding.kind,
+        "level": level,
+        "headline": headline,
+        "text": finding.text,
+        "steps": steps,
+    }
 
 
 def _steps(advice: str) -> list[tuple[str, str | None]]:

@@ -25,9 +25,9 @@ from raftnet.web.page.othershards import OtherShards, with_other_shards
 from raftnet.web.page.recorder import Recorder
 from raftnet.web.page.rings import STEPS, Rings
 
-PAUSE_S = 1.0               # between two moments
-_HASTE_S = 0.2              # between two moments during an election
-_CHOOSING_S = 10.0          # an election takes no longer than this
+PAUSE_S = 1.0  # between two moments
+_HASTE_S = 0.2  # between two moments during an election
+_CHOOSING_S = 10.0  # an election takes no longer than this
 _LOG = logging.getLogger(__name__)
 
 
@@ -35,8 +35,14 @@ class Stream:
     """An asynchronous context manager that polls the cluster. `plots` is the file that keeps the
     last hours of the plots; with None they are kept in memory only."""
 
-    def __init__(self, observer: Observer, plots: str | None, is_read_only: bool,
-                 has_tokens: bool = False, other_shards: OtherShards | None = None) -> None:
+    def __init__(
+        self,
+        observer: Observer,
+        plots: str | None,
+        is_read_only: bool,
+        has_tokens: bool = False,
+        other_shards: OtherShards | None = None,
+    ) -> None:
         self._login = {"login": True} if has_tokens else {}
         self._other_shards = other_shards
         self.observer = observer
@@ -44,17 +50,17 @@ class Stream:
         self.rings = _open_rings(plots)
         self._recorder = Recorder(self.rings)
         self.events = Events(self.rings)
-        self.report: ClusterReport | None = None         # the newest
-        self._led_at = 0.0                      # when a leader was last seen
+        self.report: ClusterReport | None = None  # the newest
+        self._led_at = 0.0  # when a leader was last seen
         self._watchers = 0
-        self._wanted = asyncio.Event()          # the first dashboard has connected
+        self._wanted = asyncio.Event()  # the first dashboard has connected
         self._moment: Object = {}
-        self._changed: dict[str, int] = {}      # by field: the moment of its last change
-        self._number = 0                        # of the current moment
-        self._pieces: dict[int, bytes] = {}     # encoded changes since an earlier moment
+        self._changed: dict[str, int] = {}  # by field: the moment of its last change
+        self._number = 0  # of the current moment
+        self._pieces: dict[int, bytes] = {}  # encoded changes since an earlier moment
         self._next: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        self._cluster_id = b""                  # of the first leader that was seen
-        self._is_shard = False                  # of that cluster
+        self._cluster_id = b""  # of the first leader that was seen
+        self._is_shard = False  # of that cluster
         self.replaced: asyncio.Future[str] = asyncio.get_running_loop().create_future()
 
     def of_shard(self, observer: Observer) -> "Stream":
@@ -79,7 +85,7 @@ class Stream:
                 self.report = report = await self.observer.look()
                 await self._take(report)
                 failed = False
-            except Exception:       # noqa: BLE001  # logged once; the next poll may succeed
+            except Exception:  # noqa: BLE001  # logged once; the next poll may succeed
                 if not failed:
                     _LOG.exception("polling the cluster failed")
                 report, failed = None, True
@@ -90,7 +96,7 @@ class Stream:
         """Return the time until the next poll."""
         now = time.time()
         if not self._watchers:
-            return STEPS[0] + 0.1 - now % STEPS[0]      # each step of the plots has a point
+            return STEPS[0] + 0.1 - now % STEPS[0]  # each step of the plots has a point
         if report is not None and report.view.leader is not None:
             self._led_at = now
         return _HASTE_S if 0 < now - self._led_at < _CHOOSING_S else PAUSE_S
@@ -115,12 +121,14 @@ class Stream:
             return
         first = self._cluster_id = self._cluster_id or leader.cluster_id
         if report.look.shard and first == leader.cluster_id:
-            self._is_shard = True       # the other shards are served, whatever happens to this one
-        elif not self._is_shard and all(status.cluster_id != first
-                                        for status in report.look.answered.values()):
+            self._is_shard = True  # the other shards are served, whatever happens to this one
+        elif not self._is_shard and all(
+            status.cluster_id != first for status in report.look.answered.values()
+        ):
             self.replaced.set_result(
                 f"{leader.address} now belongs to cluster {leader.cluster_id.hex()}, but this "
-                f"process served cluster {first.hex()}: restart it to serve the new cluster")
+                f"process served cluster {first.hex()}: restart it to serve the new cluster"
+            )
 
     async def newest(self) -> ClusterReport:
         """Return the report that was last shown if it is recent, or else a new one."""
@@ -153,8 +161,9 @@ class Stream:
         """Return a stream event with everything that has changed since moment `number`."""
         piece = self._pieces.get(number)
         if piece is None:
-            parts = {name: part for name, part in self._moment.items()
-                     if self._changed[name] > number}
+            parts = {
+                name: part for name, part in self._moment.items() if self._changed[name] > number
+            }
             piece = self._pieces[number] = b"data: " + json.dumps(parts).encode() + b"\n\n"
         return piece
 
@@ -171,7 +180,7 @@ class Stream:
                 if seen == self._number:
                     await asyncio.shield(self._next)
                 piece, seen = self._since(seen), self._number
-                yield piece                 # newer moments may arrive while a slow client reads
+                yield piece  # newer moments may arrive while a slow client reads
         finally:
             self._watchers -= 1
 

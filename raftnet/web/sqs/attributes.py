@@ -13,11 +13,20 @@ from raftnet.wire.queuecommands import SETTING_DEFAULTS
 
 DELAY_S_MAX, WAIT_S_MAX, VISIBILITY_S_MAX = 900, 20, 12 * 3600
 RETENTION, REDRIVE, FIFO = "MessageRetentionPeriod", "RedrivePolicy", "FifoQueue"
-DEFAULTS = {"DelaySeconds": "0", "MaximumMessageSize": str(MIB), RETENTION: "345600",
-            "ReceiveMessageWaitTimeSeconds": "0", "VisibilityTimeout": "30",
-            "SqsManagedSseEnabled": "false"}
-FIFO_DEFAULTS = {FIFO: "true", "ContentBasedDeduplication": "false", "DeduplicationScope": "queue",
-                 "FifoThroughputLimit": "perQueue"}
+DEFAULTS = {
+    "DelaySeconds": "0",
+    "MaximumMessageSize": str(MIB),
+    RETENTION: "345600",
+    "ReceiveMessageWaitTimeSeconds": "0",
+    "VisibilityTimeout": "30",
+    "SqsManagedSseEnabled": "false",
+}
+FIFO_DEFAULTS = {
+    FIFO: "true",
+    "ContentBasedDeduplication": "false",
+    "DeduplicationScope": "queue",
+    "FifoThroughputLimit": "perQueue",
+}
 _NATIVE = Settings(SETTING_DEFAULTS)
 _FIFO_SETTINGS = {"group_limit": 1, "dedup_window": 300}
 _FAIR_GROUP_LIMIT = 1_000
@@ -36,16 +45,24 @@ def checked(queue: str, given: dict[str, str]) -> dict[str, str]:
     found = {}
     for name, value in given.items():
         if name not in _READERS:
-            raise SqsError("InvalidAttributeName", f"{shown(name)} is not an attribute that can be "
-                           f"set: use one of {', '.join(_READERS)}")
+            raise SqsError(
+                "InvalidAttributeName",
+                f"{shown(name)} is not an attribute that can be "
+                f"set: use one of {', '.join(_READERS)}",
+            )
         if name in FIFO_DEFAULTS and not is_fifo(queue):
-            raise SqsError("InvalidAttributeName", f"{name} is only for FIFO queues: omit it, or "
-                           "create a queue whose name ends in .fifo")
+            raise SqsError(
+                "InvalidAttributeName",
+                f"{name} is only for FIFO queues: omit it, or "
+                "create a queue whose name ends in .fifo",
+            )
         try:
             found[name] = _READERS[name](value)
         except ValueError as error:
-            raise SqsError("InvalidParameterValue" if name == REDRIVE else "InvalidAttributeValue",
-                           f"{name} cannot be {shown(value)}: {error}") from None
+            raise SqsError(
+                "InvalidParameterValue" if name == REDRIVE else "InvalidAttributeValue",
+                f"{name} cannot be {shown(value)}: {error}",
+            ) from None
     return found
 
 
@@ -63,8 +80,9 @@ def read_redrive(policy: str) -> tuple[str, int]:
     name = name_in_arn(str(found.pop("deadLetterTargetArn", "")))
     receives = str(found.pop("maxReceiveCount", _RECEIVES_DEFAULT))
     if not name or found:
-        raise ValueError("it must have only deadLetterTargetArn, the QueueArn of a queue, and "
-                         "maxReceiveCount")
+        raise ValueError(
+            "it must have only deadLetterTargetArn, the QueueArn of a queue, and maxReceiveCount"
+        )
     return name, int(_integer(1, _RECEIVES_MAX, receives, "maxReceiveCount"))
 
 
@@ -118,9 +136,13 @@ def attributes_of(settings: dict[str, Any], arn_of: Callable[[str], str]) -> dic
     if settings.get("ttl"):
         found[RETENTION] = str(max(1, round(settings["ttl"])))
     if settings.get("dead_letter") and settings["delivery_limit"]:
-        found[REDRIVE] = json.dumps({"deadLetterTargetArn": arn_of(settings["dead_letter"]),
-                                     "maxReceiveCount": settings["delivery_limit"]},
-                                    separators=(",", ":"))
+        found[REDRIVE] = json.dumps(
+            {
+                "deadLetterTargetArn": arn_of(settings["dead_letter"]),
+                "maxReceiveCount": settings["delivery_limit"],
+            },
+            separators=(",", ":"),
+        )
     return found
 
 
@@ -157,7 +179,8 @@ def _json_object(text: str) -> dict[str, Any]:
         found = None
     if not isinstance(found, dict):
         raise ValueError(  # noqa: TRY004
-            f"it must be a JSON object of at most {_POLICY_LENGTH_MAX} characters")
+            f"it must be a JSON object of at most {_POLICY_LENGTH_MAX} characters"
+        )
     return found
 
 
@@ -169,8 +192,10 @@ def _policy(read: Callable[[str], object], text: str) -> str:
 
 def _unencrypted(off: str, text: str) -> str:
     if text.lower() != off:
-        raise ValueError("raftnet does not encrypt data on disk; omit the attribute, and encrypt "
-                         "the nodes' disks")
+        raise ValueError(
+            "raftnet does not encrypt data on disk; omit the attribute, and encrypt "
+            "the nodes' disks"
+        )
     return off
 
 
@@ -190,5 +215,6 @@ _READERS: dict[str, Callable[[str], str]] = {
     "FifoThroughputLimit": partial(_word, ("perQueue", "perMessageGroupId")),
     "SqsManagedSseEnabled": partial(_unencrypted, "false"),
     "KmsMasterKeyId": partial(_unencrypted, ""),
-    "KmsDataKeyReusePeriodSeconds": partial(_integer, 60, 86_400)}
+    "KmsDataKeyReusePeriodSeconds": partial(_integer, 60, 86_400),
+}
 SETTABLE = frozenset(_READERS)

@@ -29,14 +29,14 @@ _NAME_BYTES_MAX = WireConfig().queue_name_bytes_max
 class Call:
     """A parsed request. An operation may set `told`, which is passed on to its Response."""
 
-    service: Service            # of the request's token
+    service: Service  # of the request's token
     catalog: Catalog
     repeats: Repeats
     request: Request
     fields: Fields
-    key_id: str                 # empty if the cluster has no tokens
+    key_id: str  # empty if the cluster has no tokens
     is_https: bool
-    keep_client: Callable[[], object] = bool    # keeps `client` open while the current task runs
+    keep_client: Callable[[], object] = bool  # keeps `client` open while the current task runs
     told: Callable[[bool], Awaitable[None]] | None = None
 
     @property
@@ -52,7 +52,7 @@ class Call:
     @property
     def invocation_id(self) -> str:
         """The id that an SDK sends with every attempt of one call, or "" if there is none."""
-        headers = self.request.headers      # the second name is that of the SDK for PHP
+        headers = self.request.headers  # the second name is that of the SDK for PHP
         found = headers.get("amz-sdk-invocation-id") or headers.get("aws-sdk-invocation-id", "")
         return found if is_identifier(found) else ""
 
@@ -60,19 +60,21 @@ class Call:
     def shard(self) -> int:
         """The shard of the queue in QueueUrl, QueueName or SourceArn; 0 if there is none."""
         try:
-            name = (self.fields.optional("QueueName", str)
-                    or name_in_arn(self.fields.optional("SourceArn", str) or ""))
-            return shard_of(self.client, to_bytes(self.allowed(name) if name
-                                                  else self.queue_name()))
+            name = self.fields.optional("QueueName", str) or name_in_arn(
+                self.fields.optional("SourceArn", str) or ""
+            )
+            return shard_of(
+                self.client, to_bytes(self.allowed(name) if name else self.queue_name())
+            )
         except SqsError:
             return 0
 
     def queue_name(self) -> str:
         """Return the name at the end of the field QueueUrl. Raises SqsError."""
         url = self.fields.required("QueueUrl", str).rstrip("/")
-        match = _AFTER_ACCOUNT(url)         # ACCOUNT/a/b is the queue "a/b", never the queue "b"
+        match = _AFTER_ACCOUNT(url)  # ACCOUNT/a/b is the queue "a/b", never the queue "b"
         name = match[1] if match else url.rpartition("/")[2]
-        if len(name) > 3 * _NAME_BYTES_MAX:     # decoding megabytes of escapes would be slow
+        if len(name) > 3 * _NAME_BYTES_MAX:  # decoding megabytes of escapes would be slow
             raise not_found(name)
         return self.allowed(unquote(name, errors="surrogateescape"))
 
@@ -88,17 +90,22 @@ class Call:
             raise not_found(name)
         data = to_bytes(name)
         if not data.startswith(self.prefix):
-            raise SqsError("AccessDenied", f"the queue {shown(name)} is outside your token's "
-                           f"prefix {shown(printable(self.prefix))}: use a name with that prefix, "
-                           "or another token")
+            raise SqsError(
+                "AccessDenied",
+                f"the queue {shown(name)} is outside your token's "
+                f"prefix {shown(printable(self.prefix))}: use a name with that prefix, "
+                "or another token",
+            )
         return as_text(data)
 
     def url_of(self, name: str) -> str:
         """Return a queue's URL, at the address that the client has used."""
         headers = self.request.headers
         is_https = self.is_https or headers.get("x-forwarded-proto") == "https"
-        return (f"{'https' if is_https else 'http'}://{headers.get('host', 'localhost')}/{ACCOUNT}/"
-                f"{quote(to_bytes(name), safe='')}")
+        return (
+            f"{'https' if is_https else 'http'}://{headers.get('host', 'localhost')}/{ACCOUNT}/"
+            f"{quote(to_bytes(name), safe='')}"
+        )
 
     def arn_of(self, name: str) -> str:
         """Return a queue's ARN, in the region that the client has named."""

@@ -32,14 +32,14 @@ _CACHED_MAX = 1_000
 class Record:
     """The value of a queue's key. Times are Unix times, and 0 if the queue has no key."""
 
-    attributes: dict[str, str] = field(default_factory=dict)        # only those that were set
+    attributes: dict[str, str] = field(default_factory=dict)  # only those that were set
     tags: dict[str, str] = field(default_factory=dict)
     created: int = 0
     modified: int = 0
     # The cluster keeps the deduplication ids of a queue that is deleted while a consumer waits.
     # The next FIFO queue of that name puts this text before its ids, so that they are all new.
     dedup_prefix: str = ""
-    needs_group_limit: bool = False     # it was created on a cluster that had no groups yet
+    needs_group_limit: bool = False  # it was created on a cluster that had no groups yet
 
     def number(self, name: str) -> int:
         """Return a numeric attribute."""
@@ -50,8 +50,8 @@ class Entry(NamedTuple):
     """The current state of a queue name, whether or not it exists for SQS."""
 
     name: str
-    record: Record | None       # None if the key is absent, or holds something else
-    version: int                # of the key; 0 if it is absent
+    record: Record | None  # None if the key is absent, or holds something else
+    version: int  # of the key; 0 if it is absent
     description: Description
 
     @property
@@ -69,7 +69,7 @@ class Catalog:
     """Reads and changes the records. All tokens share it, and each uses its own client."""
 
     def __init__(self) -> None:
-        self._cache: dict[str, tuple[Record, float]] = {}       # with the time at which it expires
+        self._cache: dict[str, tuple[Record, float]] = {}  # with the time at which it expires
         self._deleting: list[str] = []
 
     async def recent(self, client: AsyncClient, name: str) -> Record:
@@ -97,22 +97,28 @@ class Catalog:
         finally:
             self._deleting.remove(name)
 
-    async def store(self, client: AsyncClient, entry: Entry, record: Record | None,
-                    settings: dict[str, Any]) -> bool:
+    async def store(
+        self, client: AsyncClient, entry: Entry, record: Record | None, settings: dict[str, Any]
+    ) -> bool:
         """Write or delete a queue's key, and change its settings, in one transaction. Returns False
         and changes nothing if the key has changed since `entry` was read."""
         if not all(name in entry.settings for name in settings):
-            raise SqsError("UnsupportedOperation", "standard queues require state version 3 and "
-                           "FIFO queues require state version 4, but at least one node is older: "
-                           "upgrade raftnet on all nodes")
+            raise SqsError(
+                "UnsupportedOperation",
+                "standard queues require state version 3 and "
+                "FIFO queues require state version 4, but at least one node is older: "
+                "upgrade raftnet on all nodes",
+            )
         key = _key_of(entry.name)
         may_write = key is not None and (entry.record is not None or not entry.version)
         operations: list[dict] = []
         if record is not None:
             if not may_write:
                 reason = "holds other data" if key else f"would be over {TEXT_BYTES_MAX} bytes long"
-                raise invalid(f"cannot store the attributes of {shown(entry.name)}, because the "
-                              f"key QUEUE/sqs {reason}: use another queue name")
+                raise invalid(
+                    f"cannot store the attributes of {shown(entry.name)}, because the "
+                    f"key QUEUE/sqs {reason}: use another queue name"
+                )
             operations.append({"put": key, "value": json.dumps(asdict(record))})
             # The cluster lists an empty queue only if it has settings.
             if not settings and not entry.description.configured:
@@ -125,22 +131,27 @@ class Catalog:
             operations.append({"configure": entry.name, "settings": settings})
         try:
             if operations:
-                await client.execute(operations,
-                                     [{"kv": key, "version": entry.version}] if key else [])
+                await client.execute(
+                    operations, [{"kv": key, "version": entry.version}] if key else []
+                )
         except StateRefusedError as error:
             if error.status != Status.CONFLICT:
                 raise
             return False
         finally:
-            self._cache = {}        # reads that are in flight fill the old dict, which nobody uses
+            self._cache = {}  # reads that are in flight fill the old dict, which nobody uses
         return True
 
     async def add_group_limit(self, client: AsyncClient, name: str) -> None:
         """Set the group limit that CreateQueue could not set, if the cluster has groups by now."""
         entry = await read_entry(client, name)
         if entry.record and entry.record.needs_group_limit and "group_limit" in entry.settings:
-            await self.store(client, entry, replace(entry.record, needs_group_limit=False),
-                             attributes.fair_settings(entry.settings))
+            await self.store(
+                client,
+                entry,
+                replace(entry.record, needs_group_limit=False),
+                attributes.fair_settings(entry.settings),
+            )
 
 
 async def lookup(client: AsyncClient, name: str) -> Record | None:
@@ -154,8 +165,12 @@ async def lookup(client: AsyncClient, name: str) -> Record | None:
 async def read_entry(client: AsyncClient, name: str) -> Entry:
     """Read a queue's key, counts and settings."""
     item = await _item_of(client, name)
-    return Entry(name, _read_record(name, item), item.version if item else 0,
-                 await client.queue(name).describe())
+    return Entry(
+        name,
+        _read_record(name, item),
+        item.version if item else 0,
+        await client.queue(name).describe(),
+    )
 
 
 def moves_key(name: str) -> str:
@@ -165,8 +180,9 @@ def moves_key(name: str) -> str:
 
 def not_found(name: str) -> SqsError:
     """Return the error for a queue that does not exist."""
-    return SqsError("QueueDoesNotExist",
-                    f"the queue {shown(name)} does not exist: create it with CreateQueue")
+    return SqsError(
+        "QueueDoesNotExist", f"the queue {shown(name)} does not exist: create it with CreateQueue"
+    )
 
 
 def _is_in_use(found: Description) -> bool:
@@ -191,11 +207,16 @@ def _read_record(name: str, item: KeyItem | None) -> Record | None:
         found = read_fields(item.value)
         prefix = found.optional("dedup_prefix", str) or ""
         if None in (found.optional("attributes", dict), found.optional("tags", dict)) or (
-                len(prefix) > 8 or not prefix.isascii()):
+            len(prefix) > 8 or not prefix.isascii()
+        ):
             return None
-        return Record(attributes.checked(name, found.mapping("attributes", str)),
-                      found.mapping("tags", str), found.required("created", int),
-                      found.required("modified", int), prefix,
-                      bool(found.optional("needs_group_limit", bool)))
+        return Record(
+            attributes.checked(name, found.mapping("attributes", str)),
+            found.mapping("tags", str),
+            found.required("created", int),
+            found.required("modified", int),
+            prefix,
+            bool(found.optional("needs_group_limit", bool)),
+        )
     except SqsError:
         return None

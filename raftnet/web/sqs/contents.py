@@ -12,22 +12,27 @@ from raftnet.web.sqs.fields import Fields, Object
 from raftnet.wire.envelope import ATTRIBUTES_MAX, Attribute, encode_attributes
 
 TRACE_HEADER = "AWSTraceHeader"
-_TRACE_HEADER_LENGTH_MAX = 8 * 1024     # it does not count towards the size of its message
+_TRACE_HEADER_LENGTH_MAX = 8 * 1024  # it does not count towards the size of its message
 _FORBIDDEN = re.compile("[\0-\x08\x0b\x0c\x0e-\x1f\ud800-\udfff\ufffe\uffff]").search
 # SDKs agree on the order of names, which their digests depend on, only below U+D800.
-_NAME = re.compile(r"(?=[\0-\ud7ff]{1,256}\Z)(?!aws\.|amazon\.)[\w-]+(\.[\w-]+)*",
-                   re.IGNORECASE).fullmatch
+_NAME = re.compile(
+    r"(?=[\0-\ud7ff]{1,256}\Z)(?!aws\.|amazon\.)[\w-]+(\.[\w-]+)*", re.IGNORECASE
+).fullmatch
 _TYPE = re.compile(r"(?=.{1,256}\Z)(String|Number|Binary)(\..+)?").fullmatch
-_NUMBER = re.compile(r"(?=.{1,256}\Z)[+-]?([0-9]+(\.[0-9]*)?|\.[0-9]+)([eE][+-]?[0-9]{1,4})?"
-                     ).fullmatch
+_NUMBER = re.compile(
+    r"(?=.{1,256}\Z)[+-]?([0-9]+(\.[0-9]*)?|\.[0-9]+)([eE][+-]?[0-9]{1,4})?"
+).fullmatch
 _DIGITS_MAX, _NUMBER_MIN, _NUMBER_MAX = 38, Decimal("1e-128"), Decimal("1e126")
 
 
 def checked_text(text: str, subject: str, code: str = "InvalidParameterValue") -> str:
     """Return the text, or raise SqsError if it has a character that SQS does not allow."""
     if match := _FORBIDDEN(text):
-        raise SqsError(code, f"{subject} has the character U+{ord(match[0]):04X}, which SQS does "
-                       "not allow: encode it in base64")
+        raise SqsError(
+            code,
+            f"{subject} has the character U+{ord(match[0]):04X}, which SQS does "
+            "not allow: encode it in base64",
+        )
     return text
 
 
@@ -47,9 +52,11 @@ def read_attributes(message: Fields) -> dict[str, Attribute]:
         raise invalid(f"a message can have at most {ATTRIBUTES_MAX} attributes, not {len(given)}")
     for name in given:
         if not _NAME(name):
-            raise invalid(f"the attribute name {shown(name)} must have 1 to 256 letters, "
-                          "digits, hyphens, underscores and single inner dots, and must not start "
-                          "with AWS. or Amazon.")
+            raise invalid(
+                f"the attribute name {shown(name)} must have 1 to 256 letters, "
+                "digits, hyphens, underscores and single inner dots, and must not start "
+                "with AWS. or Amazon."
+            )
     return {name: _read_attribute(name, Fields(value)) for name, value in given.items()}
 
 
@@ -60,8 +67,10 @@ def as_stored(attributes: Mapping[str, Attribute]) -> dict[str, Attribute]:
 
 def as_sent(attributes: Mapping[str, Attribute]) -> dict[str, Attribute]:
     """Return the attributes of an envelope with the names that they were sent with."""
-    return {sent if "%" in name and _NAME(sent := unquote(name)) else name: attribute
-            for name, attribute in attributes.items()}
+    return {
+        sent if "%" in name and _NAME(sent := unquote(name)) else name: attribute
+        for name, attribute in attributes.items()
+    }
 
 
 def read_trace_header(message: Fields) -> str:
@@ -69,12 +78,16 @@ def read_trace_header(message: Fields) -> str:
     found = ""
     for name, value in message.mapping("MessageSystemAttributes", dict).items():
         if name != TRACE_HEADER or value.get("DataType") != "String":
-            raise invalid(f"MessageSystemAttributes can only have {TRACE_HEADER}, with the "
-                          f"DataType String; use MessageAttributes for {shown(name)}")
+            raise invalid(
+                f"MessageSystemAttributes can only have {TRACE_HEADER}, with the "
+                f"DataType String; use MessageAttributes for {shown(name)}"
+            )
         found = str(_read_attribute(name, Fields(value)).value)
     if len(found) > _TRACE_HEADER_LENGTH_MAX:
-        raise invalid(f"{TRACE_HEADER} can have at most {_TRACE_HEADER_LENGTH_MAX} characters, not "
-                      f"{len(found)}")
+        raise invalid(
+            f"{TRACE_HEADER} can have at most {_TRACE_HEADER_LENGTH_MAX} characters, not "
+            f"{len(found)}"
+        )
     return found
 
 
@@ -89,13 +102,18 @@ def _read_attribute(name: str, fields: Fields) -> Attribute:
     subject = f"the attribute {name}"
     data_type = checked_text(fields.optional("DataType", str) or "", subject)
     if not _TYPE(data_type):
-        raise invalid(f"the DataType of {subject} must be String, Number or Binary, optionally "
-                      f"with a dot and a label, not {shown(data_type)}")
+        raise invalid(
+            f"the DataType of {subject} must be String, Number or Binary, optionally "
+            f"with a dot and a label, not {shown(data_type)}"
+        )
     is_binary = data_type.startswith("Binary")
     wanted, other = ("BinaryValue", "StringValue") if is_binary else ("StringValue", "BinaryValue")
     text = fields.optional(wanted, str)
-    others = (fields.optional(other, str), fields.texts("StringListValues"),
-              fields.texts("BinaryListValues"))
+    others = (
+        fields.optional(other, str),
+        fields.texts("StringListValues"),
+        fields.texts("BinaryListValues"),
+    )
     if not text or any(others):
         raise invalid(f"{subject} must have a {wanted} that is not empty, and no other value")
     if is_binary:
@@ -104,8 +122,10 @@ def _read_attribute(name: str, fields: Fields) -> Attribute:
         except ValueError:
             raise invalid(f"the BinaryValue of {subject} must be base64") from None
     if data_type.startswith("Number") and not _is_number(text):
-        raise invalid(f"{subject} must be a number with at most {_DIGITS_MAX} digits, and a "
-                      f"magnitude from 1e-128 to 1e126, not {shown(text)}")
+        raise invalid(
+            f"{subject} must be a number with at most {_DIGITS_MAX} digits, and a "
+            f"magnitude from 1e-128 to 1e126, not {shown(text)}"
+        )
     return Attribute(data_type, checked_text(text, subject))
 
 
@@ -114,8 +134,9 @@ def _is_number(text: str) -> bool:
     if match is None:
         return False
     digits = match[1].replace(".", "").strip("0")
-    return not digits or (len(digits) <= _DIGITS_MAX
-                          and _NUMBER_MIN <= Decimal(text).copy_abs() <= _NUMBER_MAX)
+    return not digits or (
+        len(digits) <= _DIGITS_MAX and _NUMBER_MIN <= Decimal(text).copy_abs() <= _NUMBER_MAX
+    )
 
 
 def attribute_object(attribute: Attribute) -> Object:
@@ -128,9 +149,12 @@ def attribute_object(attribute: Attribute) -> Object:
 
 def attributes_size(attributes: Mapping[str, Attribute]) -> int:
     """Return the bytes that attributes count towards the size of their message."""
-    return sum(len(name.encode()) + len(data_type.encode())
-               + len(value.encode() if isinstance(value, str) else value)
-               for name, (data_type, value) in attributes.items())
+    return sum(
+        len(name.encode())
+        + len(data_type.encode())
+        + len(value.encode() if isinstance(value, str) else value)
+        for name, (data_type, value) in attributes.items()
+    )
 
 
 def content_id(body: bytes) -> str:

@@ -26,9 +26,14 @@ _NAME = re.compile(r"(?=.{1,80}\Z)[A-Za-z0-9_-]+(\.fifo)?").fullmatch
 _TOKEN = re.compile(rf"(?:[0-9a-f]{{2}}){{1,{TEXT_BYTES_MAX}}}").fullmatch
 _LISTED_MAX, _PAGE = 1_000, 100
 _TAGS_MAX, _TAG_KEY_MAX, _TAG_VALUE_MAX = 50, 128, 256
-_REPORTED = ("ApproximateNumberOfMessages", "ApproximateNumberOfMessagesNotVisible",
-             "ApproximateNumberOfMessagesDelayed", "CreatedTimestamp", "LastModifiedTimestamp",
-             "QueueArn")
+_REPORTED = (
+    "ApproximateNumberOfMessages",
+    "ApproximateNumberOfMessagesNotVisible",
+    "ApproximateNumberOfMessagesDelayed",
+    "CreatedTimestamp",
+    "LastModifiedTimestamp",
+    "QueueArn",
+)
 _Pages = AsyncGenerator[list[bytes], None]
 
 
@@ -37,12 +42,16 @@ async def create_queue(call: Call) -> Object:
     name = call.fields.required("QueueName", str)
     # A token's prefix may have any characters, such as the dot of "shop.".
     if not _NAME(name.removeprefix(as_text(call.prefix))) and not _NAME(name):
-        raise invalid("QueueName must have 1 to 80 ASCII letters, digits, hyphens and underscores, "
-                      f"and may end in .fifo, but it is {shown(name)}")
+        raise invalid(
+            "QueueName must have 1 to 80 ASCII letters, digits, hyphens and underscores, "
+            f"and may end in .fifo, but it is {shown(name)}"
+        )
     name, given = call.allowed(name), call.fields.mapping("Attributes", str)
     if (given.get(FIFO, "").lower() == "true") != is_fifo(name):
-        raise invalid("a FIFO queue needs both a name that ends in .fifo and the attribute "
-                      "FifoQueue=true: give both or neither")
+        raise invalid(
+            "a FIFO queue needs both a name that ends in .fifo and the attribute "
+            "FifoQueue=true: give both or neither"
+        )
     given = attributes.checked(name, given)
     given.pop(FIFO, None)
     tags = _with_tags(Record(), call.fields.mapping("tags", str)).tags
@@ -59,20 +68,23 @@ async def create_queue(call: Call) -> Object:
             record = replace(record, needs_group_limit=True)
         if is_fifo(name) and not entry.exists and entry.description.dedup_ids:
             record = replace(record, dedup_prefix=secrets.token_hex(4))
-        if await call.catalog.store(call.client, entry, record,
-                                    settings | attributes.settings_of(name, given)):
+        if await call.catalog.store(
+            call.client, entry, record, settings | attributes.settings_of(name, given)
+        ):
             break
     return {"QueueUrl": call.url_of(name)}
 
 
 async def _has_other_clients(call: Call, entry: Entry) -> bool:
     """Return whether clients use the queue without its key, and may rely on its settings."""
-    knows_waiters = "group_limit" in entry.settings         # both came with state version 4
+    knows_waiters = "group_limit" in entry.settings  # both came with state version 4
     if entry.exists or not entry.description.waiting or not knows_waiters:
         return entry.exists and entry.record is None
     # A ReceiveMessage may still be waiting at a queue that was deleted.
-    return any(waiter.consumer.partition(b" ")[0] != b"sqs"
-               for waiter in await call.client.queue(entry.name).waiters())
+    return any(
+        waiter.consumer.partition(b" ")[0] != b"sqs"
+        for waiter in await call.client.queue(entry.name).waiters()
+    )
 
 
 def _check_same(call: Call, entry: Entry, given: dict[str, str]) -> None:
@@ -80,9 +92,12 @@ def _check_same(call: Call, entry: Entry, given: dict[str, str]) -> None:
     as_reported = attributes.attributes_of(attributes.settings_of(entry.name, given), call.arn_of)
     for name, value in (given | as_reported).items():
         if not attributes.is_same(name, value, present.get(name, "")):
-            raise SqsError("QueueNameExists", f"the queue {shown(entry.name)} already exists with "
-                           f"{name} {shown(present.get(name, ''))}: change that with "
-                           "SetQueueAttributes, or choose another name")
+            raise SqsError(
+                "QueueNameExists",
+                f"the queue {shown(entry.name)} already exists with "
+                f"{name} {shown(present.get(name, ''))}: change that with "
+                "SetQueueAttributes, or choose another name",
+            )
 
 
 async def _check_dead_letter_queue(call: Call, name: str, given: dict[str, str]) -> None:
@@ -90,11 +105,14 @@ async def _check_dead_letter_queue(call: Call, name: str, given: dict[str, str])
     if target in ("", name):
         return
     if is_fifo(target) != is_fifo(name):
-        raise invalid(f"the dead-letter queue in {REDRIVE} must be a queue of the same type "
-                      f"(FIFO or standard), not {shown(target)}")
+        raise invalid(
+            f"the dead-letter queue in {REDRIVE} must be a queue of the same type "
+            f"(FIFO or standard), not {shown(target)}"
+        )
     if not is_name(target) or await lookup(call.client, call.allowed(target)) is None:
-        raise invalid(f"the dead-letter queue {shown(target)} in {REDRIVE} does not exist: create "
-                      "it first")
+        raise invalid(
+            f"the dead-letter queue {shown(target)} in {REDRIVE} does not exist: create it first"
+        )
 
 
 async def get_queue_url(call: Call) -> Object:
@@ -136,7 +154,7 @@ async def _existing(call: Call, prefix: bytes, after: bytes) -> _Pages:
     """Yield pages of the names that start with `prefix` and follow `after`."""
     if len(prefix) > TEXT_BYTES_MAX:
         return
-    if after < prefix:          # the cluster lists only the names after the one that it is given
+    if after < prefix:  # the cluster lists only the names after the one that it is given
         after = prefix
         if prefix.startswith(call.prefix) and await _exists(call, prefix, 0):
             yield [prefix]
@@ -156,6 +174,7 @@ async def _exists(call: Call, name: bytes, ready: int) -> bool:
 async def sources_of(call: Call, target: str, after: bytes) -> _Pages:
     """Yield pages of the names after `after` whose RedrivePolicy names the target. They are all on
     the target's shard."""
+
     async def is_source(name: bytes) -> bool:
         settings = Settings((await call.client.queue(as_text(name)).describe()).settings)
         return bool(settings["delivery_limit"]) and settings["dead_letter"] == target
@@ -173,8 +192,10 @@ async def get_queue_attributes(call: Call) -> Object:
     names = call.fields.texts("AttributeNames")
     for name in names:
         if name != "All" and name not in attributes.SETTABLE and name not in _REPORTED:
-            raise SqsError("InvalidAttributeName", f"a queue has no attribute {shown(name)}: "
-                           "request All to see its attributes")
+            raise SqsError(
+                "InvalidAttributeName",
+                f"a queue has no attribute {shown(name)}: request All to see its attributes",
+            )
     await call.service.acks.settled(shard=call.shard)
     found = _attributes_of(call, await _entry(call))
     if "All" not in names:
@@ -184,11 +205,21 @@ async def get_queue_attributes(call: Call) -> Object:
 
 def _attributes_of(call: Call, entry: Entry) -> dict[str, str]:
     record, counts = entry.record or Record(), entry.description
-    reported = (counts.ready + counts.behind, counts.leased, counts.delayed, record.created,
-                record.modified, call.arn_of(entry.name))
-    return (attributes.DEFAULTS | (attributes.FIFO_DEFAULTS if is_fifo(entry.name) else {})
-            | record.attributes | attributes.attributes_of(entry.settings, call.arn_of)
-            | dict(zip(_REPORTED, map(str, reported), strict=True)))
+    reported = (
+        counts.ready + counts.behind,
+        counts.leased,
+        counts.delayed,
+        record.created,
+        record.modified,
+        call.arn_of(entry.name),
+    )
+    return (
+        attributes.DEFAULTS
+        | (attributes.FIFO_DEFAULTS if is_fifo(entry.name) else {})
+        | record.attributes
+        | attributes.attributes_of(entry.settings, call.arn_of)
+        | dict(zip(_REPORTED, map(str, reported), strict=True))
+    )
 
 
 async def set_queue_attributes(call: Call) -> Object:
@@ -204,8 +235,11 @@ async def set_queue_attributes(call: Call) -> Object:
 
 
 def _with_attributes(queue: str, record: Record, given: dict[str, str]) -> Record:
-    stored = {name: value for name, value in (record.attributes | given).items()
-              if value and not attributes.is_setting(queue, name, value)}
+    stored = {
+        name: value
+        for name, value in (record.attributes | given).items()
+        if value and not attributes.is_setting(queue, name, value)
+    }
     return replace(record, attributes=stored, modified=int(time.time()))
 
 
@@ -231,8 +265,13 @@ async def untag_queue(call: Call) -> Object:
     keys = set(call.fields.texts("TagKeys"))
     if not keys:
         raise missing("TagKeys")
-    return await _update(call, lambda record: replace(record, tags={
-        key: value for key, value in record.tags.items() if key not in keys}), {})
+    return await _update(
+        call,
+        lambda record: replace(
+            record, tags={key: value for key, value in record.tags.items() if key not in keys}
+        ),
+        {},
+    )
 
 
 def _with_tags(record: Record, added: dict[str, str]) -> Record:
@@ -241,8 +280,10 @@ def _with_tags(record: Record, added: dict[str, str]) -> Record:
         raise invalid(f"a queue can have at most {_TAGS_MAX} tags, not {len(tags)}: remove some")
     for key, value in tags.items():
         if not 1 <= len(key) <= _TAG_KEY_MAX or len(value) > _TAG_VALUE_MAX:
-            raise invalid(f"the tag {shown(key)} must have a key of 1 to {_TAG_KEY_MAX} "
-                          f"characters, and a value of at most {_TAG_VALUE_MAX}")
+            raise invalid(
+                f"the tag {shown(key)} must have a key of 1 to {_TAG_KEY_MAX} "
+                f"characters, and a value of at most {_TAG_VALUE_MAX}"
+            )
     return replace(record, tags=tags)
 
 
@@ -255,8 +296,12 @@ async def purge_queue(call: Call) -> Object:
     entry = await _entry(call)
     await call.client.queue(entry.name).purge(leased=True)
     if is_fifo(entry.name) and (entry.description.configured or entry.description.dedup_ids):
-        await call.client.execute([{"configure": entry.name, "settings": {"dedup_window": window}}
-                                   for window in (0, entry.settings["dedup_window"])])
+        await call.client.execute(
+            [
+                {"configure": entry.name, "settings": {"dedup_window": window}}
+                for window in (0, entry.settings["dedup_window"])
+            ]
+        )
     return {}
 
 
@@ -264,8 +309,11 @@ async def delete_queue(call: Call) -> Object:
     """Remove a queue's subscriptions, messages, settings and key."""
     entry = await _entry(call)
     if entry.description.subscribers:
-        raise SqsError("UnsupportedOperation", f"{shown(entry.name)} is a topic: first remove its "
-                       "subscribers with `raftnet unsubscribe TOPIC -q QUEUE`")
+        raise SqsError(
+            "UnsupportedOperation",
+            f"{shown(entry.name)} is a topic: first remove its "
+            "subscribers with `raftnet unsubscribe TOPIC -q QUEUE`",
+        )
     with call.catalog.deleting(entry.name):
         await _remove(call, entry)
     return {}
@@ -275,7 +323,7 @@ async def _remove(call: Call, entry: Entry) -> None:
     """Remove the key last, so that a retry finds the queue, and a concurrent CreateQueue cannot
     leave a key without settings."""
     queue = call.client.queue(entry.name)
-    if "group_limit" in entry.settings:         # topics also came with state version 4
+    if "group_limit" in entry.settings:  # topics also came with state version 4
         for topic, _ in await call.client.subscriptions(queue=entry.name):
             await queue.unsubscribe(topic)
     while True:
@@ -286,7 +334,7 @@ async def _remove(call: Call, entry: Entry) -> None:
         except StateRefusedError as error:
             if error.status != Status.IN_USE:
                 raise
-            settings = attributes.native_settings(entry.settings)       # a consumer waits
+            settings = attributes.native_settings(entry.settings)  # a consumer waits
         if await call.catalog.store(call.client, entry, None, settings):
             return
         entry = await read_entry(call.client, entry.name)
@@ -312,6 +360,7 @@ async def _update(call: Call, change: Callable[[Record], Record], given: dict[st
     """Store the changed record and the settings of `given`. Repeats if another change wins."""
     while True:
         entry = await _entry(call)
-        if await call.catalog.store(call.client, entry, change(_record_of(entry)),
-                                    attributes.settings_of(entry.name, given)):
+        if await call.catalog.store(
+            call.client, entry, change(_record_of(entry)), attributes.settings_of(entry.name, given)
+        ):
             return {}

@@ -23,7 +23,7 @@ from raftnet.wire.queueresults import Outcome
 from raftnet.wire.receives import Settle
 
 _Receipt = tuple[int, int]
-_Outcomes = dict[str, Object | SqsError]        # by the Id of the entry
+_Outcomes = dict[str, Object | SqsError]  # by the Id of the entry
 _Send = Callable[[list[_Receipt]], Awaitable[list[Outcome]]]
 _REASON = "ChangeMessageVisibility to 0"
 
@@ -65,15 +65,19 @@ async def _delete(call: Call, entries: dict[str, Fields]) -> _Outcomes:
         if await _remains(call, name, message_id):
             outcomes[entry_id] = invalid(
                 "the ReceiptHandle has expired, so the message was not deleted: use a longer "
-                "VisibilityTimeout, or extend it with ChangeMessageVisibility")
+                "VisibilityTimeout, or extend it with ChangeMessageVisibility"
+            )
     return outcomes
 
 
 async def _stale(send: _Send, receipts: dict[str, _Receipt]) -> dict[str, _Receipt]:
     """Send a command for the receipts, if there are any, and return those that were stale."""
     found = await send(list(receipts.values())) if receipts else []
-    return {entry_id: receipt for (entry_id, receipt), outcome
-            in zip(receipts.items(), found, strict=True) if outcome == Outcome.STALE}
+    return {
+        entry_id: receipt
+        for (entry_id, receipt), outcome in zip(receipts.items(), found, strict=True)
+        if outcome == Outcome.STALE
+    }
 
 
 def _settler(call: Call, name: str, lease_ms: int | None) -> _Send:
@@ -88,8 +92,11 @@ async def _remains(call: Call, name: str, message_id: int) -> bool:
     if await _holds(queue, message_id):
         return True
     dead_letter = Settings((await queue.describe()).settings)["dead_letter"]
-    return (bool(dead_letter) and to_bytes(dead_letter).startswith(call.prefix)
-            and await _holds(call.client.queue(dead_letter), message_id))
+    return (
+        bool(dead_letter)
+        and to_bytes(dead_letter).startswith(call.prefix)
+        and await _holds(call.client.queue(dead_letter), message_id)
+    )
 
 
 async def _holds(queue: AsyncQueue, message_id: int) -> bool:
@@ -109,22 +116,29 @@ async def _change(call: Call, entries: dict[str, Fields]) -> _Outcomes:
     for timeout_s, receipts in by_timeout.items():
         late = _settler(call, name, 1000 * timeout_s)
         # A NACK would end the receipt, so it is only for an older cluster, or another queue's URL.
-        first, second = ((partial(call.client.extend, lease_s=timeout_s), late) if timeout_s
-                         else (late, partial(call.client.nack, delay_s=0.0, reason=_REASON)))
+        first, second = (
+            (partial(call.client.extend, lease_s=timeout_s), late)
+            if timeout_s
+            else (late, partial(call.client.nack, delay_s=0.0, reason=_REASON))
+        )
         for entry_id in await _stale(second, await _stale(first, receipts)):
             outcomes[entry_id] = invalid(
                 "the ReceiptHandle has expired, or its message was deleted: change the visibility "
-                "before the timeout ends")
+                "before the timeout ends"
+            )
     return outcomes
 
 
 def _read_receipt(entry: Fields) -> _Receipt:
     handle = entry.required("ReceiptHandle", str)
     with suppress(MalformedError):
-        if all(receipt := parse_receipt(handle)):       # ids and deliveries start at 1
+        if all(receipt := parse_receipt(handle)):  # ids and deliveries start at 1
             return receipt
-    raise SqsError("ReceiptHandleIsInvalid", f"{shown(handle)} is not a receipt handle: use the "
-                   "ReceiptHandle that ReceiveMessage returned")
+    raise SqsError(
+        "ReceiptHandleIsInvalid",
+        f"{shown(handle)} is not a receipt handle: use the "
+        "ReceiptHandle that ReceiveMessage returned",
+    )
 
 
 def _only(outcomes: _Outcomes) -> Object:

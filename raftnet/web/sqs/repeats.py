@@ -15,21 +15,21 @@ from raftnet.client.core.clocks import clock
 from raftnet.web.http.limits import KIB, MIB
 
 BYTES_MAX = 32 * MIB
-_MESSAGE_BYTES = KIB        # the memory of a kept message, besides its data
-_SWEEP_S = 60.0             # between two searches for expired answers
-Key = tuple[str, str, str]      # access key id, queue, and the id that the attempts share
+_MESSAGE_BYTES = KIB  # the memory of a kept message, besides its data
+_SWEEP_S = 60.0  # between two searches for expired answers
+Key = tuple[str, str, str]  # access key id, queue, and the id that the attempts share
 
 
 @dataclass(slots=True)
 class Receive:
     """One call of ReceiveMessage, with all of its attempts."""
 
-    key: Key | None             # None if the client sends no id
+    key: Key | None  # None if the client sends no id
     turn: asyncio.Lock = field(default_factory=asyncio.Lock)
     messages: list[Received] = field(default_factory=list)
-    leased_ms: int = 0          # when the messages were leased, by this machine's clock
-    attempts: int = 0           # in flight
-    has_arrived: bool = False   # an answer with these messages has reached the client's machine
+    leased_ms: int = 0  # when the messages were leased, by this machine's clock
+    attempts: int = 0  # in flight
+    has_arrived: bool = False  # an answer with these messages has reached the client's machine
 
 
 class _Answer(NamedTuple):
@@ -39,7 +39,7 @@ class _Answer(NamedTuple):
     messages: bytes
     leased_ms: int
     size: int
-    expires: float              # by `clock`
+    expires: float  # by `clock`
 
 
 class Repeats:
@@ -47,7 +47,7 @@ class Repeats:
 
     def __init__(self) -> None:
         self._running: dict[Key, Receive] = {}
-        self._kept: OrderedDict[Key, _Answer] = OrderedDict()       # oldest first
+        self._kept: OrderedDict[Key, _Answer] = OrderedDict()  # oldest first
         self._bytes = 0
         self._sweep_timer: asyncio.TimerHandle | None = None
 
@@ -74,8 +74,9 @@ class Repeats:
 
     def _keep(self, key: Key, receive: Receive, keep_s: float) -> None:
         size = sum(len(each.message.data) + _MESSAGE_BYTES for each in receive.messages)
-        self._kept[key] = _Answer(pickle.dumps(receive.messages), receive.leased_ms, size,
-                                  clock() + keep_s)
+        self._kept[key] = _Answer(
+            pickle.dumps(receive.messages), receive.leased_ms, size, clock() + keep_s
+        )
         self._bytes += size
         while self._bytes > BYTES_MAX:
             self._forget(next(iter(self._kept)))
@@ -89,8 +90,12 @@ class Repeats:
         answer = self._forget(key)
         if answer.expires <= clock():
             return Receive(key)
-        return Receive(key, messages=pickle.loads(answer.messages), leased_ms=answer.leased_ms,
-                       has_arrived=True)
+        return Receive(
+            key,
+            messages=pickle.loads(answer.messages),
+            leased_ms=answer.leased_ms,
+            has_arrived=True,
+        )
 
     def _forget(self, key: Key) -> _Answer:
         answer = self._kept.pop(key)

@@ -17,13 +17,17 @@ SKEW_S_MAX = 15 * 60
 _SERVICE = "sqs"
 _CREDENTIAL = re.compile(
     r"(?<![^, ])Credential=(?P<key_id>[^/, ]+)/(?P<scope>(?P<day>[0-9]{8})/"
-    r"(?P<region>[\w-]{1,64})/(?P<service>[\w-]{1,64})/aws4_request)", re.ASCII)
+    r"(?P<region>[\w-]{1,64})/(?P<service>[\w-]{1,64})/aws4_request)",
+    re.ASCII,
+)
 _AUTHORIZATION = re.compile(
     rf"{ALGORITHM} +{_CREDENTIAL.pattern}, *SignedHeaders=(?P<headers>[^, ]+), *"
-    r"Signature=(?P<signature>[0-9a-f]{64})", re.ASCII).fullmatch
+    r"Signature=(?P<signature>[0-9a-f]{64})",
+    re.ASCII,
+).fullmatch
 _TIME = re.compile(r"[0-9]{8}T[0-9]{6}Z").fullmatch
 _SPACES = re.compile(r"[ \t]+")
-_MUST_SIGN = ("host", "x-amz-target")       # or a recorded request could be given another meaning
+_MUST_SIGN = ("host", "x-amz-target")  # or a recorded request could be given another meaning
 _HOW = "`raftnet token url NAME --aws ENDPOINT` prints the access key of a token"
 
 
@@ -31,18 +35,27 @@ class Signature(NamedTuple):
     """The signature of a request, as its headers state it."""
 
     key_id: str
-    scope: str          # DAY/REGION/sqs/aws4_request
+    scope: str  # DAY/REGION/sqs/aws4_request
     time: str
-    headers: str        # the signed ones, separated by semicolons
+    headers: str  # the signed ones, separated by semicolons
     value: str
 
     def text_to_sign(self, request: Request) -> bytes:
         """Return the bytes that the client has signed, if the request is unchanged."""
-        headers = "".join(f"{name}:{_SPACES.sub(' ', request.headers.get(name, ''))}\n"
-                          for name in self.headers.split(";"))
-        canonical = "\n".join((
-            request.method, _canonical_path(request.path), _canonical_query(request.query),
-            headers, self.headers, hashlib.sha256(request.body).hexdigest()))
+        headers = "".join(
+            f"{name}:{_SPACES.sub(' ', request.headers.get(name, ''))}\n"
+            for name in self.headers.split(";")
+        )
+        canonical = "\n".join(
+            (
+                request.method,
+                _canonical_path(request.path),
+                _canonical_query(request.query),
+                headers,
+                self.headers,
+                hashlib.sha256(request.body).hexdigest(),
+            )
+        )
         digest = hashlib.sha256(canonical.encode("latin-1")).hexdigest()
         return f"{ALGORITHM}\n{self.time}\n{self.scope}\n{digest}".encode()
 
@@ -58,23 +71,34 @@ def read_signature(head: Request, now_s: float) -> Signature:
     """Parse a request's signature, and check its date against Unix time. Raises SqsError."""
     authorization = head.headers.get("authorization", "")
     if not authorization.startswith(ALGORITHM):
-        raise SqsError("MissingAuthenticationToken",
-                       f"the request must be signed with AWS Signature Version 4: {_HOW}")
+        raise SqsError(
+            "MissingAuthenticationToken",
+            f"the request must be signed with AWS Signature Version 4: {_HOW}",
+        )
     match, time = _AUTHORIZATION(authorization), head.headers.get("x-amz-date", "")
     if match is None:
-        raise _incomplete(f"the Authorization header must be `{ALGORITHM} Credential=KEY/DAY/"
-                          "REGION/sqs/aws4_request, SignedHeaders=NAMES, Signature=HEX`")
+        raise _incomplete(
+            f"the Authorization header must be `{ALGORITHM} Credential=KEY/DAY/"
+            "REGION/sqs/aws4_request, SignedHeaders=NAMES, Signature=HEX`"
+        )
     names = match["headers"].split(";")
     if not set(_MUST_SIGN) <= set(names) or len(set(names)) < len(names):
-        raise _incomplete("SignedHeaders must name each header once, and include "
-                          + " and ".join(_MUST_SIGN))
+        raise _incomplete(
+            "SignedHeaders must name each header once, and include " + " and ".join(_MUST_SIGN)
+        )
     if abs(_read_time(time) - now_s) > SKEW_S_MAX:
-        raise SqsError("RequestExpired", f"the request was signed at {time}, which is more than "
-                       f"{SKEW_S_MAX // 60} minutes from the time of the web process: synchronize "
-                       "the clocks")
+        raise SqsError(
+            "RequestExpired",
+            f"the request was signed at {time}, which is more than "
+            f"{SKEW_S_MAX // 60} minutes from the time of the web process: synchronize "
+            "the clocks",
+        )
     if match["service"] != _SERVICE or not time.startswith(match["day"]):
-        raise SqsError("SignatureDoesNotMatch", f"the credential's scope is {match['scope']}, but "
-                       f"it must have the day {time[:8]} and the service {_SERVICE}")
+        raise SqsError(
+            "SignatureDoesNotMatch",
+            f"the credential's scope is {match['scope']}, but "
+            f"it must have the day {time[:8]} and the service {_SERVICE}",
+        )
     return Signature(match["key_id"], match["scope"], time, match["headers"], match["signature"])
 
 
@@ -86,15 +110,20 @@ def scope_of(head: Request) -> tuple[str, str]:
 
 def mismatch() -> SqsError:
     """Return the error for a wrong signature."""
-    return SqsError("SignatureDoesNotMatch", "the signature is wrong: check the access key id and "
-                    "the secret access key, and that no proxy changes the path or the Host header; "
-                    + _HOW)
+    return SqsError(
+        "SignatureDoesNotMatch",
+        "the signature is wrong: check the access key id and "
+        "the secret access key, and that no proxy changes the path or the Host header; " + _HOW,
+    )
 
 
 def unknown_key() -> SqsError:
     """Return the error for an access key id that belongs to no valid token."""
-    return SqsError("InvalidClientTokenId", "the access key id is mistyped, or its token is "
-                    f"revoked, expired or from another cluster: {_HOW}")
+    return SqsError(
+        "InvalidClientTokenId",
+        "the access key id is mistyped, or its token is "
+        f"revoked, expired or from another cluster: {_HOW}",
+    )
 
 
 def _read_time(text: str) -> float:
@@ -113,8 +142,11 @@ def _canonical_path(path: str) -> str:
 
 
 def _canonical_query(query: str) -> str:
-    pairs = [[quote(unquote_to_bytes(part), safe="") for part in item.partition("=")[::2]]
-             for item in query.split("&") if item]
+    pairs = [
+        [quote(unquote_to_bytes(part), safe="") for part in item.partition("=")[::2]]
+        for item in query.split("&")
+        if item
+    ]
     return "&".join(f"{name}={value}" for name, value in sorted(pairs))
 
 

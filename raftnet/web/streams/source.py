@@ -19,9 +19,9 @@ from raftnet.report.jsonforms import watched_object
 from raftnet.web.http.messages import json_line
 from raftnet.wire.slots import INDEX_BITS
 
-HELD_BYTES = 1024 * 1024        # of events, and one more
-STALLS_S = 5.0                  # a reader that took nothing for so long is not waited for
-_PIECE_BYTES = 64 * 1024        # of events that a reader is given at once
+HELD_BYTES = 1024 * 1024  # of events, and one more
+STALLS_S = 5.0  # a reader that took nothing for so long is not waited for
+_PIECE_BYTES = 64 * 1024  # of events that a reader is given at once
 _LOOK_S = 0.5
 
 
@@ -40,13 +40,13 @@ def behind(entry: int) -> Place:
     return Place(entry + 1, 0)
 
 
-FIRST = behind(1)               # before entry 2 no key changes
+FIRST = behind(1)  # before entry 2 no key changes
 
 
 class Topic(NamedTuple):
     """What is watched."""
 
-    what: int                   # a WatchWhat
+    what: int  # a WatchWhat
     name: bytes
 
 
@@ -54,11 +54,11 @@ class Reader:
     """How far one is."""
 
     def __init__(self, number: int, start: Place) -> None:
-        self.number = number    # of the event that it is given next
-        self.start = start      # what is not behind it is no news
-        self.waits = False      # for the next event
+        self.number = number  # of the event that it is given next
+        self.start = start  # what is not behind it is no news
+        self.waits = False  # for the next event
         self.took_at = clock()
-        self.is_left = False    # it reads too slowly
+        self.is_left = False  # it reads too slowly
 
 
 class Source:
@@ -67,17 +67,18 @@ class Source:
     def __init__(self, client: AsyncClient, topic: Topic, start: Place) -> None:
         self.topic = topic
         self.is_over = False
-        self._is_whole = True                   # without a gap so far
-        self._dropped = start                   # what is not behind it is held no more
-        self._told = start                      # all up to here has come
-        self._events: deque[tuple[Place | None, bytes]] = deque()       # None: for all readers
-        self._first = 0                         # number of the oldest
+        self._is_whole = True  # without a gap so far
+        self._dropped = start  # what is not behind it is held no more
+        self._told = start  # all up to here has come
+        self._events: deque[tuple[Place | None, bytes]] = deque()  # None: for all readers
+        self._first = 0  # number of the oldest
         self._bytes = 0
         self._readers: set[Reader] = set()
-        self._news: asyncio.Future[None] | None = None      # readers wait
-        self._room: asyncio.Future[None] | None = None      # an event waits for readers
-        self._watch = AsyncWatching(client, topic.what, topic.name, start.entry - 1, None,
-                                    self._say)
+        self._news: asyncio.Future[None] | None = None  # readers wait
+        self._room: asyncio.Future[None] | None = None  # an event waits for readers
+        self._watch = AsyncWatching(
+            client, topic.what, topic.name, start.entry - 1, None, self._say
+        )
         self._task = asyncio.create_task(self._run())
 
     # --- in
@@ -163,7 +164,7 @@ class Source:
     def enter(self, start: Place) -> Reader:
         """Somebody begins to read."""
         number = self._first
-        if self.topic.what == QUEUE:            # the newest size is all there is to know
+        if self.topic.what == QUEUE:  # the newest size is all there is to know
             number = max(number, self._first + len(self._events) - 1)
         reader = Reader(number, start)
         self._readers.add(reader)
@@ -195,8 +196,13 @@ class Source:
         found, size = [], 0
         for place, data in islice(self._events, reader.number - self._first, None):
             reader.number += 1
-            if place is None or place > reader.start or (       # or the queue has moved
-                    place.entry >> INDEX_BITS < reader.start.entry >> INDEX_BITS):
+            if (
+                place is None
+                or place > reader.start
+                or (  # or the queue has moved
+                    place.entry >> INDEX_BITS < reader.start.entry >> INDEX_BITS
+                )
+            ):
                 found.append(data)
                 size += len(data)
                 if size >= _PIECE_BYTES:

@@ -20,7 +20,7 @@ from raftnet.web.http.messages import json_line
 from raftnet.web.streams.source import FIRST, Place, Source, Topic, behind
 
 HEARTBEAT_S = 15.0
-_RETRY_MS = 1_000               # a browser comes back after so long
+_RETRY_MS = 1_000  # a browser comes back after so long
 _ID = re.compile(r"(\d{1,18})(?:\.(\d{1,18}))?", re.ASCII)
 
 
@@ -53,8 +53,9 @@ class Streams:
             first = b"data: %b\n" % json_line(watched_object(event))
         return self._pieces(topic, behind(index), True, first)
 
-    async def _pieces(self, topic: Topic, start: Place, is_known: bool,
-                      first: bytes) -> AsyncIterator[bytes]:
+    async def _pieces(
+        self, topic: Topic, start: Place, is_known: bool, first: bytes
+    ) -> AsyncIterator[bytes]:
         yield b"retry: %d\nid: %b\n%b\n" % (_RETRY_MS, str(start).encode(), first)
         source = self._source(topic, start, is_known)
         reader = source.enter(start)

@@ -62,21 +62,32 @@ def schedule_page(payload: bytes) -> str:
 
 def describe_schedule(row: schedules.Schedule, readable: bool = False) -> str:
     """Return the fields of a schedule that are set, without its message."""
-    return (f"{_pair(row[:2])} {describe_bytes(row.rule)}" + describe_option("zone", row.zone)
-            + describe_option("group", row.group) + describe_option("priority", row.priority)
-            + (f" ttl {describe_time(row.ttl_ms, readable)}" if row.ttl_ms else "")
-            + describe_option("version", row.version) + describe_option("last", row.last_s)
-            + describe_option("next", row.next_s) + describe_option("offset", row.offset_s))
+    return (
+        f"{_pair(row[:2])} {describe_bytes(row.rule)}"
+        + describe_option("zone", row.zone)
+        + describe_option("group", row.group)
+        + describe_option("priority", row.priority)
+        + (f" ttl {describe_time(row.ttl_ms, readable)}" if row.ttl_ms else "")
+        + describe_option("version", row.version)
+        + describe_option("last", row.last_s)
+        + describe_option("next", row.next_s)
+        + describe_option("offset", row.offset_s)
+    )
 
 
 def tick(command: bytes, readable: bool = False) -> str:
     """Return the arguments of a TICK."""
     found = schedules.decode_tick(command)
     if readable:
-        return (f"{_pair(found[:2])} at Unix time {found.next_s}" if found.next_s else
-                f"{_pair(found[:2])} planned for Unix time {found.following_s}")
-    return (f"{_pair(found[:2])} version {found.version} next {found.next_s} following "
-            f"{found.following_s}" + describe_option("offset", found.offset_s))
+        return (
+            f"{_pair(found[:2])} at Unix time {found.next_s}"
+            if found.next_s
+            else f"{_pair(found[:2])} planned for Unix time {found.following_s}"
+        )
+    return (
+        f"{_pair(found[:2])} version {found.version} next {found.next_s} following "
+        f"{found.following_s}" + describe_option("offset", found.offset_s)
+    )
 
 
 def _pair(pair: Cursor) -> str:
@@ -84,8 +95,11 @@ def _pair(pair: Cursor) -> str:
 
 
 def _page_request(prefix: bytes, after: Cursor, limit: int) -> str:
-    return ((f"prefix {describe_name(prefix)} " if prefix else "")
-            + (f"after {_pair(after)} " if after != START else "") + f"limit {limit}")
+    return (
+        (f"prefix {describe_name(prefix)} " if prefix else "")
+        + (f"after {_pair(after)} " if after != START else "")
+        + f"limit {limit}"
+    )
 
 
 def _more(more: bool) -> str:

@@ -36,31 +36,39 @@ def list_messages(command: bytes) -> str:
     query = listings.decode_list_messages(command)
     states = ",".join(state.name.lower() for state in State if state & query.states)
     is_all = query.states == ALL_STATES or all(state & query.states for state in State)
-    return (describe_name(query.queue) + ("" if is_all else f" {states}")
-            + describe_option("id", query.id) + describe_option("find", query.find)
-            + _position("after", query.after)
-            + ("" if query.body_bytes_max == WHOLE_BODY else f" bytes {query.body_bytes_max}")
-            + ("" if query.events_max == ALL_EVENTS else f" events {query.events_max}")
-            + f" limit {query.limit}")
+    return (
+        describe_name(query.queue)
+        + ("" if is_all else f" {states}")
+        + describe_option("id", query.id)
+        + describe_option("find", query.find)
+        + _position("after", query.after)
+        + ("" if query.body_bytes_max == WHOLE_BODY else f" bytes {query.body_bytes_max}")
+        + ("" if query.events_max == ALL_EVENTS else f" events {query.events_max}")
+        + f" limit {query.limit}"
+    )
 
 
 def page(payload: bytes) -> str:
     """Return the result of a LIST_MESSAGES."""
     found = listings.decode_page(payload)
-    return describe_list((f"{each.id}:{describe_bytes(each.message)} ({each.state})"
-                          for each in found.messages),
-                         len(found.messages)) + _position("and more after", found.following)
+    return describe_list(
+        (f"{each.id}:{describe_bytes(each.message)} ({each.state})" for each in found.messages),
+        len(found.messages),
+    ) + _position("and more after", found.following)
 
 
 def waiters(payload: bytes) -> str:
     """Return the result of a WAITERS."""
     total, found = listings.decode_waiters_result(payload)
     return f"{total} waiting " + describe_list(
-        (describe_name(each.consumer) if each.consumer else "-" for each in found), len(found))
+        (describe_name(each.consumer) if each.consumer else "-" for each in found), len(found)
+    )
 
 
 def _position(title: str, position: Position) -> str:
     if not position.state:
         return ""
-    return (f" {title} {State(position.state).name.lower()} {position.number} {position.place}"
-            + describe_option("group", position.group))
+    return (
+        f" {title} {State(position.state).name.lower()} {position.number} {position.place}"
+        + describe_option("group", position.group)
+    )

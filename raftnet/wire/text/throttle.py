@@ -6,5 +6,8 @@ from raftnet.wire.throttle import decode_throttle
 def describe_throttle(command: bytes) -> str:
     """Return the arguments of a THROTTLE."""
     found = decode_throttle(command)
-    return (f"spare {found.spare} few {found.few} queues {found.queues} replies {found.reply_bytes}"
-            if found.few else "off")
+    return (
+        f"spare {found.spare} few {found.few} queues {found.queues} replies {found.reply_bytes}"
+        if found.few
+        else "off"
+    )

@@ -14,14 +14,19 @@ from raftnet.zatt.diagnostic import Diagnostic, are_members
 _NOTHING: Any = object()
 _GONE: Any = object()
 _ABSENT = {"absent": True}
-_CLUSTER_IS_KEPT = ("the key 'cluster' lists the cluster's members and is read-only: use "
-                    "config_cluster('add' or 'delete', address, port) to change them")
+_CLUSTER_IS_KEPT = (
+    "the key 'cluster' lists the cluster's members and is read-only: use "
+    "config_cluster('add' or 'delete', address, port) to change them"
+)
 
 
 def _plain(other: Any) -> Any:
     """A mapping as a dict; read at once, where it is a dictionary of a cluster."""
-    return other.copy() if isinstance(other, DistributedDict) else (
-        dict(other) if isinstance(other, Mapping) else other)
+    return (
+        other.copy()
+        if isinstance(other, DistributedDict)
+        else (dict(other) if isinstance(other, Mapping) else other)
+    )
 
 
 def _name_if_any(key: Any) -> bytes | None:
@@ -29,7 +34,7 @@ def _name_if_any(key: Any) -> bytes | None:
     try:
         return stored.key_name(key)
     except (TypeError, OverflowError, UnicodeEncodeError, MalformedError):
-        hash(key)               # a list is no key of any dict: TypeError
+        hash(key)  # a list is no key of any dict: TypeError
         return None
 
 
@@ -56,12 +61,17 @@ class DistributedDict(UserDict[Any, Any]):
     `copy()` and `|` give a plain dict. `clear` and `popitem` leave the key `cluster` alone.
     """
 
-    def __init__(self, addr: str, port: int | None = None, append_retry_attempts: int = 3,
-                 refresh_policy: Any = RefreshPolicyAlways()) -> None:      # noqa: B008
+    def __init__(
+        self,
+        addr: str,
+        port: int | None = None,
+        append_retry_attempts: int = 3,
+        refresh_policy: Any = RefreshPolicyAlways(),  # noqa: B008
+    ) -> None:
         self.server_address: Place = cluster.place_of(addr, port)
         self.append_retry_attempts = append_retry_attempts
         self.refresh_policy = refresh_policy
-        self._copy: dict[Any, Any] | None = None    # as read last; answers where the policy says so
+        self._copy: dict[Any, Any] | None = None  # as read last; answers where the policy says so
         cluster.connect(self.server_address)
         if not self._is_current:
             self.refresh(force=True)
@@ -71,12 +81,16 @@ class DistributedDict(UserDict[Any, Any]):
     def refresh(self, force: bool = False) -> None:
         """Read everything, if the policy allows it now, or `force`."""
         if force or self.refresh_policy.can_update():
-            self._copy = cluster.call(self.server_address, lambda client: {
-                stored.CLUSTER: cluster.members(client),
-                **stored.read_all(client.kv_list(stored.PREFIX))})
+            self._copy = cluster.call(
+                self.server_address,
+                lambda client: {
+                    stored.CLUSTER: cluster.members(client),
+                    **stored.read_all(client.kv_list(stored.PREFIX)),
+                },
+            )
 
     @property
-    def data(self) -> dict[Any, Any]:       # type: ignore[override]  # an attribute of UserDict
+    def data(self) -> dict[Any, Any]:  # type: ignore[override]  # an attribute of UserDict
         """All of it as a plain dict."""
         self.refresh(force=self._copy is None)
         return self._copy or {}
@@ -86,11 +100,11 @@ class DistributedDict(UserDict[Any, Any]):
         """Whether each read asks the cluster, so that a key can be read alone."""
         return type(self.refresh_policy) is RefreshPolicyAlways
 
-    def copy(self) -> dict[Any, Any]:       # type: ignore[override]
+    def copy(self) -> dict[Any, Any]:  # type: ignore[override]
         """All of it as a plain dict, which may be changed."""
         return dict(self.data)
 
-    __copy__ = copy         # type: ignore[assignment]
+    __copy__ = copy  # type: ignore[assignment]
 
     def __len__(self) -> int:
         return len(self.data)
@@ -118,7 +132,7 @@ class DistributedDict(UserDict[Any, Any]):
             return NotImplemented
         return self.data == _plain(other)
 
-    __hash__ = None         # type: ignore[assignment]
+    __hash__ = None  # type: ignore[assignment]
 
     def __or__(self, other: Any) -> Any:
         return self.copy() | _plain(other) if isinstance(other, Mapping) else NotImplemented
@@ -126,7 +140,7 @@ class DistributedDict(UserDict[Any, Any]):
     def __ror__(self, other: Any) -> Any:
         return _plain(other) | self.data if isinstance(other, Mapping) else NotImplemented
 
-    def __ior__(self, other: Any) -> Self:      # type: ignore[misc, override]
+    def __ior__(self, other: Any) -> Self:  # type: ignore[misc, override]
         self.update(other)
         return self
 
@@ -166,12 +180,13 @@ class DistributedDict(UserDict[Any, Any]):
     def __setitem__(self, key: Any, value: Any) -> None:
         self.update({key: value})
 
-    def update(self, *others: Any, **more: Any) -> None:    # type: ignore[override]
+    def update(self, *others: Any, **more: Any) -> None:  # type: ignore[override]
         """As that of a dict. Up to 1,000 keys are set with one request, all of them or none."""
         wanted = dict(*map(_plain, others), **more)
-        if stored.CLUSTER in wanted and not are_members(wanted.pop(stored.CLUSTER),
-                                                        self[stored.CLUSTER]):
-            raise MalformedError(_CLUSTER_IS_KEPT)      # what was read may be written back
+        if stored.CLUSTER in wanted and not are_members(
+            wanted.pop(stored.CLUSTER), self[stored.CLUSTER]
+        ):
+            raise MalformedError(_CLUSTER_IS_KEPT)  # what was read may be written back
         entries = stored.encode_all(wanted)
         cluster.call(self.server_address, lambda client: cluster.put_all(client, entries))
         self._note(wanted)
@@ -182,8 +197,9 @@ class DistributedDict(UserDict[Any, Any]):
             return self[key]
         name, data = stored.key_name(key), stored.value_data(default)
         try:
-            cluster.call(self.server_address,
-                         lambda client: client.kv_put(name, data, condition=_ABSENT))
+            cluster.call(
+                self.server_address, lambda client: client.kv_put(name, data, condition=_ABSENT)
+            )
         except StateRefusedError as error:
             if not error.version:
                 raise
@@ -200,8 +216,11 @@ class DistributedDict(UserDict[Any, Any]):
         if key == stored.CLUSTER:
             raise MalformedError(_CLUSTER_IS_KEPT)
         name = _name_if_any(key)
-        found = None if name is None else cluster.call(
-            self.server_address, lambda client: cluster.take(client, name))
+        found = (
+            None
+            if name is None
+            else cluster.call(self.server_address, lambda client: cluster.take(client, name))
+        )
         if self._copy is not None:
             self._copy.pop(key, None)
         if found is not None:
@@ -217,11 +236,12 @@ class DistributedDict(UserDict[Any, Any]):
             if key is _NOTHING:
                 raise KeyError("the dictionary is empty")
             value = self.pop(key, _GONE)
-            if value is not _GONE:      # else somebody else was faster
+            if value is not _GONE:  # else somebody else was faster
                 return key, value
 
     def clear(self) -> None:
         """Remove all keys but `cluster`."""
+
         def remove(client: cluster.Client) -> None:
             cluster.delete_all(client, [name for name, _, _ in client.kv_list(stored.PREFIX)])
 
@@ -234,12 +254,14 @@ class DistributedDict(UserDict[Any, Any]):
     @property
     def diagnostic(self) -> Diagnostic:
         """What the node at `server_address` says of itself: role, term, vote, log, members."""
-        return cluster.call(self.server_address,
-                            lambda client: cluster.diagnose(client, self.server_address))
+        return cluster.call(
+            self.server_address, lambda client: cluster.diagnose(client, self.server_address)
+        )
 
     def config_cluster(self, action: str, address: str, port: int) -> dict[str, Any]:
         """`add` a node, which must run and hold nothing, or `delete` one. Returns when it has all
         data, or is no member any more. `success` is False where that was so already; what cannot be
         done raises a RefusedError."""
-        return cluster.call(self.server_address,
-                            lambda client: cluster.configure(client, action, (address, port)))
+        return cluster.call(
+            self.server_address, lambda client: cluster.configure(client, action, (address, port))
+        )

@@ -49,7 +49,7 @@ class RefreshPolicyTime:
 
     def __init__(self, delta: timedelta | Callable[[], timedelta] = timedelta(minutes=1)) -> None:
         self.delta = delta
-        self.last_update = -math.inf        # the first read is current, as in zatt
+        self.last_update = -math.inf  # the first read is current, as in zatt
 
     def can_update(self) -> bool:
         """Whether it has."""

@@ -34,8 +34,16 @@ async def lock_async(_mark):
         return {"start": start, "end": time.monotonic(), "number": held.number}
 
 
-ACTIONS = {action.__name__: action for action in (
-    send_by_async_client, send_by_async_app, send_by_async_django, read_async, lock_async)}
+ACTIONS = {
+    action.__name__: action
+    for action in (
+        send_by_async_client,
+        send_by_async_app,
+        send_by_async_django,
+        read_async,
+        lock_async,
+    )
+}
 
 
 async def run(action, mark):
@@ -48,7 +56,7 @@ async def asgi(scope, _receive, send):
     _, action, mark = scope["path"].split("/")
     try:
         body = shop.answer(result=await run(action, mark))
-    except Exception as error:      # noqa: BLE001  # the test judges it
+    except Exception as error:  # noqa: BLE001  # the test judges it
         body = shop.answer(error=repr(error))
     await send({"type": "http.response.start", "status": 200, "headers": []})
     await send({"type": "http.response.body", "body": body})

@@ -23,9 +23,14 @@ HOLD_S = 0.005
 
 settings.configure(
     # django-tasks imports the admin site, and gevent's monkey patch fails if that is not installed.
-    INSTALLED_APPS=["django.contrib.admin", "django.contrib.auth", "django.contrib.contenttypes",
-                    "django_tasks"],
-    TASKS={"default": {"BACKEND": "raftnet.tasks.django.Backend", "QUEUES": ["shop.django"]}})
+    INSTALLED_APPS=[
+        "django.contrib.admin",
+        "django.contrib.auth",
+        "django.contrib.contenttypes",
+        "django_tasks",
+    ],
+    TASKS={"default": {"BACKEND": "raftnet.tasks.django.Backend", "QUEUES": ["shop.django"]}},
+)
 django.setup()
 
 from django_tasks import task  # it reads the settings
@@ -96,27 +101,35 @@ def keep(mark):
 def hang(_mark):
     """Wait in a call until uWSGI kills this worker."""
     import uwsgi
+
     uwsgi.set_user_harakiri(1)
     client.queue("shop.empty").dequeue(wait_s=300)
 
 
 SENDERS = (send_by_client, send_by_app, send_by_django, send_by_celery)
-ACTIONS = {action.__name__: action
-           for action in (*SENDERS, read, read_by_consume, lock, keep, hang)}
+ACTIONS = {
+    action.__name__: action for action in (*SENDERS, read, read_by_consume, lock, keep, hang)
+}
 
 
 def answer(result=None, error=None):
     """Return the body of a response."""
-    return json.dumps({
-        "result": result, "error": error, "pid": os.getpid(), "import_mark": IMPORT_MARK,
-        "holds_inherited_lock": import_lock.held and os.getpid() != IMPORT_PID}).encode()
+    return json.dumps(
+        {
+            "result": result,
+            "error": error,
+            "pid": os.getpid(),
+            "import_mark": IMPORT_MARK,
+            "holds_inherited_lock": import_lock.held and os.getpid() != IMPORT_PID,
+        }
+    ).encode()
 
 
 def wsgi(environ, start_response):
     _, action, mark = environ["PATH_INFO"].split("/")
     try:
         body = answer(result=ACTIONS[action](mark))
-    except Exception as error:      # noqa: BLE001  # the test judges it
+    except Exception as error:  # noqa: BLE001  # the test judges it
         body = answer(error=repr(error))
     start_response("200 OK", [("Content-Length", str(len(body)))])
     return [body]

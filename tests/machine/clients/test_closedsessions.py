@@ -9,7 +9,6 @@ from raftnet.machine.clients.closedsessions import ROW, ClosedSessions
 
 
 class ClosedSessionsTest(unittest.TestCase):
-
     def test_as_a_plain_list(self):
         """Ids of few different bytes too, which are found at wrong places by chance."""
         source = random.Random(5)
@@ -30,8 +29,9 @@ class ClosedSessionsTest(unittest.TestCase):
                     closed.expire(until_ms, 40)
                     rows = [row for row in rows[:40] if row[2] > until_ms] + rows[40:]
                     self.assertEqual([ROW.unpack(row) for row in closed.rows()], rows)
-                    self.assertEqual((len(closed), closed.first_ms()),
-                                     (len(rows), rows[0][2] if rows else None))
+                    self.assertEqual(
+                        (len(closed), closed.first_ms()), (len(rows), rows[0][2] if rows else None)
+                    )
             self.assertGreater(len(rows), 3)
             closed.expire(3_000, 3_000)
             self.assertEqual((len(closed), list(closed.rows()), closed.first_ms()), (0, [], None))

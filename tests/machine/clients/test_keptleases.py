@@ -23,7 +23,6 @@ PUT = commands.encode_enqueue(b"q", [b"m"])
 
 
 class KeptLeasesCase(MachineCase):
-
     def send(self, session: bytes, first: int, *pieces: bytes, at: int | None = None) -> bytes:
         """The bytes of the reply, which a retry gets as well: in the log, and from a leader."""
         self.body = requests.encode_request(session, first, first - 1, list(pieces))
@@ -50,7 +49,6 @@ class KeptLeasesCase(MachineCase):
 
 
 class RetryTest(KeptLeasesCase):
-
     def test_while_the_leases_last_it_is_the_same_reply(self):
         self.enqueue(b"q", b"1", b"", b"3")
         reply = self.send(A, 1, encode_lease(b"q", 100, 5, consumer=b"me"))
@@ -66,8 +64,7 @@ class RetryTest(KeptLeasesCase):
         self.assertEqual(self.leased(self.again()), [(1, 1, b"1"), (4, 4, b"4")])
         # another has the third by now, and the first lease is over, carried out or not
         self.send(B, 1, encode_lease(b"q", 900))
-        retry, self.body = self.body, requests.encode_request(A, 1, 0, [
-            encode_lease(b"q", 100, 4)])
+        retry, self.body = self.body, requests.encode_request(A, 1, 0, [encode_lease(b"q", 100, 4)])
         self.assertEqual(self.leased(self.again(at=100)), [(4, 4, b"4")])
         self.assert_cancelled(self.again(at=200))
         self.body = retry
@@ -82,15 +79,23 @@ class RetryTest(KeptLeasesCase):
         self.assertEqual(self.leased(reply), [(1, 1, b"m")])
         self.assertEqual(self.again(), reply)
         self.assert_cancelled(self.again(at=100))
-        self.body = requests.encode_request(B, 1, 0, [PUT])     # it had another one lease
+        self.body = requests.encode_request(B, 1, 0, [PUT])  # it had another one lease
         self.assertEqual(requests.decode_reply(self.again()).first_message_id, 1)
 
     def test_several_commands_and_lists(self):
         self.enqueue(b"q", *[b"%d" % number for number in range(9)])
         lease = encode_lease(b"q", 100, 2)
-        reply = self.send(A, 1, PUT, lease, commands.encode_dequeue(b"q"), commands.encode_execute(
-            [commands.encode_size(b"q"), lease, lease]), encode_transact([], [lease]),
-            commands.encode_execute([PUT]), encode_lease(b"nothing", 100))
+        reply = self.send(
+            A,
+            1,
+            PUT,
+            lease,
+            commands.encode_dequeue(b"q"),
+            commands.encode_execute([commands.encode_size(b"q"), lease, lease]),
+            encode_transact([], [lease]),
+            commands.encode_execute([PUT]),
+            encode_lease(b"nothing", 100),
+        )
         statuses = [status for status, _ in requests.decode_reply(reply).results]
         self.assertEqual(statuses, [Status.OK] * 6 + [Status.EMPTY])
         self.do(encode_ack([(1, 1), (4, 3), (5, 4), (9, 8)]))
@@ -107,8 +112,9 @@ class RetryTest(KeptLeasesCase):
         self.start(leases_max=1)
         self.enqueue(b"q", b"1", b"2")
         self.send(A, 1, encode_lease(b"q", 100))
-        for first, piece in enumerate((encode_lease(b"q", 100), encode_lease(b"q", 0),
-                                       commands.encode_dequeue(b"q")), 2):
+        for first, piece in enumerate(
+            (encode_lease(b"q", 100), encode_lease(b"q", 0), commands.encode_dequeue(b"q")), 2
+        ):
             reply = self.send(A, first, piece)
             self.assertEqual(self.machine.sessions.by_id[A].replies, [reply])
 
@@ -127,15 +133,20 @@ class RetryTest(KeptLeasesCase):
 
 
 class RoomTest(KeptLeasesCase):
-
     def test_workers_with_large_leases_leave_room_for_others(self):
         """Ninety with 3 MB each, of which half have died."""
         take = encode_lease(b"q", 3_600_000, 3)
         for number in range(90):
             self.enqueue(b"q", LARGE, LARGE, LARGE)
             worker = struct.pack(">QQ", number, 1)
-            self.assertEqual(len(requests.decode_reply(self.apply(requests.encode_request(
-                worker, 1, 0, [take])).replies[0]).results[0][1]), 3_000_076)
+            self.assertEqual(
+                len(
+                    requests.decode_reply(
+                        self.apply(requests.encode_request(worker, 1, 0, [take])).replies[0]
+                    ).results[0][1]
+                ),
+                3_000_076,
+            )
         self.assertLess(self.machine.sessions.kept_bytes, 90 * 131)
         self.assertIsNotNone(self.ask(C, 1, PUT).first_message_id)
         reply = self.machine.kept_reply(struct.pack(">QQ", 70, 1), 1)
@@ -143,18 +154,21 @@ class RoomTest(KeptLeasesCase):
 
     def test_messages_that_are_taken_for_good_are_kept(self):
         self.start(kept_reply_bytes_max=3_000_000)
-        self.machine.state_version = 4      # test_storedreplies.py has the later versions
+        self.machine.state_version = 4  # test_storedreplies.py has the later versions
         for session in (A, B):
             self.enqueue(b"q", LARGE, LARGE)
             self.ask(session, 1, commands.encode_dequeue(b"q", 2), at=500)
         code, text = self.ask(C, 1, PUT, at=1_400).refusal
         self.assertEqual(code, ErrorCode.SESSION_LIMIT)
         self.assertEqual(
-            text, "kept_reply_bytes_max: 4000292 bytes of replies are kept for retries, and "
+            text,
+            "kept_reply_bytes_max: 4000292 bytes of replies are kept for retries, and "
             "3000000 are allowed: lease large messages or dequeue fewer at once, and try again "
-            "in 600 s, when the longest unused session ends")
-        self.assertIsNotNone(self.ask(C, 1, queuecommands.encode_lease(b"q", 9),
-                                      at=600_500).results)
+            "in 600 s, when the longest unused session ends",
+        )
+        self.assertIsNotNone(
+            self.ask(C, 1, queuecommands.encode_lease(b"q", 9), at=600_500).results
+        )
 
 
 if __name__ == "__main__":

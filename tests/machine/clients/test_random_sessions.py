@@ -20,19 +20,24 @@ from tools.simulation.workhistory import _results
 
 SESSIONS = [bytes((65 + number,)) * 16 for number in range(9)]
 QUEUES = (b"a", b"b", b"w")
-LIMITS = {"session_expiry_ms": 150, "sessions_max": 4, "waiters_max": 1, "closed_sessions_max": 3,
-          "kept_reply_bytes_max": 900, "expiries_per_entry_max": 2}
+LIMITS = {
+    "session_expiry_ms": 150,
+    "sessions_max": 4,
+    "waiters_max": 1,
+    "closed_sessions_max": 3,
+    "kept_reply_bytes_max": 900,
+    "expiries_per_entry_max": 2,
+}
 
 
 class RandomSessionsTest(MachineCase):
-
     def begin(self, seed: int, version: int) -> None:
         self.random = random.Random(seed)
         self.start(result_bytes_max=2_000, **LIMITS)
         self.machine.state_version = version
         self.model = Reference(MachineConfig(**LIMITS), WireConfig(result_bytes_max=2_000))
         self.model.version = version
-        self.sent: dict[tuple[bytes, int], bytes] = {}      # the newest at that sequence
+        self.sent: dict[tuple[bytes, int], bytes] = {}  # the newest at that sequence
         self.seen: dict[object, int] = {}
 
     def command(self, listed: bool = False) -> bytes:
@@ -63,8 +68,14 @@ class RandomSessionsTest(MachineCase):
         if chance() < 0.2:
             pieces = [commands.encode_close()]
         elif chance() < 0.15:
-            pieces = [choose((commands.encode_dequeue(b"w", 1, 40),
-                              queuecommands.encode_lease(b"w", 60, 2, 90)))]
+            pieces = [
+                choose(
+                    (
+                        commands.encode_dequeue(b"w", 1, 40),
+                        queuecommands.encode_lease(b"w", 60, 2, 90),
+                    )
+                )
+            ]
         else:
             pieces = [self.command() for _ in range(choose((1, 1, 1, 2)))]
         body = requests.encode_request(session, first, max(0, first - choose((1, 1, 2, 9))), pieces)
@@ -83,21 +94,33 @@ class RandomSessionsTest(MachineCase):
             self.sent.pop(request, None)
             self.sent[request] = body
         stamp_ms = machine.time_ms + choose((0, 0, 1, 5, 20, 50))
-        entry = encode_entry(machine.applied_index + 1, 1, EntryKind.BATCH,
-                             commands.encode_batch(stamp_ms, bodies))
+        entry = encode_entry(
+            machine.applied_index + 1, 1, EntryKind.BATCH, commands.encode_batch(stamp_ms, bodies)
+        )
         applied = machine.apply(entry)
-        told = [self.told(body[:16], reply, body)
-                for body, reply in zip(bodies, applied.replies, strict=True) if reply is not None]
+        told = [
+            self.told(body[:16], reply, body)
+            for body, reply in zip(bodies, applied.replies, strict=True)
+            if reply is not None
+        ]
         told += [self.told(session, reply) for session, _, reply in applied.completions]
-        expected = [(answered.session, answered.first, answered.told)
-                    for answered in self.model.apply(entry)]
+        expected = [
+            (answered.session, answered.first, answered.told)
+            for answered in self.model.apply(entry)
+        ]
         self.assertEqual(sorted(told, key=repr), sorted(expected, key=repr))
         self.compare()
 
     def told(self, session: bytes, reply: bytes, body: bytes = b"") -> tuple:
         decoded = requests.decode_reply(reply)
-        asked = [len(piece).to_bytes(4, "big") + piece for piece in
-                 commands.split_commands(body, requests.REQUEST_HEAD_BYTES)] if body else []
+        asked = (
+            [
+                len(piece).to_bytes(4, "big") + piece
+                for piece in commands.split_commands(body, requests.REQUEST_HEAD_BYTES)
+            ]
+            if body
+            else []
+        )
         results = _results(decoded, asked)
         for status, _ in results:
             self.seen[status] = self.seen.get(status, 0) + 1
@@ -107,8 +130,10 @@ class RandomSessionsTest(MachineCase):
         """What is known of each session, and what a leader would tell to each retry."""
         machine, sessions = self.machine, self.model.sessions
         self.assertEqual(machine.sessions.kept_bytes, sessions.kept_bytes())
-        self.assertEqual((len(machine.sessions.by_id), len(machine.sessions.closed)),
-                         (len(sessions.open), len(sessions.closed)))
+        self.assertEqual(
+            (len(machine.sessions.by_id), len(machine.sessions.closed)),
+            (len(sessions.open), len(sessions.closed)),
+        )
         for session in SESSIONS:
             self.assertEqual(machine.last_sequence(session), sessions.last(session))
         for body in self.newest():
@@ -141,9 +166,11 @@ class RandomSessionsTest(MachineCase):
 
     def raise_version(self) -> None:
         membership = Membership(b"c" * 16, (Member(1, "a:1", True),)).with_state_version(
-            STATE_VERSION)
-        entry = encode_entry(self.machine.applied_index + 1, 1, EntryKind.MEMBERSHIP,
-                             encode_membership(membership))
+            STATE_VERSION
+        )
+        entry = encode_entry(
+            self.machine.applied_index + 1, 1, EntryKind.MEMBERSHIP, encode_membership(membership)
+        )
         self.machine.apply(entry)
         self.model.apply(entry)
 

@@ -15,14 +15,17 @@ from tests.machine.jobcase import JobCase
 
 LARGE = bytes(10_000)
 REFUSED = (Status.LIMIT, b"kept_reply_bytes_max")
-REMOVALS = (queuecommands.encode_purge(b"x", 1), queuecommands.encode_purge_with(b"x", 1, True),
-            queuecommands.encode_delete_queue(b"x"), topics.encode_subscribe(b"x", b"t", False),
-            messagecommands.encode_cancel_messages(b"x", [1]),
-            schedules.encode_schedule(schedules.Schedule(b"x", b"s")))
+REMOVALS = (
+    queuecommands.encode_purge(b"x", 1),
+    queuecommands.encode_purge_with(b"x", 1, True),
+    queuecommands.encode_delete_queue(b"x"),
+    topics.encode_subscribe(b"x", b"t", False),
+    messagecommands.encode_cancel_messages(b"x", [1]),
+    schedules.encode_schedule(schedules.Schedule(b"x", b"s")),
+)
 
 
 class CrowdCase(JobCase):
-
     sessions = 0
 
     def new_client(self, *pieces):
@@ -31,7 +34,6 @@ class CrowdCase(JobCase):
 
 
 class StoredRepliesTest(CrowdCase):
-
     def setUp(self):
         self.start(result_bytes_max=41_000, kept_reply_bytes_max=300_000)
         self.enqueue(b"q", *[LARGE] * 100)
@@ -45,18 +47,24 @@ class StoredRepliesTest(CrowdCase):
 
     def test_large_dequeues_get_smaller_and_are_then_refused(self):
         self.assertEqual(self.hoard(), [4, 4, 4, 4, 3, 2, 2, 1, 1, 1])
-        for piece in (commands.encode_dequeue(b"q", 1), commands.encode_dequeue(b"q", 1, 9_000),
-                      commands.encode_execute([commands.encode_dequeue(b"q", 1)])):
-            for _ in range(2):      # a repeated command takes a shorter path
+        for piece in (
+            commands.encode_dequeue(b"q", 1),
+            commands.encode_dequeue(b"q", 1, 9_000),
+            commands.encode_execute([commands.encode_dequeue(b"q", 1)]),
+        ):
+            for _ in range(2):  # a repeated command takes a shorter path
                 self.assertEqual(self.new_client(piece).results, [REFUSED])
         self.assertEqual(self.described().ready, 74)
 
     def test_new_clients_write_dequeue_small_messages_lease_and_read(self):
         self.hoard()
         self.assertIsNone(self.new_client(commands.encode_enqueue(b"bills", [b"17"])).refusal)
-        for piece in (queuecommands.encode_enqueue_with(b"bills", [b"18"] * 4_000, 1),
-                      commands.encode_dequeue(b"bills", 1), queuecommands.encode_lease(b"q", 9),
-                      queuecommands.encode_lease(b"q", 9, 4, 9_000)):
+        for piece in (
+            queuecommands.encode_enqueue_with(b"bills", [b"18"] * 4_000, 1),
+            commands.encode_dequeue(b"bills", 1),
+            queuecommands.encode_lease(b"q", 9),
+            queuecommands.encode_lease(b"q", 9, 4, 9_000),
+        ):
             self.assertEqual(self.new_client(piece).results[0][0], Status.OK)
         self.assertEqual(len(self.texts(self.machine.read(commands.encode_peek(b"q", 9))[1])), 4)
 
@@ -72,7 +80,6 @@ class StoredRepliesTest(CrowdCase):
 
 
 class SessionLimitTest(CrowdCase):
-
     def setUp(self):
         self.start(sessions_max=len(REMOVALS), waiters_max=1)
         while self.new_client(commands.encode_size(b"q")).refusal is None:

@@ -8,7 +8,6 @@ from tests.machine.snapshot.test_state import copy_of
 
 
 class ShorterWindowTest(JobCase):
-
     def is_known(self, dedup_id, at):
         self.clock(at)
         return self.machine.executor.queues.by_name[b"q"].dedup.find(dedup_id, at) is not None
@@ -22,12 +21,22 @@ class ShorterWindowTest(JobCase):
         self.clock(900)
         self.remember(b"late")
         self.configure(dedup_window_ms=300)
-        self.configure(dedup_window_ms=5_000)       # a longer window brings nothing back
+        self.configure(dedup_window_ms=5_000)  # a longer window brings nothing back
         self.remember(b"new")
         self.machine = copy_of(self.machine)
-        self.assertEqual([self.is_known(*asked) for asked in (
-            (b"early", 999), (b"early", 1_000), (b"late", 1_199), (b"late", 1_200), (b"new", 5_899)
-        )], [True, False, True, False, True])
+        self.assertEqual(
+            [
+                self.is_known(*asked)
+                for asked in (
+                    (b"early", 999),
+                    (b"early", 1_000),
+                    (b"late", 1_199),
+                    (b"late", 1_200),
+                    (b"new", 5_899),
+                )
+            ],
+            [True, False, True, False, True],
+        )
         self.assertEqual(self.details().dedup_ids, 1)
 
     def test_it_frees_the_shared_limit_in_bounded_steps(self):

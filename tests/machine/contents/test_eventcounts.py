@@ -32,7 +32,6 @@ def events_of(machine, name: bytes = b"q") -> dict[str, int]:
 
 
 class EventsTest(QueueCase):
-
     def assert_events(self, queue: bytes = b"q", **events: int) -> None:
         self.assertEqual(events_of(self.machine, queue), events)
 
@@ -40,8 +39,9 @@ class EventsTest(QueueCase):
         single = requests.encode_request
         one = commands.encode_dequeue(b"q")
         for number in range(3):
-            for first, command in enumerate((commands.encode_enqueue(b"q", [b"1"]), one),
-                                            2 * number + 1):
+            for first, command in enumerate(
+                (commands.encode_enqueue(b"q", [b"1"]), one), 2 * number + 1
+            ):
                 self.apply(single(A, first, first - 1, [command]))
         self.assert_events(enqueued=3, delivered=3, acknowledged=3)
         self.enqueue(b"q", b"1", b"2", b"3")
@@ -62,13 +62,26 @@ class EventsTest(QueueCase):
         self.ack(first)
         self.nack(second)
         self.clock(100)
-        self.assert_events(enqueued=5, delivered=4, acknowledged=1, returned=3, returned_nack=1,
-                           returned_lease_expired=2)
+        self.assert_events(
+            enqueued=5,
+            delivered=4,
+            acknowledged=1,
+            returned=3,
+            returned_nack=1,
+            returned_lease_expired=2,
+        )
         again, other = self.lease(2)
         self.outcomes(queuecommands.encode_nack([again[:2], other[:2]]))
         self.assert_events(
-            enqueued=5, delivered=6, acknowledged=1, returned=5, returned_nack=3,
-            returned_lease_expired=2, dead_lettered=2, dead_lettered_delivery_limit=2)
+            enqueued=5,
+            delivered=6,
+            acknowledged=1,
+            returned=5,
+            returned_nack=3,
+            returned_lease_expired=2,
+            dead_lettered=2,
+            dead_lettered_delivery_limit=2,
+        )
         self.assert_events(b"q.dead", enqueued=2)
         self.fine(queuecommands.encode_redrive(b"q.dead", b"", 1))
         self.assert_events(b"q.dead", enqueued=2, redriven=1)
@@ -98,15 +111,29 @@ class EventsTest(QueueCase):
         self.enqueue(b"q", b"1", b"2", b"3", b"4")
         first, second = self.lease(2)
         before = told(self.machine).rows("queues")
-        done = [queuecommands.encode_ack([first[:2]]), queuecommands.encode_nack([second[:2]]),
-                commands.encode_dequeue(b"q"), queuecommands.encode_purge(b"q", 1),
-                commands.encode_enqueue(b"new", [b"1"]), commands.encode_dequeue(b"new")]
-        self.assertEqual(self.one(commands.encode_execute(
-            [*done, queuecommands.encode_ack([(9, 9)])]))[0], Status.ABORTED)
+        done = [
+            queuecommands.encode_ack([first[:2]]),
+            queuecommands.encode_nack([second[:2]]),
+            commands.encode_dequeue(b"q"),
+            queuecommands.encode_purge(b"q", 1),
+            commands.encode_enqueue(b"new", [b"1"]),
+            commands.encode_dequeue(b"new"),
+        ]
+        self.assertEqual(
+            self.one(commands.encode_execute([*done, queuecommands.encode_ack([(9, 9)])]))[0],
+            Status.ABORTED,
+        )
         self.assertEqual(told(self.machine).rows("queues"), before)
         self.fine(commands.encode_execute(done))
-        self.assert_events(enqueued=4, delivered=3, acknowledged=2, returned=1, returned_nack=1,
-                           dropped=1, dropped_purge=1)
+        self.assert_events(
+            enqueued=4,
+            delivered=3,
+            acknowledged=2,
+            returned=1,
+            returned_nack=1,
+            dropped=1,
+            dropped_purge=1,
+        )
         self.assert_events(b"new", enqueued=1, delivered=1, acknowledged=1)
 
     def test_counts_begin_anew_whatever_there_is(self):
@@ -143,8 +170,10 @@ class GoneTest(QueueCase):
         self.assertEqual(events_of(self.machine, names[-1])["enqueued"], 1)
         self.assertEqual(events_of(self.machine, b"first")["enqueued"], 2)
         everything = found.rows(ALL_QUEUES)[b""]
-        self.assertEqual((everything["queues"], everything["enqueued"], everything["acknowledged"]),
-                         (queues.GONE_MAX, len(names) + 3, len(names) + 3))
+        self.assertEqual(
+            (everything["queues"], everything["enqueued"], everything["acknowledged"]),
+            (queues.GONE_MAX, len(names) + 3, len(names) + 3),
+        )
 
     def test_queues_in_which_nothing_happened_drive_none_out(self):
         self.come_and_go(b"q")
@@ -244,11 +273,12 @@ class LeasingWork(Work):
 
 
 class RandomEventsTest(HistoryCase):
-
     def begin(self, seed: int, result_bytes_max: int = 4_000) -> Work:
         work = super().begin(seed, result_bytes_max)
-        self.do(queuecommands.encode_configure(b"a", {4: 4, 6: 1}),
-                queuecommands.encode_configure(b"b", {1: b"c", 2: 3, 3: 60}))
+        self.do(
+            queuecommands.encode_configure(b"a", {4: 4, 6: 1}),
+            queuecommands.encode_configure(b"b", {1: b"c", 2: 3, 3: 60}),
+        )
         return LeasingWork(seed, work.look)
 
     def test_every_message_and_delivery_is_counted_once(self):
@@ -263,8 +293,11 @@ class RandomEventsTest(HistoryCase):
         def undone(executor, counters, undo):
             end(executor, counters, undo)
             moved.difference_update([place for place in moved if place >= executor.next_message_id])
-        with mock.patch.object(Message, "at", counted), mock.patch.object(transactions, "end",
-                                                                          undone):
+
+        with (
+            mock.patch.object(Message, "at", counted),
+            mock.patch.object(transactions, "end", undone),
+        ):
             for seed in range(runs(3, 40)):
                 work, last = self.begin(seed), {}
                 moved.clear()
@@ -273,12 +306,16 @@ class RandomEventsTest(HistoryCase):
                     found = told(self.machine)
                     everything = found.rows(ALL_QUEUES)[b""]
                     executor = self.machine.executor
-                    self.assertEqual(everything["enqueued"],
-                                     executor.next_message_id - 1 - len(moved))
+                    self.assertEqual(
+                        everything["enqueued"], executor.next_message_id - 1 - len(moved)
+                    )
                     self.assertEqual(everything["delivered"], executor.leases.next_delivery - 1)
                     rows = found.rows("queues")
                     for name, row in last.items():
                         for column in EVENT_COLUMNS:
                             self.assertGreaterEqual(rows[name][column], row[column], column)
-                    last = {name: row for name, row in rows.items()
-                            if any(row[column] for column in EVENT_COLUMNS)}
+                    last = {
+                        name: row
+                        for name, row in rows.items()
+                        if any(row[column] for column in EVENT_COLUMNS)
+                    }

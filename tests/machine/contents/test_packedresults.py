@@ -16,8 +16,17 @@ from raftnet.wire.shards import ALL_SLOTS
 from tests.machine.contents.test_kv import undo
 from tests.thorough import runs
 
-STEMS = [b"q/jobs/"] * 6 + [b"/jobs/", b"q/jobs/1/jobs/", b"q/jobs/1/", b"q/jobs/0", b"q.b/jobs/",
-                            b"q/jobs/jobs/", b"q/jobs/jobs/", b"q/jobs/-/jobs/", b"q/jobs/:/jobs/"]
+STEMS = [b"q/jobs/"] * 6 + [
+    b"/jobs/",
+    b"q/jobs/1/jobs/",
+    b"q/jobs/1/",
+    b"q/jobs/0",
+    b"q.b/jobs/",
+    b"q/jobs/jobs/",
+    b"q/jobs/jobs/",
+    b"q/jobs/-/jobs/",
+    b"q/jobs/:/jobs/",
+]
 VALUES = [b"done", b"done\n/1/", b"failed\nx", b"pending", b"done".ljust(239), b"done".ljust(240)]
 RESULT = b"done\n" + b"x" * 16
 
@@ -50,20 +59,32 @@ def history(seed):
         elif action < 8 and kv.due_ms() > now:
             kv.put_all([key(), key()], [b"done", b""], [expiry(), 0])
         elif action == 8:
-            away = list(kv.ordered(key()[:8]))[::chance.randint(1, 2)]
+            away = list(kv.ordered(key()[:8]))[:: chance.randint(1, 2)]
             kv.give_away([name for name, _ in away], [item for _, item in away])
-        elif action == 9:       # keys of different shards can have equal versions
+        elif action == 9:  # keys of different shards can have equal versions
             names = [name for name, _ in away if name not in kv.by_key]
             kv.adopt(names, [keys.Item(chance.choice(VALUES), 1, now + 9) for _ in names])
-        prefix, after = key()[:chance.randrange(11)], key()[:chance.randrange(11)]
-        seen.append((kv.expire(now, chance.randrange(6)), list(kv.take_changes()), kv.earliest_ms(),
-                     len(kv.by_key), fields(kv.ordered(prefix, after)),
-                     fields((name, kv.find(name, now)) for name in (key(), key(), prefix))))
+        prefix, after = key()[: chance.randrange(11)], key()[: chance.randrange(11)]
+        seen.append(
+            (
+                kv.expire(now, chance.randrange(6)),
+                list(kv.take_changes()),
+                kv.earliest_ms(),
+                len(kv.by_key),
+                fields(kv.ordered(prefix, after)),
+                fields((name, kv.find(name, now)) for name in (key(), key(), prefix)),
+            )
+        )
     survey = Survey(machine, ALL_SLOTS)
     contents = survey.contents(ALL_SLOTS)
-    return [*seen, list(encode_state(machine)), survey.slot_loads(), sorted(kv.by_key),
-            fields(zip(contents.keys, contents.items)), kv.packed.data_bytes + sum(
-                len(name) + len(item.value) for name, item in kv.plain.pairs())], kv.packed.size
+    return [
+        *seen,
+        list(encode_state(machine)),
+        survey.slot_loads(),
+        sorted(kv.by_key),
+        fields(zip(contents.keys, contents.items)),
+        kv.packed.data_bytes + sum(len(name) + len(item.value) for name, item in kv.plain.pairs()),
+    ], kv.packed.size
 
 
 class Packed(unittest.TestCase):
@@ -100,7 +121,7 @@ class Packed(unittest.TestCase):
 
         def load(kv):
             for at in range(0, len(names), 250):
-                kv.adopt(names[at:at + 250], [keys.Item(RESULT, 0, 5)] * 250)
+                kv.adopt(names[at : at + 250], [keys.Item(RESULT, 0, 5)] * 250)
 
         self.assertLess(self.bytes_each(put), 80)
         names.sort()

@@ -40,7 +40,6 @@ class SentCase(QueueCase):
 
 
 class SentTest(SentCase):
-
     def test_it_stays_whatever_becomes_of_the_message(self) -> None:
         self.configure(delivery_limit=2)
         for at in (5, 9):
@@ -65,10 +64,15 @@ class SentTest(SentCase):
         lease = queuecommands.encode_lease(b"q", 50, 1, 1_000)
         self.assertIsNone(self.ask(A, 1, queuecommands.newest_form(lease), at=3))
         self.assertIsNone(self.ask(B, 1, lease))
-        applied = self.apply(requests.encode_request(
-            requests.NO_SESSION, 1, 0, [commands.encode_enqueue(b"q", [b"1", b"2"])]), at=7)
-        newer, older = [requests.decode_reply(reply).results[0][1]
-                        for _, _, reply in applied.completions]
+        applied = self.apply(
+            requests.encode_request(
+                requests.NO_SESSION, 1, 0, [commands.encode_enqueue(b"q", [b"1", b"2"])]
+            ),
+            at=7,
+        )
+        newer, older = [
+            requests.decode_reply(reply).results[0][1] for _, _, reply in applied.completions
+        ]
         now_ms, (leased,) = queueresults.decode_lease_with_result(newer)
         self.assertEqual((now_ms, leased.id, leased.sent_ms), (7, 1, 7))
         self.assertEqual(queueresults.decode_lease_result(older)[0].id, 2)
@@ -77,8 +81,11 @@ class SentTest(SentCase):
         self.fine(commands.encode_enqueue(b"q", [b"1"]), at=5)
         self.put(b"high", priority=3)
         stale = queuecommands.encode_ack([(99, 99)])
-        for first in (commands.encode_dequeue(b"q", 9), commands.encode_enqueue(b"q", [b"x"] * 9),
-                      queuecommands.encode_enqueue_with(b"q", [b"x"] * 9, 3)):
+        for first in (
+            commands.encode_dequeue(b"q", 9),
+            commands.encode_enqueue(b"q", [b"x"] * 9),
+            queuecommands.encode_enqueue_with(b"q", [b"x"] * 9, 3),
+        ):
             more = commands.encode_enqueue(b"q", [b"y"])
             status, _ = self.one(commands.encode_execute([first, more, stale]), at=8)
             self.assertEqual(status, Status.ABORTED)
@@ -93,7 +100,6 @@ class SentTest(SentCase):
 
 
 class SizeTest(SentCase):
-
     def held(self, queue: bytes = b"q") -> int:
         """How many times are noted besides the newest."""
         return len(self.machine.executor.queues.by_name[queue].sent) // 2 - 1
@@ -114,8 +120,9 @@ class SizeTest(SentCase):
         for place in held:
             times.extend((place, 10 * place))
         self.assertLess(sys.getsizeof(times), 20 * 10_000)
-        self.assertEqual([senttimes.time_of(times, place) for place in (1, 500, 10_000)],
-                         [10, 5_000, 100_000])
+        self.assertEqual(
+            [senttimes.time_of(times, place) for place in (1, 500, 10_000)], [10, 5_000, 100_000]
+        )
         self.assertEqual(list(senttimes.runs(times, held)), [(1, 10 * place) for place in held])
 
     def test_a_queue_that_is_never_empty_forgets_the_old_ones(self) -> None:

@@ -17,7 +17,6 @@ PER_SECOND = 86_400
 
 
 class LeasedMaxTest(JobCase):
-
     def setUp(self):
         super().setUp()
         self.configure(leased_max=3)
@@ -42,7 +41,6 @@ class LeasedMaxTest(JobCase):
 
 
 class RateTest(JobCase):
-
     def setUp(self):
         super().setUp()
         self.put(*[b"m"] * 2_000)
@@ -70,7 +68,7 @@ class RateTest(JobCase):
         for rate in (PER_SECOND, 1, PER_SECOND // 4, PER_SECOND // 4):
             self.configure(rate_per_day=rate)
             self.assertEqual(self.take(), "")
-        self.assertEqual([self.take(at=4_899), self.take(at=4_900)], ["", "m"])     # 100 ms early
+        self.assertEqual([self.take(at=4_899), self.take(at=4_900)], ["", "m"])  # 100 ms early
 
     def test_a_waiter_follows_a_changed_rate(self):
         self.configure(rate_per_day=PER_SECOND)
@@ -111,15 +109,15 @@ class RateTest(JobCase):
         self.configure(rate_per_day=1)
         self.take()
         self.configure(rate_per_day=1, backoff_ms=5)
-        self.assert_undone(encode_configure(b"q", {Setting.RATE_PER_DAY: 2}),
-                           commands.encode_dequeue(b"q"))
+        self.assert_undone(
+            encode_configure(b"q", {Setting.RATE_PER_DAY: 2}), commands.encode_dequeue(b"q")
+        )
         self.assertEqual(self.take(), "")
         self.configure(rate_per_day=2)
         self.assertEqual(self.take(), "m")
 
 
 class ManyWaitersTest(JobCase):
-
     def test_later_entries_serve_the_rest_in_order(self):
         self.start(served_per_entry_max=4)
         self.send(*[b"m"] * 20, group=b"g")

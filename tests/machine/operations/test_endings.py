@@ -21,7 +21,6 @@ def receipts(leased):
 
 
 class ReleaseTest(QueueCase):
-
     def release(self, leased, delay_ms=0, at=None):
         return self.outcomes(encode_release(receipts(leased), delay_ms), at)
 
@@ -55,18 +54,21 @@ class ReleaseTest(QueueCase):
         self.clock(49)
         self.assertEqual(self.bodies(), [b"2"])
         self.clock(50)
-        self.assertEqual([(each.message, each.deliveries) for each in self.lease(2)],
-                         [(b"2", 1), (b"1", 1)])
-        self.assertEqual(self.one(encode_release([(1, 1)], QUEUE_BACKOFF)),
-                         (Status.LIMIT, b"delay_ms_max"))
+        self.assertEqual(
+            [(each.message, each.deliveries) for each in self.lease(2)], [(b"2", 1), (b"1", 1)]
+        )
+        self.assertEqual(
+            self.one(encode_release([(1, 1)], QUEUE_BACKOFF)), (Status.LIMIT, b"delay_ms_max")
+        )
 
     def test_the_time_to_live_still_applies(self):
         self.configure(dead_letter=b"d")
         self.put(b"1", ttl_ms=20)
         self.assertEqual(self.release(self.lease(), at=20), [DONE])
         (dead,) = self.inspected(b"d")
-        self.assertEqual([(event.reason, event.deliveries) for event in dead.history],
-                         [(Reason.TTL_EXPIRED, 0)])
+        self.assertEqual(
+            [(event.reason, event.deliveries) for event in dead.history], [(Reason.TTL_EXPIRED, 0)]
+        )
 
     def test_a_waiting_consumer_gets_the_message(self):
         self.put(b"1")
@@ -83,23 +85,34 @@ class ReleaseTest(QueueCase):
 
 
 class RejectTest(QueueCase):
-
     def test_the_messages_are_dead_letters_at_once(self):
         self.configure(delivery_limit=0)
         self.put(b"1", b"2", b"3", priority=2)
         first, *others = receipts(self.lease(3))
         self.assertEqual(self.outcomes(encode_reject([first], b"bad")), [DEAD_LETTERED])
-        self.assertEqual(self.outcomes(encode_reject([first, *others], b"bad")),
-                         [STALE, DEAD_LETTERED, DEAD_LETTERED])
-        self.assertEqual(events_of(self.machine, b"q"), {
-            "enqueued": 3, "delivered": 3, "returned": 3, "returned_nack": 3, "dead_lettered": 3,
-            "dead_lettered_delivery_limit": 3})
+        self.assertEqual(
+            self.outcomes(encode_reject([first, *others], b"bad")),
+            [STALE, DEAD_LETTERED, DEAD_LETTERED],
+        )
+        self.assertEqual(
+            events_of(self.machine, b"q"),
+            {
+                "enqueued": 3,
+                "delivered": 3,
+                "returned": 3,
+                "returned_nack": 3,
+                "dead_lettered": 3,
+                "dead_lettered_delivery_limit": 3,
+            },
+        )
         self.machine = copy_of(self.machine)
         self.assertEqual(self.bodies(b"q.dead"), [b"1", b"2", b"3"])
         for dead in self.inspected(b"q.dead"):
             (event,) = dead.history
-            self.assertEqual((dead.origin, dead.priority, event.reason, event.consumer, event.text),
-                             (b"q", 2, Reason.REJECTED, b"me", b"bad"))
+            self.assertEqual(
+                (dead.origin, dead.priority, event.reason, event.consumer, event.text),
+                (b"q", 2, Reason.REJECTED, b"me", b"bad"),
+            )
 
     def test_without_a_dead_letter_queue_the_message_returns_after_the_backoff(self):
         self.put(b"1", queue=b"q.dead")
@@ -111,17 +124,18 @@ class RejectTest(QueueCase):
 
 
 class BothTest(QueueCase):
-
     def test_a_stale_receipt_rolls_a_transaction_back(self):
         self.put(b"1", b"2", b"3")
         held = receipts(self.lease(3))
 
         def state():
             return self.described(), self.described(b"q.dead"), events_of(self.machine, b"q")
+
         before = state()
         for encode in (encode_release, encode_reject):
-            status, _ = self.one(commands.encode_execute(
-                [encode(held[:1]), encode([*held[1:], (9, 9)])]))
+            status, _ = self.one(
+                commands.encode_execute([encode(held[:1]), encode([*held[1:], (9, 9)])])
+            )
             self.assertEqual((status, state()), (Status.ABORTED, before))
         self.fine(commands.encode_execute([encode_release(held[:1]), encode_reject(held[1:])]))
         self.assertEqual((self.bodies(), self.bodies(b"q.dead")), ([b"1"], [b"2", b"3"]))

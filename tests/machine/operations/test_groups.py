@@ -19,13 +19,13 @@ from tests.machine.jobcase import JobCase, send_command
 
 
 class OrderTest(JobCase):
-
     def test_one_of_each_group_is_ready(self):
         self.grouped("a1 a2 a3 b1 b2")
         self.put(b"x")
         details = self.details()
-        self.assertEqual((details.ready, details.behind, details.groups, details.held_bytes),
-                         (3, 3, 2, 11))
+        self.assertEqual(
+            (details.ready, details.behind, details.groups, details.held_bytes), (3, 3, 2, 11)
+        )
         a1, b1, _ = self.lease(10)
         self.assertEqual(self.ready(), "")
         self.ack(b1, a1)
@@ -40,9 +40,15 @@ class OrderTest(JobCase):
         counts = {b"a": 700, b"b": 2, b"c": 900, b"d": 1, b"e": 300}
         for group, count in counts.items():
             self.send(*[b"%b%d" % (group, number) for number in range(count)], group=group)
-        self.assertEqual(self.take(2_000).encode().split(), [
-            b"%b%d" % (group, number) for number in range(900)
-            for group, count in counts.items() if number < count])
+        self.assertEqual(
+            self.take(2_000).encode().split(),
+            [
+                b"%b%d" % (group, number)
+                for number in range(900)
+                for group, count in counts.items()
+                if number < count
+            ],
+        )
 
     def test_priority_never_reorders_a_group(self):
         self.grouped("a1 b1")
@@ -56,8 +62,11 @@ class OrderTest(JobCase):
         self.assertEqual(self.take(), "a2 a3 a1")
 
     def test_a_retry_holds_up_only_its_own_group(self):
-        for come_back in (lambda leased: self.nack(leased, 50), lambda _: None,
-                          lambda leased: self.outcomes(encode_release([leased[:2]], 50))):
+        for come_back in (
+            lambda leased: self.nack(leased, 50),
+            lambda _: None,
+            lambda leased: self.outcomes(encode_release([leased[:2]], 50)),
+        ):
             self.start()
             self.grouped("a1 a2 b1 b2")
             come_back(*self.lease(lease_ms=50))
@@ -91,7 +100,8 @@ class OrderTest(JobCase):
         self.send(b"1", group=b"g", keep_ms=7)
         self.put(b"2")
         _, rows = queueresults.decode_inspect_with_result(
-            self.fine(newest_form(encode_inspect(b"q", 5))))
+            self.fine(newest_form(encode_inspect(b"q", 5)))
+        )
         self.assertEqual([(row.group, row.keep_ms) for row in rows], [(b"g", 7), (b"", 0)])
         command = newest_form(encode_lease(b"q", 100, 5))
         reply = self.ask(A, 1, command)
@@ -107,7 +117,6 @@ class OrderTest(JobCase):
 
 
 class LeavingTest(JobCase):
-
     def test_time_to_live_ends_a_message_inside_or_behind(self):
         self.grouped("a1", ttl_ms=20)
         self.grouped("a2", ttl_ms=10)
@@ -156,8 +165,9 @@ class LeavingTest(JobCase):
                 (a1,) = self.lease()
                 self.assert_undone(send_command(b"a4", b"a5", group=b"a"))
                 self.grouped("a4 a5 a6")
-                self.assertEqual(self.one(send_command(b"a7", b"a8", b"a9", group=b"a"))[0],
-                                 Status.FULL)       # the lease stays
+                self.assertEqual(
+                    self.one(send_command(b"a7", b"a8", b"a9", group=b"a"))[0], Status.FULL
+                )  # the lease stays
                 self.assertEqual((self.ready(b"q.dead"), self.ready()), ("a2 a3 a4", ""))
                 self.ack(a1)
                 self.assertEqual(self.take(), "a5 a6")
@@ -191,8 +201,9 @@ class LeavingTest(JobCase):
         _, second = self.send(b"a1", b"a2", group=b"a", keep_ms=1_000)
         self.lease()
         self.grouped("a3")
-        self.assertEqual(self.machine.executor.kv.by_key[b"q/jobs/%d" % second].value,
-                         b"failed\ndead")
+        self.assertEqual(
+            self.machine.executor.kv.by_key[b"q/jobs/%d" % second].value, b"failed\ndead"
+        )
 
     def test_overflow_spares_messages_behind_before_state_version_5(self):
         self.machine.state_version = 4
@@ -216,14 +227,22 @@ class LeavingTest(JobCase):
     def test_a_transaction_sees_what_it_let_in(self):
         self.grouped("a1 a2")
         (a1,) = self.lease()
-        _, (_, payload) = commands.decode_execute_result(self.fine(commands.encode_execute(
-            [encode_ack([a1[:2]]), commands.encode_dequeue(b"q")])))
+        _, (_, payload) = commands.decode_execute_result(
+            self.fine(
+                commands.encode_execute([encode_ack([a1[:2]]), commands.encode_dequeue(b"q")])
+            )
+        )
         self.assertEqual(self.texts(payload), [b"a2"])
 
     def test_a_failed_transaction_undoes_every_change(self):
         self.grouped("a1 a2 b1 b2 c1 c2 d1", ttl_ms=900, keep_ms=5)
         a1, b1 = self.lease(2)
-        self.assert_undone(encode_ack([a1[:2]]), send_command(b"a3", b"a4", group=b"a"),
-                           encode_reject([b1[:2]]), encode_redrive(b"q.dead"),
-                           commands.encode_dequeue(b"q", 3), send_command(b"e1", group=b"e"))
+        self.assert_undone(
+            encode_ack([a1[:2]]),
+            send_command(b"a3", b"a4", group=b"a"),
+            encode_reject([b1[:2]]),
+            encode_redrive(b"q.dead"),
+            commands.encode_dequeue(b"q", 3),
+            send_command(b"e1", group=b"e"),
+        )
         self.assert_undone(encode_release([a1[:2]], 9), encode_purge_with(b"q", 100, True))

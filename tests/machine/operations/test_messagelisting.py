@@ -14,7 +14,6 @@ ALL = "urgent returned plain expiring inside scheduled retrying leased behind"
 
 
 class ListingTest(MessageCase):
-
     def pages(self, **query):
         """Yield the bodies on each page, up to the last."""
         after = None
@@ -27,9 +26,13 @@ class ListingTest(MessageCase):
         self.fill()
         before = state_of(self.machine)
         for states, expected in (
-                (listings.ALL_STATES, ALL), (State.READY, "urgent returned plain expiring inside"),
-                (DELAYED, "scheduled retrying"), (State.SCHEDULED, "scheduled"),
-                (State.RETRYING | State.BEHIND, "retrying behind"), (State.LEASED, "leased")):
+            (listings.ALL_STATES, ALL),
+            (State.READY, "urgent returned plain expiring inside"),
+            (DELAYED, "scheduled retrying"),
+            (State.SCHEDULED, "scheduled"),
+            (State.RETRYING | State.BEHIND, "retrying behind"),
+            (State.LEASED, "leased"),
+        ):
             self.assertEqual(self.listed(states=states), expected)
             self.assertEqual(self.page(states=states).counts, Counts(5, 1, 1, 1, 1))
             for limit in (1, 2, 4):
@@ -42,18 +45,29 @@ class ListingTest(MessageCase):
         self.clock(10)
         ids = self.fill()
         found = {body: self.page(id=number).messages[0] for body, number in ids.items()}
-        self.assertEqual([vars(each) for each in found.values()],
-                         [vars(each) for each in self.page().messages])
+        self.assertEqual(
+            [vars(each) for each in found.values()], [vars(each) for each in self.page().messages]
+        )
         self.assertEqual({each.sent_ms for each in found.values()}, {10})
         self.assertEqual(
-            [(each.state, each.retrying, each.due_ms, each.deliveries, each.consumer, each.group)
-             for each in map(found.get, ("plain", "scheduled", "retrying", "leased", "behind"))],
-            [("ready", False, 0, 0, b"", b""), ("delayed", False, 510, 0, b"", b""),
-             ("delayed", True, 710, 1, b"", b""), ("leased", False, 9_010, 1, b"me", b""),
-             ("behind", False, 0, 0, b"", b"g")])
+            [
+                (each.state, each.retrying, each.due_ms, each.deliveries, each.consumer, each.group)
+                for each in map(found.get, ("plain", "scheduled", "retrying", "leased", "behind"))
+            ],
+            [
+                ("ready", False, 0, 0, b"", b""),
+                ("delayed", False, 510, 0, b"", b""),
+                ("delayed", True, 710, 1, b"", b""),
+                ("leased", False, 9_010, 1, b"me", b""),
+                ("behind", False, 0, 0, b"", b"g"),
+            ],
+        )
         self.assertEqual((found["leased"].delivery, found["leased"].taken_ms), (2, 10))
-        for query in ({"id": 99}, {"id": ids["plain"], "states": DELAYED},
-                      {"id": ids["plain"], "find": b"other"}):
+        for query in (
+            {"id": 99},
+            {"id": ids["plain"], "states": DELAYED},
+            {"id": ids["plain"], "find": b"other"},
+        ):
             self.assertEqual(self.page(**query)[2:4], (START, []))
 
     def test_a_message_that_is_released_with_a_delay_is_waiting(self):
@@ -66,22 +80,31 @@ class ListingTest(MessageCase):
         self.nack(self.lease()[0], 70)
         self.assertEqual(self.listed(states=State.WAITING), "failed new")
         self.assertEqual(self.listed(states=State.RETRYING | listings.TELL_WAITING), "waited")
-        self.assertEqual(list(self.pages(states=sum(State), limit=2)),
-                         [["failed", "new"], ["waited"]])
+        self.assertEqual(
+            list(self.pages(states=sum(State), limit=2)), [["failed", "new"], ["waited"]]
+        )
         page = self.page(states=sum(State))
-        self.assertEqual([(each.state, each.retrying, each.waiting) for each in page.messages],
-                         2 * [("delayed", False, True)] + [("delayed", True, False)])
+        self.assertEqual(
+            [(each.state, each.retrying, each.waiting) for each in page.messages],
+            2 * [("delayed", False, True)] + [("delayed", True, False)],
+        )
         self.assertEqual((page.counts, page.waiting), (Counts(retrying=3), 2))
-        old = self.page(states=State.RETRYING)      # as the clients of state version 4 ask
+        old = self.page(states=State.RETRYING)  # as the clients of state version 4 ask
         self.assertEqual(([each.retrying for each in old.messages], old.waiting), (3 * [True], 0))
 
     def test_an_aborted_transaction_leaves_a_message_waiting(self):
         self.enqueue(b"q", b"a", b"b")
         first, second = self.lease(2)
         self.fine(queuecommands.encode_release([first[:2]], 50))
-        ((status, _),) = self.do(commands.encode_execute([
-            encode_promote(b"q", [first[0]]), queuecommands.encode_release([second[:2]], 50),
-            queuecommands.encode_ack([(0, 0)])]))
+        ((status, _),) = self.do(
+            commands.encode_execute(
+                [
+                    encode_promote(b"q", [first[0]]),
+                    queuecommands.encode_release([second[:2]], 50),
+                    queuecommands.encode_ack([(0, 0)]),
+                ]
+            )
+        )
         self.assertEqual((status, self.listed(states=State.WAITING)), (Status.ABORTED, "a"))
 
     def test_state_version_4_has_no_waiting_messages(self):
@@ -96,8 +119,13 @@ class ListingTest(MessageCase):
 
     def test_search(self):
         self.fill()
-        for text, expected in ((b"keyerror", "retrying"), (b"PLAI", "plain"), (b"me", ""),
-                               (b"ed", "returned scheduled leased"), (b"lease expired", "")):
+        for text, expected in (
+            (b"keyerror", "retrying"),
+            (b"PLAI", "plain"),
+            (b"me", ""),
+            (b"ed", "returned scheduled leased"),
+            (b"lease expired", ""),
+        ):
             self.assertEqual(self.listed(find=text), expected)
         self.clock(9_000)
         self.assertEqual(self.listed(find=b"Lease Expired"), "leased")
@@ -108,8 +136,10 @@ class ListingTest(MessageCase):
             self.nack(self.lease()[0], 0, reason)
         for text, events_max, reasons in ((b"body", 0, []), (b"first", 1, [b"second"])):
             (found,) = self.page(find=text, body_bytes_max=3, events_max=events_max).messages
-            self.assertEqual((found.message, found.size, [event.text for event in found.history]),
-                             (b"a l", 11, reasons))
+            self.assertEqual(
+                (found.message, found.size, [event.text for event in found.history]),
+                (b"a l", 11, reasons),
+            )
 
     def test_pages_miss_and_repeat_no_message_that_stays_while_others_come_and_go(self):
         for seed in range(5):
@@ -125,20 +155,32 @@ class ListingTest(MessageCase):
                 page = self.page(after=after or START, limit=3)
                 seen += [(each.id, each.position) for each in page.messages]
                 after = page.following
-                self.cancel(seen[-1][0], chance.choice(list(stayed)))       # also the cursor's own
+                self.cancel(seen[-1][0], chance.choice(list(stayed)))  # also the cursor's own
                 self.promote(chance.choice(list(stayed)))
                 self.add_some(chance, 1)
                 now = {each.id: each.position for each in self.page(limit=1_000).messages}
                 stayed = {key: at for key, at in stayed.items() if now.get(key) == at}
-            self.assertEqual({at.state for at in stayed.values()} | {State.RETRYING},
-                             set(State) - {State.WAITING})
+            self.assertEqual(
+                {at.state for at in stayed.values()} | {State.RETRYING},
+                set(State) - {State.WAITING},
+            )
             self.assertEqual([each for each in seen if each[0] in stayed], list(stayed.items()))
 
     def add_some(self, chance, count):
         for _ in range(count):
-            self.send(b"m", **chance.choice((
-                {}, {"priority": 1}, {"ttl_ms": 9_000}, {"delay_ms": chance.choice((400, 600))},
-                {"group": b"g"}, {"group": b"h"})))
+            self.send(
+                b"m",
+                **chance.choice(
+                    (
+                        {},
+                        {"priority": 1},
+                        {"ttl_ms": 9_000},
+                        {"delay_ms": chance.choice((400, 600))},
+                        {"group": b"g"},
+                        {"group": b"h"},
+                    )
+                ),
+            )
 
     def test_messages_events_and_kilobytes_bound_a_page(self):
         self.start(page_work_max=4)
@@ -156,9 +198,16 @@ class ListingTest(MessageCase):
             self.start(page_work_max=20)
             self.enqueue(b"q", *[b"m"] * count)
             self.put(*[b"m"] * count, delay_ms=50)
-            return count_bytecodes(lambda: (
-                self.page(id=count - 1), self.page(id=2 * count), self.page(find=b"x"),
-                self.page(states=State.RETRYING), self.cancel(count - 1, 2 * count)))
+            return count_bytecodes(
+                lambda: (
+                    self.page(id=count - 1),
+                    self.page(id=2 * count),
+                    self.page(find=b"x"),
+                    self.page(states=State.RETRYING),
+                    self.cancel(count - 1, 2 * count),
+                )
+            )
+
         self.assertLess(work(5_000), 1.05 * work(50))
         self.start()
 
@@ -167,19 +216,32 @@ class ListingTest(MessageCase):
         self.enqueue(b"q", *[b"%500d" % number for number in range(5)])
         self.assertEqual([list(map(int, page)) for page in self.pages()], [[0, 1], [2, 3], [4]])
         command = listings.encode_list_messages(Query(b"q"))
-        self.assert_results(self.do(command, command, commands.encode_size(b"q")),
-                            Status.OK, Status.REPLY_FULL, Status.REPLY_FULL)
+        self.assert_results(
+            self.do(command, command, commands.encode_size(b"q")),
+            Status.OK,
+            Status.REPLY_FULL,
+            Status.REPLY_FULL,
+        )
 
     def test_limits(self):
         self.start(listings_per_request_max=2, shown_count_max=5)
-        for encode in (lambda limit: listings.encode_list_messages(Query(b"q", limit=limit)),
-                       lambda limit: listings.encode_waiters(b"q", limit)):
-            self.assert_results(self.do(*map(encode, (0, 6, 5, 1, 1))), Status.LIMIT, Status.LIMIT,
-                                Status.OK, Status.OK, Status.REPLY_FULL)
+        for encode in (
+            lambda limit: listings.encode_list_messages(Query(b"q", limit=limit)),
+            lambda limit: listings.encode_waiters(b"q", limit),
+        ):
+            self.assert_results(
+                self.do(*map(encode, (0, 6, 5, 1, 1))),
+                Status.LIMIT,
+                Status.LIMIT,
+                Status.OK,
+                Status.OK,
+                Status.REPLY_FULL,
+            )
 
     def test_waiters_are_listed_in_the_order_in_which_they_are_served(self):
         def waiters(limit):
             return listings.decode_waiters_result(self.fine(listings.encode_waiters(b"q", limit)))
+
         self.assertEqual(waiters(9), (0, []))
         self.wait(2, queuecommands.encode_lease(b"q", 500, 3, 9_000, b"host:1"))
         self.wait(1)

@@ -45,7 +45,8 @@ class MessageCase(JobCase):
 
     def page(self, queue=b"q", **query):
         status, payload = self.machine.read(
-            listings.encode_list_messages(listings.Query(queue, **query)))
+            listings.encode_list_messages(listings.Query(queue, **query))
+        )
         self.assertEqual(status, Status.OK)
         return listings.decode_page(payload)
 
@@ -71,7 +72,6 @@ class MessageCase(JobCase):
 
 
 class CancelTest(MessageCase):
-
     def test_it_removes_one_message_in_any_state_but_leased(self):
         for body in self.fill():
             with self.subTest(body):
@@ -86,8 +86,10 @@ class CancelTest(MessageCase):
         self.enqueue(b"other", b"x")
         other = self.page(b"other").messages[0].id
         plain = ids["plain"]
-        self.assertEqual(self.cancel(plain, 0, ids["leased"], other, plain, 2**64 - 1),
-                         [DONE, UNKNOWN, LEASED, UNKNOWN, DONE, UNKNOWN])
+        self.assertEqual(
+            self.cancel(plain, 0, ids["leased"], other, plain, 2**64 - 1),
+            [DONE, UNKNOWN, LEASED, UNKNOWN, DONE, UNKNOWN],
+        )
         self.assertEqual(self.cancel(plain), [UNKNOWN])
         self.assertEqual(self.cancel(other, queue=b"none"), [UNKNOWN])
         self.assertEqual(events_of(self.machine, b"q")["dropped"], 1)
@@ -98,8 +100,9 @@ class CancelTest(MessageCase):
         self.assertEqual(self.cancel(1), [DONE])
         self.assertEqual(self.machine.next_deadline_ms(), 70)
         self.assertEqual(self.cancel(2), [DONE])
-        self.assertEqual((self.machine.executor.queues.by_name, self.machine.next_deadline_ms()),
-                         ({}, None))
+        self.assertEqual(
+            (self.machine.executor.queues.by_name, self.machine.next_deadline_ms()), ({}, None)
+        )
 
     def test_a_job_fails_and_its_group_continues(self):
         first, second, _ = self.send(b"1", b"2", b"3", group=b"g", keep_ms=500)
@@ -141,13 +144,22 @@ class CancelTest(MessageCase):
 
 
 class PromoteTest(MessageCase):
-
     def test_only_delayed_messages_move_to_the_tail_in_the_order_of_the_ids(self):
         ids = self.fill()
-        bodies = ("scheduled", "plain", "urgent", "returned", "leased", "behind", "retrying",
-                  "scheduled")
-        self.assertEqual(self.promote(*map(ids.get, bodies), 99),
-                         [DONE, READY, READY, READY, LEASED, BEHIND, DONE, DONE, UNKNOWN])
+        bodies = (
+            "scheduled",
+            "plain",
+            "urgent",
+            "returned",
+            "leased",
+            "behind",
+            "retrying",
+            "scheduled",
+        )
+        self.assertEqual(
+            self.promote(*map(ids.get, bodies), 99),
+            [DONE, READY, READY, READY, LEASED, BEHIND, DONE, DONE, UNKNOWN],
+        )
         self.assertEqual(self.ready(), "urgent returned plain expiring inside scheduled retrying")
         (retried,) = self.page(id=ids["retrying"]).messages
         self.assertEqual((retried.deliveries, len(retried.history)), (1, 1))
@@ -172,12 +184,13 @@ class PromoteTest(MessageCase):
         self.nack(self.lease()[0], 500)
         (late,) = self.send(b"3", group=b"g", delay_ms=500)
         self.assertEqual(self.promote(late, first), [DONE, DONE])
-        self.assertEqual([(each.message, each.state) for each in self.page().messages],
-                         [(b"1", "ready"), (b"2", "behind"), (b"3", "behind")])
+        self.assertEqual(
+            [(each.message, each.state) for each in self.page().messages],
+            [(b"1", "ready"), (b"2", "behind"), (b"3", "behind")],
+        )
 
 
 class PromoteWithTest(MessageCase):
-
     def times(self):
         return {each.id: (each.due_ms, each.expires_ms) for each in self.page().messages}
 
@@ -206,24 +219,32 @@ class PromoteWithTest(MessageCase):
         self.assertEqual(self.machine.next_deadline_ms(), 500)
 
     def test_refusals(self):
-        self.assert_results(self.do(encode_promote(b"q", [1], NewDelay(1 << 40)),
-                                    encode_promote(b"q", range(1001), NewDelay(1)),
-                                    encode_promote(b"q", [1], NewDelay(1, 2))),
-                            Status.LIMIT, Status.LIMIT, Status.MALFORMED)
+        self.assert_results(
+            self.do(
+                encode_promote(b"q", [1], NewDelay(1 << 40)),
+                encode_promote(b"q", range(1001), NewDelay(1)),
+                encode_promote(b"q", [1], NewDelay(1, 2)),
+            ),
+            Status.LIMIT,
+            Status.LIMIT,
+            Status.MALFORMED,
+        )
         self.machine.state_version = 5
         self.assert_results(self.do(encode_promote(b"q", [1], NewDelay(1))), Status.UNKNOWN)
 
 
 class BothTest(MessageCase):
-
     def test_a_transaction_undoes_them(self):
         ids = self.fill()
         free = [number for body, number in ids.items() if body != "leased"]
         events = events_of(self.machine, b"q")
         promote = encode_promote(b"q", [ids["scheduled"], ids["retrying"]])
         self.assert_undone(encode_cancel_messages(b"q", free))
-        self.assert_undone(promote, queuecommands.encode_lease(b"q", 5, 2),
-                           encode_cancel_messages(b"q", [ids["scheduled"], ids["inside"]]))
+        self.assert_undone(
+            promote,
+            queuecommands.encode_lease(b"q", 5, 2),
+            encode_cancel_messages(b"q", [ids["scheduled"], ids["inside"]]),
+        )
         self.assertEqual(events_of(self.machine, b"q"), events)
         self.assertEqual(self.machine.next_deadline_ms(), 500)
         self.clock(500)
@@ -233,14 +254,24 @@ class BothTest(MessageCase):
         ids = self.fill()
         before = contents_of(self.machine)
         for encode, body, outcome in (
-                (encode_cancel_messages, "leased", LEASED), (encode_cancel_messages, "", UNKNOWN),
-                (encode_promote, "plain", READY), (encode_promote, "behind", BEHIND)):
-            status, payload = self.one(commands.encode_execute([
-                commands.encode_enqueue(b"q", [b"x"]),
-                encode(b"q", [ids["scheduled"], ids.get(body, 99)])]))
+            (encode_cancel_messages, "leased", LEASED),
+            (encode_cancel_messages, "", UNKNOWN),
+            (encode_promote, "plain", READY),
+            (encode_promote, "behind", BEHIND),
+        ):
+            status, payload = self.one(
+                commands.encode_execute(
+                    [
+                        commands.encode_enqueue(b"q", [b"x"]),
+                        encode(b"q", [ids["scheduled"], ids.get(body, 99)]),
+                    ]
+                )
+            )
             position, inner, outcomes = transactions.decode_aborted_result(payload)
-            self.assertEqual((status, position, inner, decode_id_outcomes(outcomes)),
-                             (Status.ABORTED, 1, Status.WRONG_STATE, [DONE, outcome]))
+            self.assertEqual(
+                (status, position, inner, decode_id_outcomes(outcomes)),
+                (Status.ABORTED, 1, Status.WRONG_STATE, [DONE, outcome]),
+            )
             self.assertEqual(contents_of(self.machine), before)
 
     def test_limits(self):
@@ -248,21 +279,32 @@ class BothTest(MessageCase):
         for encode in (encode_cancel_messages, encode_promote):
             self.assert_results(
                 self.do(*[encode(b"q", range(count)) for count in (0, 4, 3, 3, 2, 1)]),
-                Status.MALFORMED, Status.LIMIT, Status.OK, Status.REPLY_FULL, Status.OK,
-                Status.REPLY_FULL)
+                Status.MALFORMED,
+                Status.LIMIT,
+                Status.OK,
+                Status.REPLY_FULL,
+                Status.OK,
+                Status.REPLY_FULL,
+            )
 
     def test_a_long_queue_uses_up_the_work_limit_sooner(self):
         self.start(purge_count_max=4)
         self.enqueue(b"q", *[b""] * 10_002)
-        self.assert_results(self.do(*[encode_cancel_messages(b"q", [each]) for each in (1, 2, 3)]),
-                            Status.OK, Status.OK, Status.REPLY_FULL)
+        self.assert_results(
+            self.do(*[encode_cancel_messages(b"q", [each]) for each in (1, 2, 3)]),
+            Status.OK,
+            Status.OK,
+            Status.REPLY_FULL,
+        )
         self.start()
 
     def test_they_report_to_queue_watches(self):
         self.put(b"a", b"b", delay_ms=50)
         self.enqueue(b"plain", b"c", b"d")
-        for queue, command in ((b"q", encode_promote(b"q", [1])),
-                               (b"plain", encode_cancel_messages(b"plain", [4]))):
+        for queue, command in (
+            (b"q", encode_promote(b"q", [1])),
+            (b"plain", encode_cancel_messages(b"plain", [4])),
+        ):
             watched = self.machine.executor.queue_watch = set()
             self.fine(command)
             self.assertEqual(watched, {queue})
@@ -270,11 +312,15 @@ class BothTest(MessageCase):
     def test_version_3_knows_none_of_the_operations(self):
         self.machine.state_version = 3
         self.put(b"a", delay_ms=50)
-        reads = [listings.encode_list_messages(listings.Query(b"q")),
-                 listings.encode_waiters(b"q", 1)]
+        reads = [
+            listings.encode_list_messages(listings.Query(b"q")),
+            listings.encode_waiters(b"q", 1),
+        ]
         for command in (encode_cancel_messages(b"q", [1]), encode_promote(b"q", [1]), *reads):
-            self.assertEqual([*self.do(command, commands.encode_execute([command])),
-                              self.machine.read(command)], [(Status.UNKNOWN, b"")] * 3)
+            self.assertEqual(
+                [*self.do(command, commands.encode_execute([command])), self.machine.read(command)],
+                [(Status.UNKNOWN, b"")] * 3,
+            )
 
     def test_plain_messages_are_found_across_the_steps_of_a_search(self):
         self.enterContext(mock.patch.object(plainbyid, "_STEP", 4))
@@ -285,8 +331,10 @@ class BothTest(MessageCase):
             ids = chance.sample(range(63), chance.choice((1, 2, 9)))
             there = [each for each in ids if each in held]
             self.assertEqual(self.promote(*ids), [READY if n in held else UNKNOWN for n in ids])
-            self.assertEqual(self.listed(after=listings.Position(1, 0, ids[0]), limit=6),
-                             " ".join([str(each) for each in held if each > ids[0]][:6]))
+            self.assertEqual(
+                self.listed(after=listings.Position(1, 0, ids[0]), limit=6),
+                " ".join([str(each) for each in held if each > ids[0]][:6]),
+            )
             if there:
                 self.assertEqual(self.listed(id=there[0]), str(there[0]))
                 self.assert_undone(encode_cancel_messages(b"q", there))

@@ -16,16 +16,19 @@ PAUSE, UNPAUSE = (encode_configure(b"q", {Setting.PAUSED: value}) for value in (
 
 
 class PauseTest(JobCase):
-
     def setUp(self):
         super().setUp()
         self.put(b"a", b"b", b"c")
 
     def test_no_command_takes_a_message(self):
         self.one(PAUSE)
-        for command in (commands.encode_dequeue(b"q", 1), commands.encode_dequeue(b"q", 9),
-                        encode_lease(b"q", 100), encode_lease(b"q", 100, 9),
-                        receives.encode_receive(b"q", 1, 0, 100, b"", receives.LATE)):
+        for command in (
+            commands.encode_dequeue(b"q", 1),
+            commands.encode_dequeue(b"q", 9),
+            encode_lease(b"q", 100),
+            encode_lease(b"q", 100, 9),
+            receives.encode_receive(b"q", 1, 0, 100, b"", receives.LATE),
+        ):
             self.assertEqual(self.one(command)[0], Status.EMPTY)
             self.one(commands.encode_execute([command]))
         self.assertEqual((self.ready(), self.details().bound), ("a b c", Bound.PAUSED))

@@ -17,13 +17,15 @@ class MovesCase(QueueCase):
     """With words for the newer forms."""
 
     def purge(self, limit: int = 100, leased: bool = True) -> tuple[int, int]:
-        return queueresults.decode_purge_result(self.fine(
-            queuecommands.encode_purge_with(b"q", limit, leased)))
+        return queueresults.decode_purge_result(
+            self.fine(queuecommands.encode_purge_with(b"q", limit, leased))
+        )
 
     def redrive(self, **how: object) -> tuple[int, int, bytes]:
         """Of the queue `d`."""
-        return queueresults.decode_redrive_with_result(self.fine(
-            queuecommands.encode_redrive_with(b"d", **how)))
+        return queueresults.decode_redrive_with_result(
+            self.fine(queuecommands.encode_redrive_with(b"d", **how))
+        )
 
     def dead(self, count: int) -> list[int]:
         """So many dead letters of `q` are in `d` now; their ids."""
@@ -36,7 +38,6 @@ class MovesCase(QueueCase):
 
 
 class PurgeTest(MovesCase):
-
     def test_leased_ones_go_last_and_their_receipts_are_stale(self) -> None:
         self.enqueue(b"q", b"1", b"2", b"3", b"4")
         self.put(b"late", delay_ms=50)
@@ -55,14 +56,14 @@ class PurgeTest(MovesCase):
         self.enqueue(b"q", b"1", b"2", b"3")
         (leased,) = self.lease()
         before = contents_of(self.machine)
-        status, _ = self.one(commands.encode_execute(
-            [queuecommands.encode_purge_with(b"q", 9, True), STALE]))
+        status, _ = self.one(
+            commands.encode_execute([queuecommands.encode_purge_with(b"q", 9, True), STALE])
+        )
         self.assertEqual((status, contents_of(self.machine)), (Status.ABORTED, before))
         self.assertEqual(self.ack(leased), [Outcome.DONE])
 
 
 class RedriveTest(MovesCase):
-
     def test_any_number_of_others_may_be_in_front(self) -> None:
         self.enqueue(b"d", *[b"plain"] * 10_500)
         ids = self.dead(3)
@@ -74,7 +75,7 @@ class RedriveTest(MovesCase):
 
     def test_it_goes_on_where_it_stopped(self) -> None:
         self.start(purge_count_max=4)
-        for at in range(3):                         # looked at, and no dead letters
+        for at in range(3):  # looked at, and no dead letters
             self.put(b"%d" % at, b"high", queue=b"d", ttl_ms=900, priority=at)
         ids = self.dead(3)
         moved, after, asked = 0, b"", 0
@@ -92,8 +93,10 @@ class RedriveTest(MovesCase):
         self.assertEqual(self.redrive(to=b"other", ids=[second, plain, first])[:2], (2, 2))
         self.assertEqual([message.id for message in self.inspected(b"other")], [plain, second])
         self.assertEqual(self.redrive(to=b"other")[:2], (0, 2), "without ids dead letters alone")
-        self.assertEqual(self.one(queuecommands.encode_redrive_with(b"d", limit=1, ids=[1, 2])),
-                         (Status.LIMIT, b"ids: as many as the limit"))
+        self.assertEqual(
+            self.one(queuecommands.encode_redrive_with(b"d", limit=1, ids=[1, 2])),
+            (Status.LIMIT, b"ids: as many as the limit"),
+        )
 
     def test_since_version_4_chosen_ones_are_found_without_a_scan(self) -> None:
         for version, moved in ((3, 0), (4, 2)):
@@ -111,13 +114,15 @@ class RedriveTest(MovesCase):
         self.dead(5)
         before = contents_of(self.machine)
         for ids in ([1, 2, 20, 41], [30, 60, 61, 80, 83], list(range(1, 86))):
-            status, _ = self.one(commands.encode_execute(
-                [queuecommands.encode_redrive_with(b"d", b"r", 100, b"", ids), STALE]))
+            status, _ = self.one(
+                commands.encode_execute(
+                    [queuecommands.encode_redrive_with(b"d", b"r", 100, b"", ids), STALE]
+                )
+            )
             self.assertEqual((status, contents_of(self.machine)), (Status.ABORTED, before))
 
 
 class MiddleTest(MovesCase):
-
     def test_out_and_back(self) -> None:
         chance = random.Random(4)
         for _ in range(300):

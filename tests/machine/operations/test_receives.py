@@ -55,8 +55,9 @@ class LateTest(ReceiveCase):
         self.expire()
         self.restart()
         self.assertEqual(self.ack(x) + self.settle(ACK, x, queue=b"other"), [STALE, STALE])
-        self.assertEqual(self.settle(ACK, (x.id, x.delivery + 1), (x.id, 0), x, x),
-                         [STALE, STALE, DONE, STALE])
+        self.assertEqual(
+            self.settle(ACK, (x.id, x.delivery + 1), (x.id, 0), x, x), [STALE, STALE, DONE, STALE]
+        )
         self.assertEqual((self.ready(), self.ready(b"other")), ("", "y"))
 
     def test_the_next_delivery_of_any_kind_ends_it(self):
@@ -86,8 +87,9 @@ class LateTest(ReceiveCase):
         self.restart()
         self.expire()
         ((event,),) = [each.history for each in self.inspected()]
-        self.assertEqual((event.reason, event.deliveries, event.consumer),
-                         (Reason.LEASE_EXPIRED, 1, b"me"))
+        self.assertEqual(
+            (event.reason, event.deliveries, event.consumer), (Reason.LEASE_EXPIRED, 1, b"me")
+        )
 
     def test_an_extension_respects_the_limit_of_leases(self):
         self.configure(leased_max=1)
@@ -108,8 +110,9 @@ class LateTest(ReceiveCase):
         self.assert_undone(receive_command(LATE))
         self.assertEqual((names(self.receive(LATE)), self.settle(ACK, y)), ("z", [STALE]))
         _, (past,) = receives.decode_pasts(self.fine(receive_command(LATE, queue=b"q.dead")))
-        self.assertEqual((past.origin, [event.reason for event in past.history]),
-                         (b"q", [Reason.LEASE_EXPIRED]))
+        self.assertEqual(
+            (past.origin, [event.reason for event in past.history]), (b"q", [Reason.LEASE_EXPIRED])
+        )
 
     def test_a_waiter_that_makes_a_dead_letter_serves_the_waiter_for_that(self):
         self.configure(delivery_limit=1)
@@ -118,8 +121,10 @@ class LateTest(ReceiveCase):
         self.wait(1, receive_command(LATE, wait_ms=9_000))
         self.wait(2, receive_command(LATE, queue=b"q.dead", wait_ms=9_000))
         self.restart()
-        results = [requests.decode_reply(reply).results[0]
-                   for _, _, reply in self.apply(at=self.machine.time_ms + 100).completions]
+        results = [
+            requests.decode_reply(reply).results[0]
+            for _, _, reply in self.apply(at=self.machine.time_ms + 100).completions
+        ]
         self.assertEqual([status for status, _ in results], [Status.EMPTY, Status.OK])
         self.assertEqual(receives.decode_pasts(results[1][1])[1][0].origin, b"q")
 
@@ -135,11 +140,13 @@ class LateTest(ReceiveCase):
 
     def test_invalid_commands(self):
         for command, status in (
-                (receive_command(0), Status.MALFORMED), (receive_command(4), Status.MALFORMED),
-                (receive_command(LATE, 0), Status.LIMIT),
-                (receive_command(LATE, wait_ms=1), Status.LIMIT),       # without a session
-                (settle_command(2 ** 40, (1, 1)), Status.LIMIT),
-                (settle_command(ACK, *[(1, 1)] * 10_001), Status.LIMIT)):
+            (receive_command(0), Status.MALFORMED),
+            (receive_command(4), Status.MALFORMED),
+            (receive_command(LATE, 0), Status.LIMIT),
+            (receive_command(LATE, wait_ms=1), Status.LIMIT),  # without a session
+            (settle_command(2**40, (1, 1)), Status.LIMIT),
+            (settle_command(ACK, *[(1, 1)] * 10_001), Status.LIMIT),
+        ):
             self.assertEqual(self.one(command)[0], status)
 
 
@@ -158,7 +165,7 @@ class BatchTest(ReceiveCase):
 
     def test_messages_return_in_their_order_whatever_ends_their_leases(self):
         self.grouped("a0 a1 a2 a3 a4 a5 a6")
-        self.ack(*self.lease())         # so that a1 has a later position than the others
+        self.ack(*self.lease())  # so that a1 has a later position than the others
         a1, a2, a3, a4, _ = self.receive(LATE | BATCH, 5)
         self.assert_undone(queuecommands.encode_nack([each[:2] for each in (a3, a1, a2)]))
         self.settle(0, a4)
@@ -194,8 +201,10 @@ class BatchTest(ReceiveCase):
         self.nack(a2)
         self.put(b"x", queue=b"q.dead")
         self.assertEqual(names(self.receive(BATCH, queue=b"q.dead")), "x")
-        self.assertEqual(self.ask(A, 1, receive_command(BATCH, 1, b"q.dead", 9_000)).results,
-                         [(Status.EMPTY, b"")])
+        self.assertEqual(
+            self.ask(A, 1, receive_command(BATCH, 1, b"q.dead", 9_000)).results,
+            [(Status.EMPTY, b"")],
+        )
         self.ack(a1)
         self.assertEqual(names(self.receive(BATCH, queue=b"q.dead")), "a2 a3")
 

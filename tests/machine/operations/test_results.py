@@ -14,7 +14,6 @@ from tests.machine.operations.test_leases import DONE, STALE
 
 
 class ResultsTest(JobCase):
-
     def submit(self, **options):
         return self.send(b"work", keep_ms=1_000, **options)[0]
 
@@ -46,14 +45,20 @@ class ResultsTest(JobCase):
             self.fine(encode_purge_with(b"q", 9, False))
 
         for leave, value in (
-                (lambda: self.ack(*self.lease()), b"done"), (self.take, b"done"),
-                (lambda: self.finish(*self.lease(), b"why", failed=True), b"failed\nwhy"),
-                (lambda: self.fine(encode_reject([self.lease()[0][:2]], b"bad")), b"failed\nbad"),
-                (lambda: self.fine(encode_reject([self.lease()[0][:2]])), b"failed\ndead"),
-                (lambda: self.clock(500), b"failed\nexpired"), (overflow, b"failed\ndead"),
-                (lambda: self.lease() and self.fine(encode_purge_with(b"q", 9, True)),
-                 b"failed\npurged"), (purge_after_nacks, b"failed\nnew"),
-                (lambda: self.fine(encode_redrive(b"q", b"r")), b"failed\nmoved")):
+            (lambda: self.ack(*self.lease()), b"done"),
+            (self.take, b"done"),
+            (lambda: self.finish(*self.lease(), b"why", failed=True), b"failed\nwhy"),
+            (lambda: self.fine(encode_reject([self.lease()[0][:2]], b"bad")), b"failed\nbad"),
+            (lambda: self.fine(encode_reject([self.lease()[0][:2]])), b"failed\ndead"),
+            (lambda: self.clock(500), b"failed\nexpired"),
+            (overflow, b"failed\ndead"),
+            (
+                lambda: self.lease() and self.fine(encode_purge_with(b"q", 9, True)),
+                b"failed\npurged",
+            ),
+            (purge_after_nacks, b"failed\nnew"),
+            (lambda: self.fine(encode_redrive(b"q", b"r")), b"failed\nmoved"),
+        ):
             self.start()
             self.submit(ttl_ms=500)
             leave()
@@ -63,10 +68,12 @@ class ResultsTest(JobCase):
         for keep_ms in (900, 800, 10):
             self.send(b"work", keep_ms=keep_ms)
         for first in (1, 2, 3):
-            applied = self.apply(requests.encode_request(A, first, 0,
-                                                         [commands.encode_dequeue(b"q")]))
-            self.assertEqual([change[1::2] for change in applied.changes],
-                             [(b"q/jobs/%d" % first, b"done")])
+            applied = self.apply(
+                requests.encode_request(A, first, 0, [commands.encode_dequeue(b"q")])
+            )
+            self.assertEqual(
+                [change[1::2] for change in applied.changes], [(b"q/jobs/%d" % first, b"done")]
+            )
         self.clock(10)
         self.assertEqual(len(self.machine.executor.kv.by_key), 2)
 
@@ -88,9 +95,13 @@ class ResultsTest(JobCase):
         self.fine(encode_redrive(b"q.dead", b"r", 1))
         self.fine(encode_redrive(b"q.dead", b"other.dead", 1))
         self.assertEqual(self.take(queue=b"other.dead"), "3")
-        self.assertEqual({key: item.value for key, item in self.machine.executor.kv.by_key.items()},
-                         {**{b"q/jobs/%d" % number: b"failed\ndead" for number in (1, 2, 3)},
-                          b"r/jobs/2": b"pending"})
+        self.assertEqual(
+            {key: item.value for key, item in self.machine.executor.kv.by_key.items()},
+            {
+                **{b"q/jobs/%d" % number: b"failed\ndead" for number in (1, 2, 3)},
+                b"r/jobs/2": b"pending",
+            },
+        )
 
     def test_a_duplicate_is_the_first_job(self):
         self.submit(dedup_ids=[b"once"])
@@ -100,8 +111,13 @@ class ResultsTest(JobCase):
     def test_limits(self):
         self.start(keys_max=2, message_bytes_max=20)
         self.subscribe(b"q")
-        for queue, count, keep_ms in ((b"t", 1, 1), (b"q.dead", 1, 1), (b"n" * 230, 1, 1),
-                                      (b"q", 3, 1), (b"q", 1, 1 << 40)):
+        for queue, count, keep_ms in (
+            (b"t", 1, 1),
+            (b"q.dead", 1, 1),
+            (b"n" * 230, 1, 1),
+            (b"q", 3, 1),
+            (b"q", 1, 1 << 40),
+        ):
             command = send_command(*[b"m"] * count, queue=queue, keep_ms=keep_ms)
             self.assertEqual(self.one(command)[0], Status.LIMIT, queue)
         self.assertEqual(self.machine.executor.next_message_id, 1)

@@ -25,13 +25,20 @@ def random_command(chosen, machine):
         delivery, lease = chosen.choice(leases)
         return queuecommands.encode_ack([(lease.message.id + (chosen.random() < 0.1), delivery)])
     if kind < 0.65:
-        return queuecommands.encode_lease(queue, chosen.choice((30, 300)), chosen.randint(1, 3),
-                                          chosen.choice((0, 0, 100)), b"")
+        return queuecommands.encode_lease(
+            queue, chosen.choice((30, 300)), chosen.randint(1, 3), chosen.choice((0, 0, 100)), b""
+        )
     if kind < 0.8:
         return commands.encode_enqueue(queue, [b"m"] * chosen.randint(1, 2))
     if kind < 0.97 or queue == b"a":
-        return jobs.encode_send(jobs.Send(queue, [b"g"], group=chosen.choice((b"", b"g", b"h")),
-                                          keep_ms=chosen.choice((0, 50))))
+        return jobs.encode_send(
+            jobs.Send(
+                queue,
+                [b"g"],
+                group=chosen.choice((b"", b"g", b"h")),
+                keep_ms=chosen.choice((0, 50)),
+            )
+        )
     return queuecommands.encode_configure(queue, {Setting.LEASED_MAX: chosen.randint(0, 3)})
 
 
@@ -46,15 +53,20 @@ class SingleAcks(unittest.TestCase):
         self.enterContext(mock.patch.object(Deliveries, "acknowledge_simple", counted))
         for seed in range(6):
             chosen = random.Random(seed)
-            one, two = (newest(Machine(MachineConfig(served_per_entry_max=1), WireConfig()))
-                        for _ in range(2))
+            one, two = (
+                newest(Machine(MachineConfig(served_per_entry_max=1), WireConfig()))
+                for _ in range(2)
+            )
             general(two)
             for _ in range(300):
                 bodies = []
                 for session in chosen.sample(SESSIONS, chosen.randint(1, 3)):
                     last = one.last_sequence(session) or 0
-                    bodies.append(requests.encode_request(session, last + 1, last,
-                                                          [random_command(chosen, one)]))
+                    bodies.append(
+                        requests.encode_request(
+                            session, last + 1, last, [random_command(chosen, one)]
+                        )
+                    )
                 payload = commands.encode_batch(one.time_ms + chosen.choice((0, 1, 20)), bodies)
                 self.assertEqual(apply(one, payload), apply(two, payload))
                 self.assertEqual(state_of(one), state_of(two))

@@ -12,7 +12,6 @@ WAITING_LEASE = queuecommands.encode_lease(b"q", 60_000, 1, 500)
 
 
 class ThrottleTest(JobCase):
-
     def throttle(self, spare=0, few=2, queues=9):
         return self.internal(encode_throttle(Allowance(spare, few, queues, 1 << 30)))[0]
 
@@ -21,8 +20,11 @@ class ThrottleTest(JobCase):
 
     def test_a_queue_whose_jobs_fail_stops_until_the_next_allowance(self):
         self.fill()
-        for end in (queuecommands.encode_nack, queuecommands.encode_reject,
-                    queuecommands.encode_release):
+        for end in (
+            queuecommands.encode_nack,
+            queuecommands.encode_reject,
+            queuecommands.encode_release,
+        ):
             self.throttle()
             leased = self.lease(100)
             self.assertEqual(len(leased), 2)
@@ -70,7 +72,7 @@ class ThrottleTest(JobCase):
         (leased,) = self.lease(100, lease_ms=60_000)
         for number in (1, 2, 3):
             self.wait(number, WAITING_LEASE)
-        self.assertEqual(self.machine.next_deadline_ms(), 500)      # so the leader does not spin
+        self.assertEqual(self.machine.next_deadline_ms(), 500)  # so the leader does not spin
         self.assertEqual(self.served(queuecommands.encode_ack([leased[:2]])), [1])
         self.machine = copy_of(self.machine)
         self.assertEqual(self.served(), [])
@@ -84,8 +86,9 @@ class ThrottleTest(JobCase):
         self.put(b"fresh")
         self.throttle()
         self.clock(10)
-        self.assertEqual((self.ready(b"late"), self.ready(b"dropped"), self.take()),
-                         ("0 1", "", ""))
+        self.assertEqual(
+            (self.ready(b"late"), self.ready(b"dropped"), self.take()), ("0 1", "", "")
+        )
         self.assertIsNone(self.machine.executor.deliveries.earliest_ms())
         self.throttle(few=9)
         self.clock(10)

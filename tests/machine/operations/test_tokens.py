@@ -31,7 +31,6 @@ def load(pieces):
 
 
 class TokenCase(MachineCase):
-
     @property
     def table(self):
         return self.machine.executor.tokens
@@ -57,7 +56,6 @@ class TokenCase(MachineCase):
 
 
 class CommandsTest(TokenCase):
-
     def test_create_list_and_delete(self):
         self.assertEqual(self.page(), (False, []))
         self.assertEqual(self.create("shop", prefix=b"shop.", expires_ms=9), 0x1_0000_0007)
@@ -90,8 +88,13 @@ class CommandsTest(TokenCase):
 
     def test_invalid_tokens_are_refused(self):
         names = ("root", "Shop", "-a", "_a", "a.b", "a b", "a\n", "é", "٣", "a" * 64)
-        for command in (*map(put, names), put("a", 0), put("a", Role.ROOT), put("a", 255),
-                        put("a", Role.ADMIN, b"p")):
+        for command in (
+            *map(put, names),
+            put("a", 0),
+            put("a", Role.ROOT),
+            put("a", 255),
+            put("a", Role.ADMIN, b"p"),
+        ):
             with self.subTest(command):
                 self.assertEqual(self.statuses(command), [Status.LIMIT])
         self.assertEqual((self.table.by_name, self.table.serial), ({}, 0))
@@ -103,8 +106,10 @@ class CommandsTest(TokenCase):
         for command in (put("new"), tokens.encode_token_delete("old")):
             self.assertEqual(self.statuses(command, ENQUEUE), [Status.LIMIT, Status.OK])
             self.assertEqual(self.statuses(commands.encode_execute([command])), [Status.UNKNOWN])
-            self.assertEqual(self.statuses(transactions.encode_transact([], [ENQUEUE, command])),
-                             [Status.UNKNOWN])
+            self.assertEqual(
+                self.statuses(transactions.encode_transact([], [ENQUEUE, command])),
+                [Status.UNKNOWN],
+            )
             self.assertEqual(self.machine.read(command)[0], Status.UNKNOWN)
         self.assertEqual((list(self.table.by_name), len(self.contents())), (["old"], 2))
         self.do(ENQUEUE, commands.encode_size(b"q"))
@@ -112,18 +117,26 @@ class CommandsTest(TokenCase):
 
     def test_a_forbidden_command_fails_alone_but_with_its_whole_list(self):
         overwritten = ENQUEUE[:4] + bytes((Operation.FORBIDDEN,)) + ENQUEUE[5:]
-        for refused in (tokens.encode_forbidden(), overwritten,
-                        commands.encode_execute([ENQUEUE, overwritten])):
+        for refused in (
+            tokens.encode_forbidden(),
+            overwritten,
+            commands.encode_execute([ENQUEUE, overwritten]),
+        ):
             self.start()
             first, second, third = self.do(ENQUEUE, refused, ENQUEUE)
-            self.assertEqual((first[0], second, third[0]),
-                             (Status.OK, (Status.FORBIDDEN, b""), Status.OK))
+            self.assertEqual(
+                (first[0], second, third[0]), (Status.OK, (Status.FORBIDDEN, b""), Status.OK)
+            )
             self.assertEqual(self.contents(), [b"m", b"m"])
 
     def test_the_operations_are_unknown_before_state_4(self):
         self.machine.state_version = 3
-        for command in (put("a"), tokens.encode_token_delete("a"), tokens.encode_tokens(),
-                        tokens.encode_forbidden()):
+        for command in (
+            put("a"),
+            tokens.encode_token_delete("a"),
+            tokens.encode_tokens(),
+            tokens.encode_forbidden(),
+        ):
             self.assertEqual(self.do(command), [(Status.UNKNOWN, b"")])
             self.assertEqual(self.machine.read(command), (Status.UNKNOWN, b""))
 
@@ -143,20 +156,23 @@ class CommandsTest(TokenCase):
         self.assertEqual(self.statuses(put("more")), [Status.LIMIT])
         more, rows = self.page()
         self.assertEqual((more, len(rows)), (False, TOKENS_MAX))
-        self.assertGreater(cost.of_read(tokens.encode_tokens(), self.machine.executor),
-                           10 * cost.OF_A_MS)
+        self.assertGreater(
+            cost.of_read(tokens.encode_tokens(), self.machine.executor), 10 * cost.OF_A_MS
+        )
         self.do(tokens.encode_token_delete(rows[0].name))
         self.create("more")
 
     def test_the_text_of_the_state(self):
         self.assertNotIn("token", "".join(describe_state(self.machine)))
         self.create("shop", prefix=b"a\nb", expires_ms=9)
-        self.assertIn('1 token, last serial 1\n    shop (id 0000000100000007 role write prefix '
-                      '"a\\nb" expires 9 ms)\n', "\n".join(describe_state(self.machine)))
+        self.assertIn(
+            "1 token, last serial 1\n    shop (id 0000000100000007 role write prefix "
+            '"a\\nb" expires 9 ms)\n',
+            "\n".join(describe_state(self.machine)),
+        )
 
 
 class SnapshotTest(TokenCase):
-
     def assert_survives(self):
         pieces = list(encode_state(self.machine))
         loaded = load(pieces)
@@ -180,12 +196,21 @@ class SnapshotTest(TokenCase):
     def test_impossible_sections_are_refused(self):
         def row(name, serial, role=Role.READ, prefix=b""):
             return tokens.encode_row(TokenRow(name, serial << 32, role, prefix, 0))
+
         two = b"\0\0\0\2"
         for *fine, wrong in (
-                [bytes(4)], [two[:3]], [two, row("a", 3)], [two, row("a", 0)],
-                [two, row("b", 1), row("a", 2)], [two, row("a", 1), row("a", 2)],
-                [two, row("a", 1), row("b", 1)], [two, row("root", 1)], [two, row("a", 1)[:-1]],
-                [two, row("a", 1, Role.ROOT)], [two, row("a", 1, Role.ADMIN, b"p")]):
+            [bytes(4)],
+            [two[:3]],
+            [two, row("a", 3)],
+            [two, row("a", 0)],
+            [two, row("b", 1), row("a", 2)],
+            [two, row("a", 1), row("a", 2)],
+            [two, row("a", 1), row("b", 1)],
+            [two, row("root", 1)],
+            [two, row("a", 1)[:-1]],
+            [two, row("a", 1, Role.ROOT)],
+            [two, row("a", 1, Role.ADMIN, b"p")],
+        ):
             with self.subTest(wrong):
                 self.start()
                 loader = TokenLoader(self.machine)

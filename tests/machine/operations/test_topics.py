@@ -10,11 +10,12 @@ from tests.machine.jobcase import JobCase, send_command
 
 
 class PublishTest(JobCase):
-
     def setUp(self):
         super().setUp()
-        self.assertEqual([self.subscribe(name) for name in (b"b", b"a", b"a")],
-                         [Status.OK, Status.OK, Status.EMPTY])
+        self.assertEqual(
+            [self.subscribe(name) for name in (b"b", b"a", b"a")],
+            [Status.OK, Status.OK, Status.EMPTY],
+        )
 
     def test_every_kind_of_enqueue_is_copied_and_returns_the_first_subscribers_ids(self):
         one = commands.encode_enqueue(b"t", [b"m"])
@@ -33,8 +34,9 @@ class PublishTest(JobCase):
         self.send(bytes(256), b"second", queue=b"t", group=b"g", priority=2)
         queues = self.machine.executor.queues.by_name
         self.assertIs(*[next(queues[name].items())[1].body for name in (b"a", b"b")])
-        self.assertEqual([self.inspected(name)[0][1:4:2] for name in (b"a", b"b")],
-                         [(2, 10), (2, 0)])
+        self.assertEqual(
+            [self.inspected(name)[0][1:4:2] for name in (b"a", b"b")], [(2, 10), (2, 0)]
+        )
         self.assertEqual(self.details(b"b").behind, 1)
 
     def test_small_bodies_are_not_shared_because_a_snapshot_would_separate_them(self):
@@ -48,8 +50,10 @@ class PublishTest(JobCase):
         self.configure(b"a", messages_max=1, overflow=Overflow.DEAD_LETTER)
         self.configure(b"b", messages_max=1)
         self.send(b"1", queue=b"t")
-        before, command = contents_of(self.machine), send_command(b"2", queue=b"t",
-                                                                  dedup_ids=[b"id"])
+        before, command = (
+            contents_of(self.machine),
+            send_command(b"2", queue=b"t", dedup_ids=[b"id"]),
+        )
         self.assertEqual(self.one(command), (Status.FULL, b"messages_max of subscriber b"))
         self.assertEqual(contents_of(self.machine), before)
         for expected in ("1", "2", ""):
@@ -80,39 +84,51 @@ class PublishTest(JobCase):
 
     def test_a_topic_is_listed_until_its_last_subscriber_leaves(self):
         self.fine(queuecommands.encode_delete_queue(b"t"))
-        self.assertEqual(commands.decode_queue_list(self.fine(commands.encode_queues())),
-                         [(b"t", 0)])
-        self.assertEqual([self.subscribe(name, subscribed=False) for name in (b"a", b"b", b"b")],
-                         [Status.OK, Status.OK, Status.EMPTY])
+        self.assertEqual(
+            commands.decode_queue_list(self.fine(commands.encode_queues())), [(b"t", 0)]
+        )
+        self.assertEqual(
+            [self.subscribe(name, subscribed=False) for name in (b"a", b"b", b"b")],
+            [Status.OK, Status.OK, Status.EMPTY],
+        )
         self.assertEqual(self.machine.executor.queues.by_name, {})
         self.enqueue(b"t", b"kept")
         self.assertEqual(self.ready(b"t"), "kept")
 
     def test_a_failed_transaction_undoes_every_change(self):
-        self.assert_undone(topics.encode_subscribe(b"c", b"t"), send_command(b"m", queue=b"t"),
-                           topics.encode_subscribe(b"a", b"t", False),
-                           topics.encode_subscribe(b"a", b"new"))
+        self.assert_undone(
+            topics.encode_subscribe(b"c", b"t"),
+            send_command(b"m", queue=b"t"),
+            topics.encode_subscribe(b"a", b"t", False),
+            topics.encode_subscribe(b"a", b"new"),
+        )
 
 
 class SubscriptionsTest(JobCase):
-
     def listed(self, *arguments, **options):
         more, rows = topics.decode_subscriptions_result(
-            self.fine(topics.encode_subscriptions(*arguments, **options)))
+            self.fine(topics.encode_subscriptions(*arguments, **options))
+        )
         return more, b" ".join(b"%b>%b" % row for row in rows).decode()
 
     def test_a_queue_in_use_becomes_a_topic_only_by_subscribing_to_itself(self):
         self.enqueue(b"full", b"m")
         self.wait(1, commands.encode_dequeue(b"awaited", 1, 1_000))
         for name in (b"full", b"awaited"):
-            self.assertEqual([self.subscribe(queue, name) for queue in (b"a", name, b"a")],
-                             [Status.IN_USE, Status.OK, Status.OK])
+            self.assertEqual(
+                [self.subscribe(queue, name) for queue in (b"a", name, b"a")],
+                [Status.IN_USE, Status.OK, Status.OK],
+            )
 
     def test_limits(self):
         self.start(subscribers_max=2, subscriptions_max=3, copies_per_request_max=5)
-        self.assertEqual([self.subscribe(*pair) for pair in (
-            (b"a", b"t"), (b"b", b"t"), (b"c", b"t"), (b"c", b"u"), (b"d", b"u"))],
-            [Status.OK, Status.OK, Status.LIMIT, Status.OK, Status.LIMIT])
+        self.assertEqual(
+            [
+                self.subscribe(*pair)
+                for pair in ((b"a", b"t"), (b"b", b"t"), (b"c", b"t"), (b"c", b"u"), (b"d", b"u"))
+            ],
+            [Status.OK, Status.OK, Status.LIMIT, Status.OK, Status.LIMIT],
+        )
         results = self.ask(requests.NO_SESSION, 1, *[commands.encode_enqueue(b"t", [b"m"])] * 3)
         self.assertEqual(results.results[2], (Status.LIMIT, b"copies_per_request_max"))
         self.assertEqual(self.ready(b"b"), "m m")

@@ -33,9 +33,8 @@ FILLER_BYTES = SHARE_BYTES + 1
 
 
 class HeldBackCase(PagingCase):
-
     def setUp(self):
-        gc.disable()        # as on a node
+        gc.disable()  # as on a node
         self.addCleanup(gc.enable)
         self.begin()
 
@@ -55,7 +54,6 @@ class HeldBackCase(PagingCase):
 
 
 class ReadTest(HeldBackCase):
-
     def fill_groups(self):
         """Fill 40 groups one after the other. Returns the bodies in the order of delivery."""
         for group in range(40):
@@ -64,16 +62,24 @@ class ReadTest(HeldBackCase):
 
     def fill_delays(self):
         delays = random.Random(1).sample(range(1, 9_000), 640)
-        self.do(*(send_command(body, delay_ms=delay_ms)
-                  for body, delay_ms in zip(bodies(640), delays, strict=True)))
+        self.do(
+            *(
+                send_command(body, delay_ms=delay_ms)
+                for body, delay_ms in zip(bodies(640), delays, strict=True)
+            )
+        )
         return [body for _, body in sorted(zip(delays, bodies(640), strict=True))]
 
     def fill_retries(self):
         self.enqueue(b"q", *bodies(640))
         leased = self.lease(640)
         random.Random(1).shuffle(leased)
-        self.do(*(queuecommands.encode_nack([one[:2]], delay_ms)
-                  for delay_ms, one in enumerate(leased, 1)))
+        self.do(
+            *(
+                queuecommands.encode_nack([one[:2]], delay_ms)
+                for delay_ms, one in enumerate(leased, 1)
+            )
+        )
         return [one.message for one in leased]
 
     def test_bodies_stay_out_of_memory_and_each_page_is_loaded_at_most_twice(self):
@@ -93,8 +99,13 @@ class ReadTest(HeldBackCase):
             for name in (b"q", b"t"):
                 self.scratch.written.clear()
                 self.send(*bodies(2 * SMALL_PAGE_BODIES), queue=name, **options)
-                self.assertEqual(self.scratch.written, [b"".join(bodies(SMALL_PAGE_BODIES, first))
-                                                        for first in (0, SMALL_PAGE_BODIES)])
+                self.assertEqual(
+                    self.scratch.written,
+                    [
+                        b"".join(bodies(SMALL_PAGE_BODIES, first))
+                        for first in (0, SMALL_PAGE_BODIES)
+                    ],
+                )
 
     def test_a_snapshot_with_groups_is_paged_while_it_is_loaded(self):
         self.start()
@@ -125,7 +136,6 @@ class ReadTest(HeldBackCase):
 
 
 class ShortQueueTest(PagingCase):
-
     def setUp(self):
         self.begin(share_bytes=64 * KIB, write_bytes=4 * KIB)
         self.fill_share(64 * KIB)
@@ -182,8 +192,12 @@ class CompactionTest(HeldBackCase):
         self.leave_priority(eight, ttl_ms=HOUR_MS)
 
     def cancel(self, ids, queue=b"q"):
-        self.do(*(messagecommands.encode_cancel_messages(queue, ids[start:start + 500])
-                  for start in range(0, len(ids), 500)))
+        self.do(
+            *(
+                messagecommands.encode_cancel_messages(queue, ids[start : start + 500])
+                for start in range(0, len(ids), 500)
+            )
+        )
 
     def page_bytes(self):
         return sum(len(extent.data) for extent in self.scratch.live)
@@ -227,17 +241,22 @@ class CompactionTest(HeldBackCase):
         self.make_sparse()
         for _ in range(200):
             self.scratch.events.clear()
-            self.fine(commands.encode_execute([commands.encode_enqueue(b"x", [bytes(1_000)]),
-                                               commands.encode_dequeue(b"x")]))
+            self.fine(
+                commands.encode_execute(
+                    [commands.encode_enqueue(b"x", [bytes(1_000)]), commands.encode_dequeue(b"x")]
+                )
+            )
             self.assertLessEqual(len(self.scratch.reads()), 3)
         self.assertEqual(self.page_bytes(), 200 * BODY_BYTES)
 
     def test_an_entry_that_is_applied_in_the_background_compacts_there(self):
         self.make_sparse()
-        request = requests.encode_request(requests.NO_SESSION, 1, 0, [
-            commands.encode_enqueue(b"x", [bytes(90_000)])])
-        entry = encode_entry(self.machine.applied_index + 1, 1, EntryKind.BATCH,
-                             commands.encode_batch(0, [request]))
+        request = requests.encode_request(
+            requests.NO_SESSION, 1, 0, [commands.encode_enqueue(b"x", [bytes(90_000)])]
+        )
+        entry = encode_entry(
+            self.machine.applied_index + 1, 1, EntryKind.BATCH, commands.encode_batch(0, [request])
+        )
         self.scratch.events.clear()
         self.assertEqual((self.machine.apply(entry, 0), self.scratch.reads()), (None, []))
         self.machine.go_on()
@@ -248,7 +267,7 @@ class CompactionTest(HeldBackCase):
         self.begin(body_bytes_min=1, page_bytes=1_000)
         ids = [number for number, _ in self.put(*[b"%20d" % number for number in range(12_000)])]
         for start in range(0, 12_000, 4_000):
-            self.cancel([number for number in ids[start:start + 4_000] if number % 4 != 2])
+            self.cancel([number for number in ids[start : start + 4_000] if number % 4 != 2])
         self.machine.compactor.check()
         taken = []
         while self.machine.compactor.sweep is not None:
@@ -258,7 +277,7 @@ class CompactionTest(HeldBackCase):
         self.assertEqual(taken + self.drain(), [b"%20d" % n for n in range(0, 12_000, 4)])
 
     def test_the_copies_of_a_topic_are_moved_once(self):
-        for size in (BODY_BYTES, BODY_BYTES - 1):       # one object, and one for each copy
+        for size in (BODY_BYTES, BODY_BYTES - 1):  # one object, and one for each copy
             self.begin()
             self.subscribe(b"a")
             self.subscribe(b"b")

@@ -37,12 +37,12 @@ def bytes_in_memory(machine):
     """Return the size of the bodies that are not paged, and of the pages that are in memory."""
     held = held_bodies(machine)
     pages = {body.page for body in held if isinstance(body, PagedBody)}
-    return (sum(len(body) for body in held if isinstance(body, bytes))
-            + sum(len(page.data or b"") for page in pages))
+    return sum(len(body) for body in held if isinstance(body, bytes)) + sum(
+        len(page.data or b"") for page in pages
+    )
 
 
 class Extent:
-
     def __init__(self, number, data):
         self.number, self.data, self.size = number, data, len(data)
 
@@ -53,17 +53,18 @@ class Scratch:
     directory = "scratch"
 
     def __init__(self):
-        self.live = weakref.WeakSet()       # the extents that are not freed
-        self.written = []                   # the pieces
-        self.events = []                    # ("read", "part" or "prefetch", number)
-        self.is_full = self.is_slow = False     # a slow one works only if somebody waits for it
+        self.live = weakref.WeakSet()  # the extents that are not freed
+        self.written = []  # the pieces
+        self.events = []  # ("read", "part" or "prefetch", number)
+        self.is_full = self.is_slow = False  # a slow one works only if somebody waits for it
         self._work = deque()
 
     def write(self, pieces):
         if self.is_full:
             raise DiskFullError("scratch: no space left")
-        extents = [Extent(number, bytes(piece))
-                   for number, piece in enumerate(pieces, len(self.written))]
+        extents = [
+            Extent(number, bytes(piece)) for number, piece in enumerate(pieces, len(self.written))
+        ]
         self.written += [extent.data for extent in extents]
         self.live.update(extents)
         return extents
@@ -74,7 +75,7 @@ class Scratch:
 
     def read_part(self, extent, start, size):
         self.events.append(("part", extent.number))
-        return extent.data[start:start + size]
+        return extent.data[start : start + size]
 
     def prefetch(self, extents):
         self.events += [("prefetch", extent.number) for extent in extents]
@@ -93,13 +94,17 @@ class Scratch:
 
 
 def new_pager(scratch, must_write=False, **changes):
-    settings = {"share_bytes": SHARE_BYTES, "page_bytes": PAGE_BYTES - 1, "write_bytes": 1,
-                "check_bytes": 0, "read_ahead_pages": 8} | changes
+    settings = {
+        "share_bytes": SHARE_BYTES,
+        "page_bytes": PAGE_BYTES - 1,
+        "write_bytes": 1,
+        "check_bytes": 0,
+        "read_ahead_pages": 8,
+    } | changes
     return Pager(PagingConfig(**settings), scratch, must_write)
 
 
 class PagingCase(JobCase):
-
     def setUp(self):
         self.begin()
 
@@ -121,7 +126,6 @@ class PagingCase(JobCase):
 
 
 class ReplySizeTest(PagingCase):
-
     def test_paged_and_unpaged_replicas_fit_as_many_messages_into_a_reply(self):
         def dequeued(room, pager):
             self.start(result_bytes_max=room, pager=pager)
@@ -143,7 +147,6 @@ class ReplySizeTest(PagingCase):
 
 
 class BudgetTest(PagingCase):
-
     def test_a_short_queue_is_not_paged(self):
         for number in range(100):
             self.enqueue(b"q", *bodies(8, number))
@@ -157,14 +160,20 @@ class BudgetTest(PagingCase):
         names = [b"%d" % number for number in range(1_000)]
         for turn in range(2):
             for first in range(0, len(names), 50):
-                self.do_plain([commands.encode_enqueue(name, [(name + b"%d" % turn).ljust(2 * KIB)])
-                               for name in names[first:first + 50]])
+                self.do_plain(
+                    [
+                        commands.encode_enqueue(name, [(name + b"%d" % turn).ljust(2 * KIB)])
+                        for name in names[first : first + 50]
+                    ]
+                )
             self.assertLess(bytes_in_memory(self.machine), 3 * share_bytes)
         self.assertGreater(sum(map(len, self.scratch.written)), 12 * share_bytes)
         for turn in range(2):
             results = self.do(*(commands.encode_dequeue(name) for name in names))
-            self.assertEqual([self.texts(payload)[0].rstrip() for _, payload in results],
-                             [name + b"%d" % turn for name in names])
+            self.assertEqual(
+                [self.texts(payload)[0].rstrip() for _, payload in results],
+                [name + b"%d" % turn for name in names],
+            )
             self.assertLess(bytes_in_memory(self.machine), 4 * share_bytes)
 
     def do_plain(self, pieces):
@@ -179,17 +188,20 @@ class BudgetTest(PagingCase):
         self.put(*bodies(2), priority=3)
         self.put(*bodies(2), ttl_ms=500)
         self.do(commands.encode_execute([commands.encode_enqueue(b"q", bodies(2))]))
-        for sequence in (1, 2):     # a session's second request takes a shorter path
+        for sequence in (1, 2):  # a session's second request takes a shorter path
             self.ask(b"S" * 16, sequence, commands.encode_enqueue(b"q", bodies(1)))
-        self.assertEqual([type(body) for body in held_bodies(self.machine)
-                          if len(body) == BODY_BYTES], [PagedBody] * 14)
+        self.assertEqual(
+            [type(body) for body in held_bodies(self.machine) if len(body) == BODY_BYTES],
+            [PagedBody] * 14,
+        )
 
     def test_a_search_keeps_at_most_a_share_of_pages_in_memory(self):
         self.fill_share()
         self.enqueue(b"q", *bodies(200))
         before = bytes_in_memory(self.machine)
-        _, payload = self.machine.read(listings.encode_list_messages(
-            listings.Query(b"q", find=b" 199")))
+        _, payload = self.machine.read(
+            listings.encode_list_messages(listings.Query(b"q", find=b" 199"))
+        )
         self.assertEqual([one.id for one in listings.decode_page(payload).messages], [201])
         self.assertEqual(self.scratch.reads(), list(range(50)))
         self.assertLessEqual(bytes_in_memory(self.machine) - before, SHARE_BYTES)
@@ -216,7 +228,6 @@ class BudgetTest(PagingCase):
 
 
 class DamagedSnapshotTest(PagingCase):
-
     def outcome(self, pieces, pager):
         try:
             return list(encode_state(load(pieces, self.machine, pager)))
@@ -239,7 +250,7 @@ class DamagedSnapshotTest(PagingCase):
             for bits in (1, 6):
                 piece = bytearray(pieces[at])
                 piece[position] ^= bits
-                damaged = [*pieces[:at], bytes(piece), *pieces[at + 1:]]
+                damaged = [*pieces[:at], bytes(piece), *pieces[at + 1 :]]
                 expected = self.outcome(damaged, None)
                 refused += expected is None
                 pager = new_pager(Scratch(), share_bytes=0, body_bytes_min=1, page_bytes=2)
@@ -248,7 +259,6 @@ class DamagedSnapshotTest(PagingCase):
 
 
 class TopicTest(PagingCase):
-
     def test_copies_are_written_once_and_stay_shared_through_a_snapshot(self):
         names = (b"a", b"b", b"c")
         for options in ({}, {"priority": 3}, {"ttl_ms": 9_000}):
@@ -260,8 +270,9 @@ class TopicTest(PagingCase):
                 self.put(*bodies(400), queue=b"t", **options)
                 self.assertEqual(b"".join(self.scratch.written), b"".join(bodies(400)))
                 for _ in range(2):
-                    self.assertEqual(b"".join(encode_state(self.machine)).count(bodies(1, 390)[0]),
-                                     1)
+                    self.assertEqual(
+                        b"".join(encode_state(self.machine)).count(bodies(1, 390)[0]), 1
+                    )
                     scratch = Scratch()
                     self.machine = copy_of(self.machine, new_pager(scratch))
                     self.assertEqual(b"".join(scratch.written).count(bodies(1, 390)[0]), 1)
@@ -273,8 +284,11 @@ class TopicTest(PagingCase):
         self.fill_share()
         self.subscribe(b"a")
         self.subscribe(b"b")
-        messages = [b"%*d" % (size, 1_000 * size + number)
-                    for number in range(50) for size in (127, 128, 255)]
+        messages = [
+            b"%*d" % (size, 1_000 * size + number)
+            for number in range(50)
+            for size in (127, 128, 255)
+        ]
         self.put(*messages, queue=b"t")
         self.assertEqual(b"".join(self.scratch.written).count(messages[1]), 1)
         queues = self.machine.executor.queues.by_name
@@ -284,7 +298,6 @@ class TopicTest(PagingCase):
 
 
 class ReadTest(PagingCase):
-
     def setUp(self):
         self.begin(share_bytes=64 * KIB)
         self.fill_share(64 * KIB)
@@ -294,8 +307,10 @@ class ReadTest(PagingCase):
         self.put(*bodies(20), queue=b"expiring", ttl_ms=50)
         ids = [number for number, _ in self.put(*bodies(20)) + self.put(*bodies(20), ttl_ms=9_000)]
         self.assertEqual(len(self.scratch.live), 15)
-        self.assertEqual(self.outcomes(messagecommands.encode_cancel_messages(b"q", ids[5::3])),
-                         [messagecommands.IdOutcome.DONE] * 12)
+        self.assertEqual(
+            self.outcomes(messagecommands.encode_cancel_messages(b"q", ids[5::3])),
+            [messagecommands.IdOutcome.DONE] * 12,
+        )
         self.fine(queuecommands.encode_redrive(b"q", b"other", 10))
         self.fine(queuecommands.encode_purge(b"q", 100))
         self.fine(queuecommands.encode_purge(b"other", 100))
@@ -306,10 +321,12 @@ class ReadTest(PagingCase):
     def test_finding_a_message_by_id_reads_one_page(self):
         for number, options in enumerate(({}, {"ttl_ms": 9_000})):
             wanted, _ = self.put(*bodies(100), **options)[61]
-            _, payload = self.machine.read(listings.encode_list_messages(
-                listings.Query(b"q", id=wanted)))
-            self.assertEqual([one.message for one in listings.decode_page(payload).messages],
-                             bodies(1, 61))
+            _, payload = self.machine.read(
+                listings.encode_list_messages(listings.Query(b"q", id=wanted))
+            )
+            self.assertEqual(
+                [one.message for one in listings.decode_page(payload).messages], bodies(1, 61)
+            )
             self.assertEqual(self.scratch.reads()[number:], [25 * number + 15])
 
     def test_pages_are_prefetched_once_before_they_are_read_and_not_far_ahead(self):
@@ -327,18 +344,22 @@ class ReadTest(PagingCase):
         self.assertEqual(prefetched, list(range(1, 50)))
 
     def test_prefetching_continues_after_all_open_pages_were_closed(self):
-        self.enqueue(b"q", *bodies(600))        # more than two shares
+        self.enqueue(b"q", *bodies(600))  # more than two shares
         self.dequeue(600)
-        self.assertEqual([number for kind, number in self.scratch.events if kind == "prefetch"],
-                         list(range(1, 150)))
+        self.assertEqual(
+            [number for kind, number in self.scratch.events if kind == "prefetch"],
+            list(range(1, 150)),
+        )
 
     def test_prefetching_follows_the_queue_and_not_the_file(self):
         for number in range(10):
             self.enqueue(b"q", *bodies(PAGE_BODIES, number))
             self.enqueue(b"other", *bodies(PAGE_BODIES))
         self.dequeue(1)
-        self.assertEqual(self.scratch.events,
-                         [("prefetch", number) for number in range(2, 18, 2)] + [("read", 0)])
+        self.assertEqual(
+            self.scratch.events,
+            [("prefetch", number) for number in range(2, 18, 2)] + [("read", 0)],
+        )
 
     def test_a_damaged_page_is_never_delivered(self):
         self.enqueue(b"q", *bodies(PAGE_BODIES))
@@ -402,12 +423,11 @@ class FreeingTest(PagingCase):
 
 
 class FailedWriteTest(PagingCase):
-
     def test_pages_stay_in_memory_and_are_written_later(self):
         self.fill_share()
         before = bytes_in_memory(self.machine)
         self.scratch.is_full = True
-        self.enqueue(b"q", *bodies(1_200))      # more pages than one write takes
+        self.enqueue(b"q", *bodies(1_200))  # more pages than one write takes
         self.assertIsInstance(self.pager.store.failure, DiskFullError)
         self.assertEqual(self.dequeue(40), bodies(40))
         self.scratch.is_full = False

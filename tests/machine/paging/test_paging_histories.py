@@ -55,8 +55,9 @@ class TinyPages:
             return self.new_pager(**changes)
         self._disks.add(disk := SimulatedDisk())
         disk.full = self._is_full
-        return Pager(replace(config, **changes),
-                     SimulatedPageFiles(seed, disk, self.counts, lambda: False))
+        return Pager(
+            replace(config, **changes), SimulatedPageFiles(seed, disk, self.counts, lambda: False)
+        )
 
     def step(self):
         self._steps += 1
@@ -79,9 +80,16 @@ class TwinsTest(HistoryCase):
         self.pages = TinyPages(seed)
         self.ways = cycle(("adopted", "fed", "contained"))
         executor = self.machine.executor
-        self.twins = [Machine(self.machine._config, WireConfig(
-            result_bytes_max=executor.result_bytes_max,
-            message_bytes_max=executor.message_bytes_max), self.pages.new_pager())]
+        self.twins = [
+            Machine(
+                self.machine._config,
+                WireConfig(
+                    result_bytes_max=executor.result_bytes_max,
+                    message_bytes_max=executor.message_bytes_max,
+                ),
+                self.pages.new_pager(),
+            )
+        ]
         self.machine.state_version = 1
         self.sequence, self.last_request = 0, None
         work.body = lambda: self.body(work.random)
@@ -104,15 +112,21 @@ class TwinsTest(HistoryCase):
         if self.last_request and chance.random() < 0.3:
             return [*bodies, self.last_request]
         run = [work.body() for _ in range(chance.choice((1, 3, 9)))]
-        command = chance.choice((
-            commands.encode_enqueue(queue, run[:1]), commands.encode_enqueue(queue, run),
-            commands.encode_dequeue(queue), queuecommands.encode_lease(queue, 90, 3),
-            queuecommands.encode_lease(queue, 90),
-            queuecommands.encode_enqueue_with(queue, run, ttl_ms=150),
-            queuecommands.encode_enqueue_with(queue, run, chance.choice((0, 7)), ttl_ms=150)))
+        command = chance.choice(
+            (
+                commands.encode_enqueue(queue, run[:1]),
+                commands.encode_enqueue(queue, run),
+                commands.encode_dequeue(queue),
+                queuecommands.encode_lease(queue, 90, 3),
+                queuecommands.encode_lease(queue, 90),
+                queuecommands.encode_enqueue_with(queue, run, ttl_ms=150),
+                queuecommands.encode_enqueue_with(queue, run, chance.choice((0, 7)), ttl_ms=150),
+            )
+        )
         self.sequence += 1
-        self.last_request = requests.encode_request(b"S" * 16, self.sequence, self.sequence - 1,
-                                                    [command])
+        self.last_request = requests.encode_request(
+            b"S" * 16, self.sequence, self.sequence - 1, [command]
+        )
         return [*bodies, self.last_request]
 
     def apply(self, *bodies, at=None):
@@ -196,7 +210,7 @@ class TwinsTest(HistoryCase):
 class JobTwinsTest(TwinsTest, JobHistoryCase):
     """The same with groups, limits, results, topics and schedules."""
 
-    test_older_state_versions_and_upgrades = None       # they lack these features
+    test_older_state_versions_and_upgrades = None  # they lack these features
 
 
 class ReceiveTwinsTest(TwinsTest, ReceiveHistoryCase):

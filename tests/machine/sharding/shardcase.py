@@ -12,8 +12,11 @@ from raftnet.wire.requests import NO_SESSION
 from raftnet.wire.shards import Shard, ShardMap
 from raftnet.wire.slots import slot_of
 
-THREE_SHARDS = ShardMap(b"s" * 16, 1, tuple(
-    Shard(bytes((number,)) * 16, (f"host{number}:5001",)) for number in (1, 2, 3)))
+THREE_SHARDS = ShardMap(
+    b"s" * 16,
+    1,
+    tuple(Shard(bytes((number,)) * 16, (f"host{number}:5001",)) for number in (1, 2, 3)),
+)
 NO_LIMIT = 1 << 40
 EMPTY_PARCEL_BYTES = 512
 
@@ -68,8 +71,9 @@ def sizes_of(machine, slots=shards.ALL_SLOTS):
 
 
 def send_chunk(parcel, target, number=0):
-    return moves.decode_chunk_result(payload_of(
-        target, moves.encode_chunk(parcel.label, number, parcel.chunks[number])))
+    return moves.decode_chunk_result(
+        payload_of(target, moves.encode_chunk(parcel.label, number, parcel.chunks[number]))
+    )
 
 
 def deliver(source, target):

@@ -40,8 +40,8 @@ from tests.machine.sharding.shardcase import (
 from tests.thorough import runs
 
 HOUR_MS = 3_600_000
-ITEM_BYTES_MAX = 600        # by which an estimate may be too high for an item
-FIXED_BYTES = 900 * KIB     # of memory, whatever is moved: a scratch machine, and a few pieces
+ITEM_BYTES_MAX = 600  # by which an estimate may be too high for an item
+FIXED_BYTES = 900 * KIB  # of memory, whatever is moved: a scratch machine, and a few pieces
 
 
 class FileScratch:
@@ -95,10 +95,13 @@ class Filler:
         return jobs.encode_send(jobs.Send(self.name, [self.body()], **options))
 
     def lease_all(self):
-        payload_of(self.machine, queuecommands.encode_lease(self.name, HOUR_MS, self.count, 0,
-                                                            self.text()))
-        return [(lease.message.id, delivery)
-                for delivery, lease in self.machine.executor.leases.by_delivery.items()]
+        payload_of(
+            self.machine, queuecommands.encode_lease(self.name, HOUR_MS, self.count, 0, self.text())
+        )
+        return [
+            (lease.message.id, delivery)
+            for delivery, lease in self.machine.executor.leases.by_delivery.items()
+        ]
 
     def add_plain_messages(self):
         for _ in range(self.count):
@@ -123,30 +126,44 @@ class Filler:
         self.lease_all()
 
     def add_dead_letters(self):
-        payload_of(self.machine,
-                   queuecommands.encode_configure(self.name, {Setting.DELIVERY_LIMIT: 3}))
+        payload_of(
+            self.machine, queuecommands.encode_configure(self.name, {Setting.DELIVERY_LIMIT: 3})
+        )
         self.each(self.send)
         for _ in range(3):
-            ask(self.machine, *[queuecommands.encode_nack([receipt], 0, self.text())
-                                for receipt in self.lease_all()])
+            ask(
+                self.machine,
+                *[
+                    queuecommands.encode_nack([receipt], 0, self.text())
+                    for receipt in self.lease_all()
+                ],
+            )
 
     def add_deduplication_ids(self):
         self.each(lambda: self.send(dedup_ids=[self.text()]))
         payload_of(self.machine, queuecommands.encode_purge(self.name, self.count))
-        payload_of(self.machine,
-                   queuecommands.encode_configure(self.name, {Setting.DEDUP_WINDOW_MS: 1_000}))
+        payload_of(
+            self.machine,
+            queuecommands.encode_configure(self.name, {Setting.DEDUP_WINDOW_MS: 1_000}),
+        )
 
     def add_settings(self):
-        self.each(lambda: queuecommands.encode_configure(self.text(),
-                                                         {Setting.DEAD_LETTER: self.name}))
+        self.each(
+            lambda: queuecommands.encode_configure(self.text(), {Setting.DEAD_LETTER: self.name})
+        )
 
     def add_subscriptions(self):
         names = [self.text() for _ in range(self.count // 20)]
         self.each(lambda: topics.encode_subscribe(self.text(), self.random.choice(names)))
 
     def add_schedules(self):
-        self.each(lambda: schedules.encode_schedule(schedules.Schedule(
-            self.name, self.text(), b"0 3 * * *", b"UTC", self.text(), message=self.body())))
+        self.each(
+            lambda: schedules.encode_schedule(
+                schedules.Schedule(
+                    self.name, self.text(), b"0 3 * * *", b"UTC", self.text(), message=self.body()
+                )
+            )
+        )
 
     def add_jobs_and_results(self):
         self.name = self.name[:200]
@@ -194,7 +211,6 @@ def pack_slots(machine, slots, limit=NO_LIMIT, count=0):
 
 
 class LoadsTest(unittest.TestCase):
-
     def filled(self, kind, seed, count, text_bytes):
         machine = new_shard(1, time_ms=1)
         slots = getattr(Filler(machine, seed, count, text_bytes), kind)() or ALL_SLOTS
@@ -218,13 +234,15 @@ class LoadsTest(unittest.TestCase):
                     self.assertLess(load.size, 1.1 * size + 60 * ITEM_BYTES_MAX)
 
     def test_the_estimates_cover_the_memory_of_both_shards(self):
-        for kind in ["add_keys", "add_dead_letters", *KINDS][:runs(1, 2, longest=len(KINDS) + 2)]:
+        for kind in ["add_keys", "add_dead_letters", *KINDS][: runs(1, 2, longest=len(KINDS) + 2)]:
             with self.subTest(kind):
                 source, slots, load = self.filled(kind, 2, runs(500, 2_000, longest=10_000), 8)
                 target = new_shard(2)
                 self.assertLess(peak_bytes(pack_slots, source, slots), 2 * load.size + FIXED_BYTES)
-                self.assertLess(peak_bytes(parcels.install, target, source.shards.parcel, slots),
-                                2 * load.size + load.objects + FIXED_BYTES)     # beside the chunks
+                self.assertLess(
+                    peak_bytes(parcels.install, target, source.shards.parcel, slots),
+                    2 * load.size + load.objects + FIXED_BYTES,
+                )  # beside the chunks
 
     def test_a_backlog_is_in_memory_only_as_its_parcel(self):
         source, target = self.paging(new_shard(1)), self.paging(new_shard(2))
@@ -241,8 +259,10 @@ class LoadsTest(unittest.TestCase):
     def test_paged_messages_with_a_time_to_live_get_the_clock_of_the_target(self):
         source = new_shard(1, time_ms=1)
         for number in range(300):
-            payload_of(source, jobs.encode_send(jobs.Send(b"q", [b"%1000d" % number],
-                                                          ttl_ms=9_000 - number)))
+            payload_of(
+                source,
+                jobs.encode_send(jobs.Send(b"q", [b"%1000d" % number], ttl_ms=9_000 - number)),
+            )
         plain, paged = new_shard(2, HOUR_MS), self.paging(new_shard(2, HOUR_MS))
         move(reloaded(source), plain, b"q")
         move(source, paged, b"q")
@@ -260,43 +280,88 @@ class LoadsTest(unittest.TestCase):
             machine, slots, _ = self.filled(kind, 1, 20, 20)
             machine.state_version = 4
             found.append(sum(each.size for each in pack_slots(machine, slots, 0).obstacles))
-        self.assertEqual(found, [340, 2240, 2100, 2100, 2100, 2100, 2200, 900, 2000, 100, 2000,
-                                 2561, 1200, 2740, 0, 2100, 2600])
+        self.assertEqual(
+            found,
+            [
+                340,
+                2240,
+                2100,
+                2100,
+                2100,
+                2100,
+                2200,
+                900,
+                2000,
+                100,
+                2000,
+                2561,
+                1200,
+                2740,
+                0,
+                2100,
+                2600,
+            ],
+        )
 
     def test_a_count_does_not_prefer_empty_slots(self):
         for version, count in ((4, 100), (5, 10)):
             machine = new_shard(1)
             machine.state_version = version
-            for name in (name for number in range(9_000)
-                         if slot_of(name := b"%d" % number) == 1_013):
+            for name in (
+                name for number in range(9_000) if slot_of(name := b"%d" % number) == 1_013
+            ):
                 payload_of(machine, kvcommands.encode_kv_put(name, b""))
-            payload_of(machine, kvcommands.encode_kv_put(
-                next(name for number in range(9_000) if slot_of(name := b"%d" % number) == 1_020),
-                bytes(1_900)))
+            payload_of(
+                machine,
+                kvcommands.encode_kv_put(
+                    next(
+                        name for number in range(9_000) if slot_of(name := b"%d" % number) == 1_020
+                    ),
+                    bytes(1_900),
+                ),
+            )
             self.assertEqual(pack_slots(machine, ALL_SLOTS, 2_100, 100).slots.bit_count(), count)
 
     def test_sizes_reports_links_and_totals(self):
         machine = new_shard(1, keys_max=5)
-        ask(machine, topics.encode_subscribe(b"a", b"t"), kvcommands.encode_kv_put(b"k", b""),
-            queuecommands.encode_configure(b"a", {Setting.DEAD_LETTER: b"b"}))
+        ask(
+            machine,
+            topics.encode_subscribe(b"a", b"t"),
+            kvcommands.encode_kv_put(b"k", b""),
+            queuecommands.encode_configure(b"a", {Setting.DEAD_LETTER: b"b"}),
+        )
         _, left, rows = sizes_of(machine)
         lowest = min(map(slot_of, (b"a", b"b", b"t")))
-        self.assertEqual({row.name: (row.group, row.load.totals) for row in rows}, {
-            b"a": (lowest, Totals(settings=1)), b"b": (lowest, Totals()),
-            b"t": (lowest, Totals(subscriptions=1)), b"k": (slot_of(b"k"), Totals(keys=1))})
+        self.assertEqual(
+            {row.name: (row.group, row.load.totals) for row in rows},
+            {
+                b"a": (lowest, Totals(settings=1)),
+                b"b": (lowest, Totals()),
+                b"t": (lowest, Totals(subscriptions=1)),
+                b"k": (slot_of(b"k"), Totals(keys=1)),
+            },
+        )
         self.assertEqual(left.keys, 4)
 
     def test_an_install_of_some_slots_cuts_their_links_with_the_others(self):
         source, target = new_shard(1), new_shard(2)
-        ask(source, topics.encode_subscribe(b"a", b"t"), topics.encode_subscribe(b"b", b"t"),
-            commands.encode_enqueue(b"t", [b"m"]))
+        ask(
+            source,
+            topics.encode_subscribe(b"a", b"t"),
+            topics.encode_subscribe(b"b", b"t"),
+            commands.encode_enqueue(b"t", [b"m"]),
+        )
         pack(source, [b"a", b"b", b"t"], 2)
         slots = set_of(map(slot_of, (b"a", b"t")))
         parcels.install(target, source.shards.parcel, slots)
         self.assertEqual(target.shards.owned, slots)
-        self.assertEqual({name: (queue.held(), queue.subscribers) for name, queue
-                          in reloaded(target).executor.queues.by_name.items()},
-                         {b"a": (1, ()), b"t": (0, (b"a",))})
+        self.assertEqual(
+            {
+                name: (queue.held(), queue.subscribers)
+                for name, queue in reloaded(target).executor.queues.by_name.items()
+            },
+            {b"a": (1, ()), b"t": (0, (b"a",))},
+        )
 
 
 if __name__ == "__main__":

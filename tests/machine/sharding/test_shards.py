@@ -44,17 +44,23 @@ SESSION = b"s" * 16
 
 def enqueue(machine, queue, *bodies):
     return commands.decode_enqueue_result(
-        payload_of(machine, commands.encode_enqueue(queue, list(bodies))))
+        payload_of(machine, commands.encode_enqueue(queue, list(bodies)))
+    )
 
 
 def lease(machine, queue):
     return queueresults.decode_lease_result(
-        payload_of(machine, queuecommands.encode_lease(queue, 60_000)))[0]
+        payload_of(machine, queuecommands.encode_lease(queue, 60_000))
+    )[0]
 
 
 def bodies_of(machine, queue):
-    return [body for _, body in commands.decode_messages(
-        payload_of(machine, commands.encode_peek(queue, 99)))]
+    return [
+        body
+        for _, body in commands.decode_messages(
+            payload_of(machine, commands.encode_peek(queue, 99))
+        )
+    ]
 
 
 class WaitingTest(unittest.TestCase):
@@ -63,8 +69,11 @@ class WaitingTest(unittest.TestCase):
         enqueue(source, b"q", b"a")
         payload_of(source, queuecommands.encode_release([lease(source, b"q")[:2]], 5_000))
         move(source, target, b"q")
-        page = listings.decode_page(payload_of(target, listings.encode_list_messages(
-            listings.Query(b"q", listings.State.WAITING))))
+        page = listings.decode_page(
+            payload_of(
+                target, listings.encode_list_messages(listings.Query(b"q", listings.State.WAITING))
+            )
+        )
         self.assertEqual((len(page.messages), page.waiting), (1, 1))
 
 
@@ -113,10 +122,13 @@ class PackTest(ShardsCase):
         self.assertEqual(self.reasons(self.one, [b"q"]), [(Reason.LINK, b"q", b"t")])
         for key in (b"k/small", b"k.dead"):
             payload_of(self.one, kvcommands.encode_kv_put(key, bytes(20 - len(key)) * 50))
-        self.assertEqual(self.reasons(self.one, [b"k"], limit=1_000),
-                         [(Reason.SIZE, b"k.dead", b"")])
-        self.assertEqual(pack(self.one, [b"q", b"t", b"k", b"x"], 2, count=4, limit=1_000).slots,
-                         1 << slot_of(b"x"))
+        self.assertEqual(
+            self.reasons(self.one, [b"k"], limit=1_000), [(Reason.SIZE, b"k.dead", b"")]
+        )
+        self.assertEqual(
+            pack(self.one, [b"q", b"t", b"k", b"x"], 2, count=4, limit=1_000).slots,
+            1 << slot_of(b"x"),
+        )
         self.assertEqual(self.reasons(self.one, [b"y"]), [(Reason.PARCEL, b"", b"")])
 
     def test_a_lease_from_before_the_sharding_stays_on_shard_1(self):
@@ -137,8 +149,15 @@ class ChunkTest(ShardsCase):
             enqueue(source, name, *big)
             pack(source, [name], 3)
         parcels = [reloaded(source).shards.parcel for source in (self.one, self.two)]
-        for number, following in ((1, 0), (0, 1), (0, 1), (2, 1), (1, 2), (2, INSTALLED),
-                                  (0, INSTALLED)):
+        for number, following in (
+            (1, 0),
+            (0, 1),
+            (0, 1),
+            (2, 1),
+            (1, 2),
+            (2, INSTALLED),
+            (0, INSTALLED),
+        ):
             for parcel in parcels:
                 self.assertEqual(send_chunk(parcel, self.three, number), following)
                 self.three = reloaded(self.three)
@@ -167,15 +186,19 @@ class ChunkTest(ShardsCase):
         enqueue(self.one, b"q", b"1", b"2")
         lease(self.one, b"q")
         payload_of(self.one, kvcommands.encode_kv_put(b"q/k", b"v", 500))
-        ask(self.one, queuecommands.encode_lease(b"q", 9), session=slot_session(slot_of(b"q"),
-                                                                                bytes(10)))
+        ask(
+            self.one,
+            queuecommands.encode_lease(b"q", 9),
+            session=slot_session(slot_of(b"q"), bytes(10)),
+        )
         pack(self.one, [b"q"], 2)
         (label, (data,)), chance, refused = self.one.shards.parcel, random.Random(1), 0
         for _ in range(count := runs(100, 3_000)):
             at, target = chance.randrange(len(data)), new_shard(2, 50)
-            changed = data[:at] + bytes((data[at] ^ 1 << chance.randrange(8),)) + data[at + 1:]
-            status, _ = do(target, moves.encode_chunk(label._replace(checksum=crc32(changed)), 0,
-                                                       changed))
+            changed = data[:at] + bytes((data[at] ^ 1 << chance.randrange(8),)) + data[at + 1 :]
+            status, _ = do(
+                target, moves.encode_chunk(label._replace(checksum=crc32(changed)), 0, changed)
+            )
             refused += status == Status.LIMIT
             self.assertEqual(target.shards.owns(b"q"), status == Status.OK)
             self.assertEqual(list(encode_state(reloaded(target))), list(encode_state(target)))
@@ -185,15 +208,21 @@ class ChunkTest(ShardsCase):
 
     def test_messages_with_the_same_id_meet_in_one_dead_letter_queue(self):
         move(self.one, self.two, b"b")
-        self.assertEqual([enqueue(self.one, b"a", b"of a"), enqueue(self.two, b"b", b"of b")],
-                         [1, 1])
+        self.assertEqual(
+            [enqueue(self.one, b"a", b"of a"), enqueue(self.two, b"b", b"of b")], [1, 1]
+        )
         move(self.two, self.one, b"b")
         for name in (b"a", b"b"):
-            payload_of(self.one, queuecommands.encode_configure(
-                name, {queuecommands.Setting.DEAD_LETTER: b"failed"}))
+            payload_of(
+                self.one,
+                queuecommands.encode_configure(
+                    name, {queuecommands.Setting.DEAD_LETTER: b"failed"}
+                ),
+            )
             payload_of(self.one, queuecommands.encode_reject([lease(self.one, name)[:2]]))
         found = commands.decode_messages(
-            payload_of(reloaded(self.one), commands.encode_peek(b"failed", 9)))
+            payload_of(reloaded(self.one), commands.encode_peek(b"failed", 9))
+        )
         self.assertEqual(found, [(1, b"of a"), (mock.ANY, b"of b")])
         self.assertNotEqual(found[1][0], 1)
 
@@ -212,21 +241,25 @@ class SessionsTest(ShardsCase):
         self.assertEqual(bodies_of(self.one, b"q"), [b"m"])
 
     def test_a_slot_session_moves(self):
-        command, session = commands.encode_enqueue(b"q", [b"m"]), slot_session(slot_of(b"q"),
-                                                                               bytes(10))
+        command, session = (
+            commands.encode_enqueue(b"q", [b"m"]),
+            slot_session(slot_of(b"q"), bytes(10)),
+        )
         done = ask(self.one, command, session=session)
         move(self.one, self.two, b"q")
         for first in (1, 2):
-            self.assertEqual(ask(self.one, command, session=session, first=first).refusal[0],
-                             ErrorCode.MOVED)
+            self.assertEqual(
+                ask(self.one, command, session=session, first=first).refusal[0], ErrorCode.MOVED
+            )
         self.assertEqual(ask(self.two, command, session=session), done)
         ask(self.two, command, session=session, first=2)
         self.assertEqual(bodies_of(self.two, b"q"), [b"m", b"m"])
 
     def test_nothing_of_a_request_with_a_foreign_name_is_done(self):
         move(self.one, self.two, b"there")
-        reply = ask(self.one, *(commands.encode_enqueue(name, [b"m"])
-                                for name in (b"here", b"there")))
+        reply = ask(
+            self.one, *(commands.encode_enqueue(name, [b"m"]) for name in (b"here", b"there"))
+        )
         self.assertEqual([status for status, _ in reply.results], [Status.MOVED] * 2)
         self.assertEqual(self.one.executor.queues.by_name, {})
 

@@ -23,9 +23,13 @@ JUMP = 10**13
 
 def without(*numbers, shard_map=THREE_SHARDS):
     """Return the next version of a map, in which these shards are lost."""
-    return shard_map._replace(version=shard_map.version + 1, shards=tuple(
-        shard._replace(cluster_id=LOST_ID, is_removed=True) if number in numbers else shard
-        for number, shard in enumerate(shard_map.shards, 1)))
+    return shard_map._replace(
+        version=shard_map.version + 1,
+        shards=tuple(
+            shard._replace(cluster_id=LOST_ID, is_removed=True) if number in numbers else shard
+            for number, shard in enumerate(shard_map.shards, 1)
+        ),
+    )
 
 
 def tell(machine, shard_map):
@@ -35,9 +39,14 @@ def tell(machine, shard_map):
 def take_over(machine, *names, counter=JUMP, epoch=9):
     """Return the command for the machine as it is now."""
     table = machine.shards
-    return shards.encode_take_over(Takeover(
-        counter, table.parcel.label.entry if table.parcel else 0, table.map,
-        tuple((slot, epoch) for slot in sorted(map(slot_of, names)))))
+    return shards.encode_take_over(
+        Takeover(
+            counter,
+            table.parcel.label.entry if table.parcel else 0,
+            table.map,
+            tuple((slot, epoch) for slot in sorted(map(slot_of, names))),
+        )
+    )
 
 
 class FenceTest(ShardsCase):
@@ -50,16 +59,18 @@ class FenceTest(ShardsCase):
         self.assertEqual(self.two.shards.incoming, {})
         for machine in (self.two, reloaded(self.two)):
             for number, chunk in enumerate(parcel.chunks):
-                self.assertEqual(do(machine, moves.encode_chunk(parcel.label, number, chunk))[0],
-                                 Status.LIMIT)
+                self.assertEqual(
+                    do(machine, moves.encode_chunk(parcel.label, number, chunk))[0], Status.LIMIT
+                )
             self.assertEqual(machine.shards.owned, 0)
 
     def test_a_map_that_lacks_the_loss_is_refused_whatever_its_version(self):
         tell(self.two, without(1))
         before = self.two.shards.map
         for other in (THREE_SHARDS, without(3)):
-            self.assertEqual(tell(self.two, other._replace(version=99).with_rows([(5, 1, 7)])),
-                             Status.LIMIT)
+            self.assertEqual(
+                tell(self.two, other._replace(version=99).with_rows([(5, 1, 7)])), Status.LIMIT
+            )
         self.assertEqual(self.two.shards.map, before)
 
     def test_state_version_4_refuses_neither(self):
@@ -74,8 +85,9 @@ class FenceTest(ShardsCase):
             tell(machine, without(1))
         create = tokens.encode_token_put("new", Role.READ, b"", 0, 1)
         machines = reloaded(self.two), self.two, self.three
-        self.assertEqual([do(each, create)[0] for each in machines],
-                         [Status.OK, Status.OK, Status.MOVED])
+        self.assertEqual(
+            [do(each, create)[0] for each in machines], [Status.OK, Status.OK, Status.MOVED]
+        )
 
     def test_a_client_forgets_what_a_lost_shard_has_told_it(self):
         def view(number, shard_map):
@@ -84,26 +96,30 @@ class FenceTest(ShardsCase):
         stray, survivor = THREE_SHARDS.with_rows([(5, 3, 8)]), without(3).with_rows([(5, 2, 2)])
         self.assertEqual(stray.learned(view(1, survivor)), survivor)
         self.assertEqual(survivor.learned(view(3, stray)), survivor)
-        moved = THREE_SHARDS.with_rows([(6, 2, 1)])     # by a shard that has not been told yet
+        moved = THREE_SHARDS.with_rows([(6, 2, 1)])  # by a shard that has not been told yet
         self.assertEqual(survivor.learned(view(1, moved)), survivor.with_rows([(6, 2, 1)]))
 
 
 class TakeOverTest(ShardsCase):
     def test_a_slot_starts_empty_with_higher_numbers(self):
         tell(self.two, without(1))
-        self.assertEqual(shards.decode_take_over_result(
-            payload_of(self.two, take_over(self.two, b"q"))), JUMP)
+        self.assertEqual(
+            shards.decode_take_over_result(payload_of(self.two, take_over(self.two, b"q"))), JUMP
+        )
         for machine in (reloaded(self.two), self.two):
             self.assertEqual(enqueue(machine, b"q", b"m"), JUMP)
             self.assertEqual(lease(machine, b"q").delivery & COUNTER_MASK, JUMP)
-            self.assertEqual(int.from_bytes(
-                payload_of(machine, kvcommands.encode_kv_put(b"q", b"v"))), JUMP)
+            self.assertEqual(
+                int.from_bytes(payload_of(machine, kvcommands.encode_kv_put(b"q", b"v"))), JUMP
+            )
 
     def test_counters_never_fall(self):
         tell(self.two, without(1))
         payload_of(self.two, take_over(self.two, b"q"))
-        self.assertEqual(shards.decode_take_over_result(
-            payload_of(self.two, take_over(self.two, counter=5))), JUMP)
+        self.assertEqual(
+            shards.decode_take_over_result(payload_of(self.two, take_over(self.two, counter=5))),
+            JUMP,
+        )
         self.assertEqual(enqueue(self.two, b"q", b"m"), JUMP)
 
     def test_a_late_copy_does_not_take_a_slot_that_has_moved_on(self):
@@ -116,14 +132,16 @@ class TakeOverTest(ShardsCase):
         self.assertEqual((self.two.shards.owns(b"q"), self.three.shards.owns(b"q")), (False, True))
 
     def test_what_is_refused_changes_nothing(self):
-        self.assertEqual(do(self.two, take_over(self.two, b"q"))[0], Status.LIMIT)   # none is lost
+        self.assertEqual(do(self.two, take_over(self.two, b"q"))[0], Status.LIMIT)  # none is lost
         tell(self.one, without(3))
         pack(self.one, [b"q"], 2)
         before = self.one.shards.map
-        for command in (take_over(self.one, b"q"),      # the parcel's target is not lost
-                        shards.encode_take_over(Takeover(COUNTER_MASK, 0, before)),
-                        shards.encode_take_over(Takeover(JUMP, 0, before, ((slot_of(b"q"), 1),))),
-                        shards.encode_take_over(Takeover(JUMP, 0, before, ((slot_of(b"r"), 9),)))):
+        for command in (
+            take_over(self.one, b"q"),  # the parcel's target is not lost
+            shards.encode_take_over(Takeover(COUNTER_MASK, 0, before)),
+            shards.encode_take_over(Takeover(JUMP, 0, before, ((slot_of(b"q"), 1),))),
+            shards.encode_take_over(Takeover(JUMP, 0, before, ((slot_of(b"r"), 9),))),
+        ):
             self.assertEqual(do(self.one, command)[0], Status.LIMIT)
         self.assertEqual((self.one.shards.map, enqueue(self.one, b"r", b"m")), (before, 1))
 
@@ -142,7 +160,7 @@ class TakeOverTest(ShardsCase):
         payload_of(self.one, topics.encode_subscribe(b"q", b"topic", True))
         enqueue(self.one, b"topic", b"old")
         pack(self.one, [b"q", b"topic"], 3)
-        send_chunk(self.one.shards.parcel, self.three)      # and the DROP never comes
+        send_chunk(self.one.shards.parcel, self.three)  # and the DROP never comes
         payload_of(self.three, topics.encode_subscribe(b"q", b"topic", False))
         payload_of(self.three, commands.encode_dequeue(b"q"))
         enqueue(self.three, b"q", b"new")
@@ -150,8 +168,10 @@ class TakeOverTest(ShardsCase):
         tell(self.one, without(3))
         payload_of(self.one, take_over(self.one, b"topic"))
         enqueue(self.one, b"topic", b"unsubscribed")
-        self.assertEqual((bodies_of(self.one, b"q"), bodies_of(self.one, b"topic")),
-                         ([b"new"], [b"unsubscribed"]))
+        self.assertEqual(
+            (bodies_of(self.one, b"q"), bodies_of(self.one, b"topic")),
+            ([b"new"], [b"unsubscribed"]),
+        )
         self.assertEqual(contents_of(reloaded(self.one)), contents_of(self.one))
 
     def test_a_parcel_that_was_dropped_meanwhile_is_not_taken_back(self):

@@ -16,7 +16,6 @@ from tests.machine.sharding.shardcase import (
 
 
 class UpgradedMoveTest(unittest.TestCase):
-
     def packed(self, source_version, target_version):
         source, target = new_shard(1), new_shard(2)
         source.state_version, target.state_version = source_version, target_version
@@ -28,8 +27,10 @@ class UpgradedMoveTest(unittest.TestCase):
     def assert_arrives(self, source, target, expires_ms):
         deliver(reloaded(source), target)
         self.assertEqual(target.executor.queues.by_name[b"q"].dedup.expiry_of(b"id"), expires_ms)
-        self.assertEqual(commands.decode_messages(payload_of(
-            reloaded(target), commands.encode_dequeue(b"q"))), [(1, b"m")])
+        self.assertEqual(
+            commands.decode_messages(payload_of(reloaded(target), commands.encode_dequeue(b"q"))),
+            [(1, b"m")],
+        )
 
     def test_an_older_parcel_is_installed_whichever_side_is_upgraded(self):
         for source_version, target_version in ((4, 5), (5, 4), (5, 5)):
@@ -41,7 +42,8 @@ class UpgradedMoveTest(unittest.TestCase):
     def test_a_newer_parcel_waits_until_the_target_is_upgraded(self):
         source, target = self.packed(5, 4)
         parcel = source.shards.parcel
-        self.assertEqual(do(target, moves.encode_chunk(parcel.label, 0, parcel.chunks[0]))[0],
-                         Status.LIMIT)
+        self.assertEqual(
+            do(target, moves.encode_chunk(parcel.label, 0, parcel.chunks[0]))[0], Status.LIMIT
+        )
         target.state_version = 5
         self.assert_arrives(source, target, 10)

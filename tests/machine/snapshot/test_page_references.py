@@ -33,20 +33,27 @@ def encode_with_pages(machine):
     """Return the pieces of a state that refers to pages, and the bytes of each page."""
     extents = []
     pieces = list(encode_state(machine, extents=extents))
-    by_extent = {id(body.page.extent): body.page for body in held_bodies(machine)
-                 if isinstance(body, PagedBody)}
+    by_extent = {
+        id(body.page.extent): body.page
+        for body in held_bodies(machine)
+        if isinstance(body, PagedBody)
+    }
     pages = [by_extent.pop(id(extent)) for extent in extents]
     return pieces, [bytes(page.data or page.load(page)) for page in pages]
 
 
 def extents_of(pages):
-    return [SimpleNamespace(number=number, data=page, size=len(page))
-            for number, page in enumerate(pages)]
+    return [
+        SimpleNamespace(number=number, data=page, size=len(page))
+        for number, page in enumerate(pages)
+    ]
 
 
 def loader_after(pieces, like, pager=None):
-    wire = WireConfig(message_bytes_max=like.executor.message_bytes_max,
-                      result_bytes_max=like.executor.result_bytes_max)
+    wire = WireConfig(
+        message_bytes_max=like.executor.message_bytes_max,
+        result_bytes_max=like.executor.result_bytes_max,
+    )
     loader = StateLoader(like._config, wire, pager)
     for piece in pieces:
         loader.feed(piece)
@@ -65,7 +72,6 @@ def copy_with_pages(machine, pager, adopts=False):
 
 
 class ReferencesCase(PagingCase):
-
     def begin(self, **changes):
         """Page every new body."""
         super().begin(**changes)
@@ -81,16 +87,22 @@ class ReferencesCase(PagingCase):
 
     def copies(self):
         """Return a copy for each way of getting the pages, after checking its state."""
-        copies = [copy_with_pages(self.machine, pager, adopts)[0] for pager, adopts in (
-            (new_pager(Scratch()), True), (new_pager(Scratch()), False), (None, False))]
+        copies = [
+            copy_with_pages(self.machine, pager, adopts)[0]
+            for pager, adopts in (
+                (new_pager(Scratch()), True),
+                (new_pager(Scratch()), False),
+                (None, False),
+            )
+        ]
         for copy in copies:
-            self.assertEqual(list(encode_state(copy_of(copy))),
-                             list(encode_state(copy_of(self.machine))))
+            self.assertEqual(
+                list(encode_state(copy_of(copy))), list(encode_state(copy_of(self.machine)))
+            )
         return copies
 
 
 class RoundTripTest(ReferencesCase):
-
     def test_no_page_is_read_or_written_to_encode_and_adopt(self):
         self.mixed_backlog()
         self.scratch.events.clear()
@@ -123,11 +135,13 @@ class RoundTripTest(ReferencesCase):
         self.mixed_backlog()
         unpaged, extents = copy_of(self.machine), []
         self.assertEqual(list(encode_state(unpaged, extents=extents)), list(encode_state(unpaged)))
-        self.assertEqual(list(encode_state(self.machine, True, extents)),
-                         list(encode_state(self.machine, True)))
+        self.assertEqual(
+            list(encode_state(self.machine, True, extents)), list(encode_state(self.machine, True))
+        )
         self.machine.state_version = PAGES_SINCE - 1
-        self.assertEqual(list(encode_state(self.machine, extents=extents)),
-                         list(encode_state(self.machine)))
+        self.assertEqual(
+            list(encode_state(self.machine, extents=extents)), list(encode_state(self.machine))
+        )
         self.assertEqual(extents, [])
 
     def test_fed_pages_are_written_as_they_are_and_a_failed_write_raises(self):
@@ -155,8 +169,9 @@ class RoundTripTest(ReferencesCase):
         for copy in self.copies():
             for machine in (copy, copy_of(copy)):
                 queues = machine.executor.queues.by_name
-                self.assertEqual(list(map(id, queues[b"a"].messages)),
-                                 list(map(id, queues[b"b"].messages)))
+                self.assertEqual(
+                    list(map(id, queues[b"a"].messages)), list(map(id, queues[b"b"].messages))
+                )
 
     def test_a_backlog_takes_few_bytes_and_a_piece_has_few_messages(self):
         count = 2 * ROWS_MAX + 100
@@ -166,8 +181,14 @@ class RoundTripTest(ReferencesCase):
                     self.begin(page_bytes=8 * PAGE_BYTES)
                     before = sum(map(len, encode_state(self.machine)))
                     for first in range(0, count, 100):
-                        self.send(*[each for body in bodies(100 // (1 + len(small)), first)
-                                    for each in (body, *small)], **options)
+                        self.send(
+                            *[
+                                each
+                                for body in bodies(100 // (1 + len(small)), first)
+                                for each in (body, *small)
+                            ],
+                            **options,
+                        )
                     pieces, _ = encode_with_pages(self.machine)
                     self.assertLess(sum(map(len, pieces)) - before, 12 * count)
                     self.assertGreaterEqual(sum(len(piece) > ROWS_MAX for piece in pieces), 3)
@@ -187,8 +208,9 @@ def numbers(*values):
     """Return a packed column, as files.md describes it."""
     planes = list(zip(*(value.to_bytes(8) for value in values), strict=True))
     mask = sum(128 >> at for at, plane in enumerate(planes) if len(set(plane)) > 1)
-    return bytes((mask,)) + b"".join(bytes(plane if len(set(plane)) > 1 else plane[:1])
-                                     for plane in planes)
+    return bytes((mask,)) + b"".join(
+        bytes(plane if len(set(plane)) > 1 else plane[:1]) for plane in planes
+    )
 
 
 def page(*ends):
@@ -197,8 +219,11 @@ def page(*ends):
 
 def packed(*columns, rest=None):
     """Return the rows of a packed item. By default, they refer to a new page of 2 bodies."""
-    return ((2**31 + len(columns[0])).to_bytes(4) + b"".join(numbers(*each) for each in columns)
-            + (page(2, 5) if rest is None else rest))
+    return (
+        (2**31 + len(columns[0])).to_bytes(4)
+        + b"".join(numbers(*each) for each in columns)
+        + (page(2, 5) if rest is None else rest)
+    )
 
 
 def compact(places=(5, 6), expires=(70, 80), sent=(9, 9), priority=0, rest=None):
@@ -206,21 +231,35 @@ def compact(places=(5, 6), expires=(70, 80), sent=(9, 9), priority=0, rest=None)
 
 
 def delayed(place, message_id, reference=256, rest=b""):
-    return b"\1q" + struct.pack(">BQQBIQQQQ3xIQ", 2, place, message_id, 0, 0, 0, 90, 0, 0, 2**30,
-                                reference) + rest + bytes(9)
+    return (
+        b"\1q"
+        + struct.pack(">BQQBIQQQQ3xIQ", 2, place, message_id, 0, 0, 0, 90, 0, 0, 2**30, reference)
+        + rest
+        + bytes(9)
+    )
 
 
 def state(plain=(), messages=(), version=PAGES_SINCE):
     """Return the pieces of a state with these items in QUEUES and MESSAGES."""
-    sections = {SectionNumber.QUEUES: [b"\1q" + each for each in plain],
-                SectionNumber.COUNTERS: [struct.pack(">QQ", 1, 0)],
-                SectionNumber.MESSAGES: messages}
-    totals = [struct.pack(">BQ", each.number, len(sections.get(each.number, ())))
-              for each in SECTIONS if each.since <= version]
-    return [struct.pack(">BIHQIQHQQ", 1, 1, 1, 7, 0, 10, version, 1_000, 1),
-            *(struct.pack(">BI", number, len(items)) + b"".join(items)
-              for number, items in sections.items() if items),
-            struct.pack(">BI", 255, len(totals)) + b"".join(totals)]
+    sections = {
+        SectionNumber.QUEUES: [b"\1q" + each for each in plain],
+        SectionNumber.COUNTERS: [struct.pack(">QQ", 1, 0)],
+        SectionNumber.MESSAGES: messages,
+    }
+    totals = [
+        struct.pack(">BQ", each.number, len(sections.get(each.number, ())))
+        for each in SECTIONS
+        if each.since <= version
+    ]
+    return [
+        struct.pack(">BIHQIQHQQ", 1, 1, 1, 7, 0, 10, version, 1_000, 1),
+        *(
+            struct.pack(">BI", number, len(items)) + b"".join(items)
+            for number, items in sections.items()
+            if items
+        ),
+        struct.pack(">BI", 255, len(totals)) + b"".join(totals),
+    ]
 
 
 PLAIN = packed((5, 6), (256, 257))
@@ -240,42 +279,52 @@ class LayoutTest(unittest.TestCase):
     def test_the_layout(self):
         pieces = state(
             [packed((1, 2, 300), (257, 0, 512), rest=numbers(1) + b"x" + page(2, 5) + page(1))],
-            [compact(rest=b""), delayed(8, 7, 768, page(3))])
+            [compact(rest=b""), delayed(8, 7, 768, page(3))],
+        )
         loader = self.loader(pieces)
         extents = extents_of([b"abcde", b"y", b"zzz"])
         loader.adopt(extents)
         machine, found = loader.finish(), []
-        self.assertCountEqual(map(bytes, held_bodies(machine)),
-                              [b"cde", b"x", b"y", b"ab", b"cde", b"zzz"])
+        self.assertCountEqual(
+            map(bytes, held_bodies(machine)), [b"cde", b"x", b"y", b"ab", b"cde", b"zzz"]
+        )
         queue = machine.executor.queues.by_name[b"q"]
-        self.assertEqual((list(queue.ids), queue.size_bytes, queue.first_expiry()),
-                         ([1, 2, 300], 10, (70, 5)))
+        self.assertEqual(
+            (list(queue.ids), queue.size_bytes, queue.first_expiry()), ([1, 2, 300], 10, (70, 5))
+        )
         self.assertEqual((list(encode_state(machine, extents=found)), found), (pieces, extents))
 
     def test_invalid_references(self):
         for text, item in (
-                ("unknown page", packed((5, 6), (512, 513))),
-                ("unknown page", packed((5, 6), (256, 1))),
-                ("unknown body", packed((5, 6), (256, 258))),
-                ("page are out of order", packed((5,), (256,), rest=page(5, 2))),
-                ("page are out of order", packed((5,), (256,), rest=page(0))),
-                ("messages are out of order", packed((6, 5), (256, 257))),
-                ("too many messages, or none", (2**31).to_bytes(4)),
-                ("too many messages, or none", packed(range(1, ROWS_MAX + 2), (256,)))):
+            ("unknown page", packed((5, 6), (512, 513))),
+            ("unknown page", packed((5, 6), (256, 1))),
+            ("unknown body", packed((5, 6), (256, 258))),
+            ("page are out of order", packed((5,), (256,), rest=page(5, 2))),
+            ("page are out of order", packed((5,), (256,), rest=page(0))),
+            ("messages are out of order", packed((6, 5), (256, 257))),
+            ("too many messages, or none", (2**31).to_bytes(4)),
+            ("too many messages, or none", packed(range(1, ROWS_MAX + 2), (256,))),
+        ):
             self.assert_refused(text, state([item]))
         self.assert_refused("unknown page", state(messages=[delayed(5, 5, 0)]))
 
     def test_invalid_compact_messages(self):
-        for changes in ({"places": (6, 6)}, {"places": (0, 6), "priority": 1},
-                        {"places": (5, 1_000)}, {"expires": (70, 0)}, {"sent": (11, 9)},
-                        {"priority": 200}):
+        for changes in (
+            {"places": (6, 6)},
+            {"places": (0, 6), "priority": 1},
+            {"places": (5, 1_000)},
+            {"expires": (70, 0)},
+            {"sent": (11, 9)},
+            {"priority": 200},
+        ):
             self.assert_refused("invalid fields", state(messages=[compact(**changes)]))
         for text, plain, messages in (
-                ("out of order", [], [compact(), compact((6, 7), rest=b"")]),
-                ("out of order", [], [delayed(1, 1, rest=page(2, 5)), compact(rest=b"")]),
-                ("same position", [PLAIN], [compact((4, 6), rest=b"")]),
-                ("same position", [], [compact(), delayed(6, 1)]),
-                ("same id", [], [compact(), delayed(8, 6)])):
+            ("out of order", [], [compact(), compact((6, 7), rest=b"")]),
+            ("out of order", [], [delayed(1, 1, rest=page(2, 5)), compact(rest=b"")]),
+            ("same position", [PLAIN], [compact((4, 6), rest=b"")]),
+            ("same position", [], [compact(), delayed(6, 1)]),
+            ("same id", [], [compact(), delayed(8, 6)]),
+        ):
             self.assert_refused(text, state(plain, messages))
 
     def test_truncated_items(self):
@@ -284,10 +333,13 @@ class LayoutTest(unittest.TestCase):
                 self.assert_refused("", state(messages=[whole[:size]]))
 
     def test_older_states_and_parcels_must_not_refer_to_pages(self):
-        for items in ({"plain": [PLAIN]}, {"messages": [compact()]},
-                      {"messages": [delayed(5, 5, rest=page(2))]}):
+        for items in (
+            {"plain": [PLAIN]},
+            {"messages": [compact()]},
+            {"messages": [delayed(5, 5, rest=page(2))]},
+        ):
             self.assert_refused("older state", state(**items, version=PAGES_SINCE - 1))
-            loader = PieceLoader(small_machine())       # as for a parcel
+            loader = PieceLoader(small_machine())  # as for a parcel
             with self.assertRaisesRegex(MalformedError, "a parcel"):
                 for piece in state(**items):
                     loader.feed(piece)
@@ -295,26 +347,34 @@ class LayoutTest(unittest.TestCase):
     def test_the_pages_must_match(self):
         pieces = state([PLAIN])
         self.loader([*pieces, PAGE]).finish()
-        for text, pages in (("refers to 1 pages", []), ("4 bytes instead of 5", [PAGE[1:]]),
-                            ("instead of 5", [b""]), ("zero byte", [b"abcdef"]),
-                            ("after the end", [PAGE, PAGE])):
+        for text, pages in (
+            ("refers to 1 pages", []),
+            ("4 bytes instead of 5", [PAGE[1:]]),
+            ("instead of 5", [b""]),
+            ("zero byte", [b"abcdef"]),
+            ("after the end", [PAGE, PAGE]),
+        ):
             self.assert_refused(text, pieces + pages)
-        for text, fed, pages in (("refers to 1 pages", pieces, []),
-                                 ("refers to 1 pages", pieces, [b"abcde"] * 2),
-                                 ("6 bytes instead of 5", pieces, [PAGE]),
-                                 ("end section is missing", pieces[:-1], [b"abcde"])):
+        for text, fed, pages in (
+            ("refers to 1 pages", pieces, []),
+            ("refers to 1 pages", pieces, [b"abcde"] * 2),
+            ("6 bytes instead of 5", pieces, [PAGE]),
+            ("end section is missing", pieces[:-1], [b"abcde"]),
+        ):
             with self.assertRaisesRegex(MalformedError, text):
                 self.loader(fed).adopt(extents_of(pages))
 
 
 class DamageTest(ReferencesCase):
-
     def test_a_changed_bit_is_refused_or_gives_a_valid_state(self):
         self.mixed_backlog()
         self.dequeue(1, b"filler")
         (pieces, pages), chance, refused = encode_with_pages(self.machine), random.Random(1), 0
-        with_bodies = [at for at, piece in enumerate(pieces) if piece[0] in (
-            SectionNumber.QUEUES, SectionNumber.LEVELS, SectionNumber.MESSAGES)]
+        with_bodies = [
+            at
+            for at, piece in enumerate(pieces)
+            if piece[0] in (SectionNumber.QUEUES, SectionNumber.LEVELS, SectionNumber.MESSAGES)
+        ]
         for _ in range(count := runs(300, 2_000, longest=50_000)):
             changed, which = pieces.copy(), chance.choice(with_bodies)
             piece = bytearray(pieces[which])

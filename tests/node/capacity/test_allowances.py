@@ -7,8 +7,7 @@ from tests.node.capacity.test_memory import MemoryCase
 
 
 class AllowanceTest(MemoryCase):
-
-    limit = 135_000_000     # so a queue gets at least 16 credits
+    limit = 135_000_000  # so a queue gets at least 16 credits
 
     def setUp(self):
         super().setUp()
@@ -39,14 +38,15 @@ class AllowanceTest(MemoryCase):
             last_index = self.leader.state.raft.log.last_index
             self.look()
             self.look()
-            self.assertEqual((self.is_on, self.leader.state.raft.log.last_index),
-                             (is_on, last_index), percent)
+            self.assertEqual(
+                (self.is_on, self.leader.state.raft.log.last_index), (is_on, last_index), percent
+            )
 
     def test_it_starts_ahead_of_a_lease_that_could_fill_the_memory(self):
         self.use(80)
         self.assertEqual((len(self.lease()), self.is_on), (10_000, False))
         self.use(88)
-        self.assertEqual(len(self.lease()), 2_025)      # an eighth of the 12 % that are left
+        self.assertEqual(len(self.lease()), 2_025)  # an eighth of the 12 % that are left
         self.look()
         self.look()
         self.assertFalse(self.is_on)
@@ -71,14 +71,14 @@ class AllowanceTest(MemoryCase):
     def test_a_leader_that_cannot_measure_turns_it_off(self):
         self.use(95)
         for node in self.others:
-            node.replica.memory.__init__(node.state, node.replica.watches, node.replica.snapshots,
-                                         None)
+            node.replica.memory.__init__(
+                node.state, node.replica.watches, node.replica.snapshots, None
+            )
         self.nodes.kill(self.leader.begin.address)
         self.nodes.run_until(lambda: self.nodes.settled() and not self.is_on)
 
 
 class OneNodeTest(MemoryCase):
-
     limit = 36_000_000
     addresses = MemoryCase.addresses[:1]
 
@@ -91,8 +91,14 @@ class OneNodeTest(MemoryCase):
     def test_stored_replies_get_a_quarter_of_a_small_limit(self):
         for number in range(8):
             self.execute(commands.encode_enqueue(b"images", [bytes(500_000)] * 3))
-            _, reply = self.nodes.answer_to(self.leader, Kind.REQUEST, requests.encode_request(
-                b"%016d" % number, 1, 0, [commands.encode_dequeue(b"images", 3)]))
-        self.assertEqual(requests.decode_reply(reply).results,
-                         [(Status.LIMIT, b"kept_reply_bytes_max")])
+            _, reply = self.nodes.answer_to(
+                self.leader,
+                Kind.REQUEST,
+                requests.encode_request(
+                    b"%016d" % number, 1, 0, [commands.encode_dequeue(b"images", 3)]
+                ),
+            )
+        self.assertEqual(
+            requests.decode_reply(reply).results, [(Status.LIMIT, b"kept_reply_bytes_max")]
+        )
         self.assertIn(self.leader.state.machine.sessions.kept_bytes, range(7_000_000, 9_000_000))

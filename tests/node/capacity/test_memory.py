@@ -29,7 +29,7 @@ A, B, C = "a:1", "b:1", "c:1"
 SESSION = b"s" * 16
 LIMIT = 1_000_000_000
 MESSAGE = b"m" * 1_000
-LARGE = 2 * MESSAGE         # too large for the reserve
+LARGE = 2 * MESSAGE  # too large for the reserve
 
 
 def limited(limit_bytes: int = LIMIT) -> Config:
@@ -69,8 +69,11 @@ class MemoryCase(ReplicaCase):
     def request(self, *pieces: bytes) -> tuple[int, bytes]:
         """Its commands are the next ones of the session."""
         first = self.sequence + 1
-        answer = self.nodes.answer_to(self.leader, Kind.REQUEST, requests.encode_request(
-            SESSION, first, self.sequence, list(pieces)))
+        answer = self.nodes.answer_to(
+            self.leader,
+            Kind.REQUEST,
+            requests.encode_request(SESSION, first, self.sequence, list(pieces)),
+        )
         if answer[0] == Kind.REPLY:
             self.sequence += len(pieces)
         return answer
@@ -80,9 +83,12 @@ class MemoryCase(ReplicaCase):
         log = self.leader.state.raft.log
         first = log.last_index + 1
         self.assert_error(self.request(*pieces), ErrorCode.FULL)
-        proposed = {body[:16] for entry in log.entries(first, log.last_index, 1 << 30)
-                    for body in commands.decode_batch(entry.payload)}
-        self.assertLessEqual(proposed, {requests.INTERNAL_SESSION})     # a THROTTLE
+        proposed = {
+            body[:16]
+            for entry in log.entries(first, log.last_index, 1 << 30)
+            for body in commands.decode_batch(entry.payload)
+        }
+        self.assertLessEqual(proposed, {requests.INTERNAL_SESSION})  # a THROTTLE
 
 
 class RefusalTest(MemoryCase):
@@ -92,26 +98,34 @@ class RefusalTest(MemoryCase):
         super().setUp()
         self.execute(commands.encode_enqueue(b"a", [MESSAGE] * 3))
         self.execute(kvcommands.encode_kv_put(b"key", b"value"))
-        (_, lease), = self.execute(queuecommands.encode_lease(b"a", 60_000))
+        ((_, lease),) = self.execute(queuecommands.encode_lease(b"a", 60_000))
         self.receipt = 1, 1
         self.assertIn(MESSAGE, lease)
         self.use(100)
 
     def test_what_grows_is_refused_and_never_proposed(self):
         enqueue = commands.encode_enqueue(b"b", [b"x"])
-        for pieces in ([enqueue], [queuecommands.encode_enqueue_with(b"b", [b"x"], 1)],
-                       [kvcommands.encode_kv_put(b"new", b"")],
-                       [kvcommands.encode_kv_put(b"key", MESSAGE)],
-                       [commands.encode_execute([enqueue])],
-                       [commands.encode_dequeue(b"none"), enqueue]):
+        for pieces in (
+            [enqueue],
+            [queuecommands.encode_enqueue_with(b"b", [b"x"], 1)],
+            [kvcommands.encode_kv_put(b"new", b"")],
+            [kvcommands.encode_kv_put(b"key", MESSAGE)],
+            [commands.encode_execute([enqueue])],
+            [commands.encode_dequeue(b"none"), enqueue],
+        ):
             with self.subTest(pieces):
                 self.assert_full(*pieces)
 
     def test_what_makes_room_goes_on(self):
         ack = queuecommands.encode_ack([self.receipt])
-        for piece in (ack, commands.encode_dequeue(b"a"), queuecommands.encode_lease(b"a", 9_000),
-                      kvcommands.encode_kv_put(b"key", b"other"),
-                      kvcommands.encode_kv_delete(b"key"), queuecommands.encode_purge(b"a", 9)):
+        for piece in (
+            ack,
+            commands.encode_dequeue(b"a"),
+            queuecommands.encode_lease(b"a", 9_000),
+            kvcommands.encode_kv_put(b"key", b"other"),
+            kvcommands.encode_kv_delete(b"key"),
+            queuecommands.encode_purge(b"a", 9),
+        ):
             with self.subTest(piece):
                 ((status, _),) = self.execute(piece)
                 self.assertEqual(status, Status.OK)
@@ -125,15 +139,20 @@ class RefusalTest(MemoryCase):
         for lease_ms in (0, 9_000, 0, None):
             self.assertEqual(
                 self.execute(receives.encode_settle(receives.Settle(b"late", receipts, lease_ms))),
-                [(Status.OK, b"\0\0\0\1\0")])
+                [(Status.OK, b"\0\0\0\1\0")],
+            )
 
     def test_single_messages_can_be_cancelled_and_promoted(self):
         self.use(10)
         self.execute(jobs.encode_send(jobs.Send(b"j", [MESSAGE], delay_ms=60_000, keep_ms=9_000)))
         self.use(100)
-        self.assertEqual(self.execute(messagecommands.encode_promote(b"j", [4]),
-                                      messagecommands.encode_cancel_messages(b"j", [4])),
-                         [(Status.OK, b"\0\0\0\1\0")] * 2)
+        self.assertEqual(
+            self.execute(
+                messagecommands.encode_promote(b"j", [4]),
+                messagecommands.encode_cancel_messages(b"j", [4]),
+            ),
+            [(Status.OK, b"\0\0\0\1\0")] * 2,
+        )
 
     def test_deeply_nested_lists_do_not_stop_the_leader(self):
         nested = enqueue = commands.encode_enqueue(b"b", [b"x"])
@@ -148,30 +167,36 @@ class RefusalTest(MemoryCase):
         self.assertEqual(self.execute(malformed), [(Status.MALFORMED, b"")])
         self.assert_full(enqueue, malformed)
         self.assert_full(malformed, enqueue)
-        self.assertEqual(self.execute(commands.encode_execute([enqueue, malformed])),
-                         [(Status.MALFORMED, b"")])
+        self.assertEqual(
+            self.execute(commands.encode_execute([enqueue, malformed])), [(Status.MALFORMED, b"")]
+        )
 
     def test_a_worker_moves_messages_on(self):
         ack = queuecommands.encode_ack([self.receipt])
         larger = commands.encode_enqueue(b"b", [2 * MESSAGE])
         self.assert_full(commands.encode_execute([ack, larger]))
-        ((status, _),) = self.execute(commands.encode_execute(
-            [ack, commands.encode_enqueue(b"b", [MESSAGE])]))
+        ((status, _),) = self.execute(
+            commands.encode_execute([ack, commands.encode_enqueue(b"b", [MESSAGE])])
+        )
         self.assertEqual(status, Status.OK)
 
     def test_results_and_schedules_may_replace_as_much_as_they_free(self):
         daily = schedules.Schedule(b"b", b"daily", b"0 0 * * *", b"UTC", message=MESSAGE)
         self.use(10)
-        self.execute(schedules.encode_schedule(daily),
-                     jobs.encode_send(jobs.Send(b"j", [MESSAGE], keep_ms=9_000)),
-                     queuecommands.encode_lease(b"j", 60_000))
+        self.execute(
+            schedules.encode_schedule(daily),
+            jobs.encode_send(jobs.Send(b"j", [MESSAGE], keep_ms=9_000)),
+            queuecommands.encode_lease(b"j", 60_000),
+        )
         self.use(100)
         self.assert_full(jobs.encode_ack_with((4, 2), 2 * MESSAGE))
         self.assert_full(schedules.encode_schedule(daily._replace(name=b"other")))
-        for piece in (jobs.encode_ack_with((4, 2), MESSAGE),
-                      jobs.encode_ack_with(self.receipt, 2 * MESSAGE),      # no job: it is dropped
-                      schedules.encode_schedule(daily._replace(rule=b"0 1 * * *")),
-                      schedules.encode_schedule(schedules.Schedule(b"b", b"daily"))):
+        for piece in (
+            jobs.encode_ack_with((4, 2), MESSAGE),
+            jobs.encode_ack_with(self.receipt, 2 * MESSAGE),  # no job: it is dropped
+            schedules.encode_schedule(daily._replace(rule=b"0 1 * * *")),
+            schedules.encode_schedule(schedules.Schedule(b"b", b"daily")),
+        ):
             self.assertEqual(self.execute(piece)[0][0], Status.OK)
 
     def test_only_a_new_subscription_is_refused(self):
@@ -179,8 +204,13 @@ class RefusalTest(MemoryCase):
         self.execute(topics.encode_subscribe(b"b", b"t"))
         self.use(100)
         self.assert_full(topics.encode_subscribe(b"c", b"t"))
-        self.assertEqual([self.execute(topics.encode_subscribe(b"b", b"t", subscribed))[0][0]
-                          for subscribed in (True, False)], [Status.EMPTY, Status.OK])
+        self.assertEqual(
+            [
+                self.execute(topics.encode_subscribe(b"b", b"t", subscribed))[0][0]
+                for subscribed in (True, False)
+            ],
+            [Status.EMPTY, Status.OK],
+        )
 
     def test_a_repeated_request_gets_its_answer(self):
         self.use(10)
@@ -191,12 +221,20 @@ class RefusalTest(MemoryCase):
 
     def test_what_would_not_be_admitted_is_told_so(self):
         enqueue = commands.encode_enqueue(b"b", [b"x"])
-        for first, acknowledged, code in ((5, 4, ErrorCode.SESSION_EXPIRED),
-                                          (2, 0, ErrorCode.OUT_OF_ORDER), (1, 0, ErrorCode.FULL)):
+        for first, acknowledged, code in (
+            (5, 4, ErrorCode.SESSION_EXPIRED),
+            (2, 0, ErrorCode.OUT_OF_ORDER),
+            (1, 0, ErrorCode.FULL),
+        ):
             with self.subTest(code.name):
-                self.assert_error(self.nodes.answer_to(
-                    self.leader, Kind.REQUEST, requests.encode_request(
-                        b"u" * 16, first, acknowledged, [enqueue])), code)
+                self.assert_error(
+                    self.nodes.answer_to(
+                        self.leader,
+                        Kind.REQUEST,
+                        requests.encode_request(b"u" * 16, first, acknowledged, [enqueue]),
+                    ),
+                    code,
+                )
 
     def test_members_come_and_go(self):
         self.nodes.add("d:1", join=self.leader.begin.address)
@@ -214,8 +252,15 @@ class LimitTest(MemoryCase):
             self.assert_enqueued(answer)
 
     def test_it_ends_clearly_below_where_it_began(self):
-        for percent, refuses in ((89, False), (90, True), (85, True), (80, True), (79, False),
-                                 (89, False), (90, True)):
+        for percent, refuses in (
+            (89, False),
+            (90, True),
+            (85, True),
+            (80, True),
+            (79, False),
+            (89, False),
+            (90, True),
+        ):
             with self.subTest(percent):
                 self.use(percent)
                 self.assert_refuses(refuses)
@@ -260,8 +305,13 @@ class LimitTest(MemoryCase):
         self.assert_refuses(True)
 
     def test_status_warns_in_time_and_says_what_to_do(self):
-        for percent, expected in ((74, ""), (75, "will soon be refused"), (95, "puts are refused"),
-                                  (76, "will soon be refused"), (60, "")):
+        for percent, expected in (
+            (74, ""),
+            (75, "will soon be refused"),
+            (95, "puts are refused"),
+            (76, "will soon be refused"),
+            (60, ""),
+        ):
             with self.subTest(percent):
                 self.use(percent)
                 for node in self.founded:
@@ -294,8 +344,9 @@ class LimitTest(MemoryCase):
         self.look()
         self.assert_refuses(False)
         kind, body = nodes.answer_to(node, Kind.MEMORY, b"")
-        self.assertEqual((kind, decode_memory_reply(body)),
-                         (Kind.MEMORY_REPLY, MemoryUse(0, 0, False)))
+        self.assertEqual(
+            (kind, decode_memory_reply(body)), (Kind.MEMORY_REPLY, MemoryUse(0, 0, False))
+        )
 
 
 class QuestionTest(MemoryCase):
@@ -307,12 +358,15 @@ class QuestionTest(MemoryCase):
         for node in self.founded:
             _, body = self.nodes.answer_to(node, Kind.MEMORY, b"")
             leads = node is self.leader
-            self.assertEqual(decode_memory_reply(body), MemoryUse(
-                LIMIT * (95 if leads else 20) // 100, LIMIT, leads))
+            self.assertEqual(
+                decode_memory_reply(body),
+                MemoryUse(LIMIT * (95 if leads else 20) // 100, LIMIT, leads),
+            )
 
     def test_a_body_is_refused(self):
-        self.assert_error(self.nodes.answer_to(self.leader, Kind.MEMORY, b"x"),
-                          ErrorCode.BAD_REQUEST)
+        self.assert_error(
+            self.nodes.answer_to(self.leader, Kind.MEMORY, b"x"), ErrorCode.BAD_REQUEST
+        )
 
     def test_an_older_program_is_asked_once_a_connection(self):
         older = self.others[0]
@@ -321,6 +375,7 @@ class QuestionTest(MemoryCase):
         def answer_as_older(client, request_id, body):
             asked.append(client)
             older.replica.reads.frame(client, request_id, Kind.MEMORY, body)
+
         older.replica.memory.asked = answer_as_older
         self.use(10)
         self.use(10)

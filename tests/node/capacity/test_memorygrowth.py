@@ -35,8 +35,23 @@ class Commands:
     """Random commands of each kind, for one machine."""
 
     COMMON = ("enqueue", "batch", "with_options", "grouped", "job", "publish", "put", "configure")
-    OTHERS = ("lease", "lease", "nack", "reject", "release", "ack", "result", "dequeue", "redrive",
-              "promote", "subscribe", "schedule", "token", "overflow", "transaction")
+    OTHERS = (
+        "lease",
+        "lease",
+        "nack",
+        "reject",
+        "release",
+        "ack",
+        "result",
+        "dequeue",
+        "redrive",
+        "promote",
+        "subscribe",
+        "schedule",
+        "token",
+        "overflow",
+        "transaction",
+    )
 
     def __init__(self, seed, machine):
         self._random, self._machine = random.Random(seed), machine
@@ -53,8 +68,10 @@ class Commands:
 
     def _receipts(self):
         leases = self._machine.executor.leases.by_delivery
-        return [(leases[delivery].message.id, delivery)
-                for delivery in sorted(leases)[:self._random.randint(1, 10)]] or [(1, 1)]
+        return [
+            (leases[delivery].message.id, delivery)
+            for delivery in sorted(leases)[: self._random.randint(1, 10)]
+        ] or [(1, 1)]
 
     def enqueue(self):
         return commands.encode_enqueue(self._queue(), self._bodies(1))
@@ -65,8 +82,13 @@ class Commands:
     def with_options(self):
         choose, bodies = self._random.choice, self._bodies()
         return queuecommands.encode_enqueue_with(
-            self._queue(), bodies, choose((0, 0, 3)), choose((0, HOUR_MS)), choose((0, HOUR_MS)),
-            choose((None, [self._name() for _ in bodies])))
+            self._queue(),
+            bodies,
+            choose((0, 0, 3)),
+            choose((0, HOUR_MS)),
+            choose((0, HOUR_MS)),
+            choose((None, [self._name() for _ in bodies])),
+        )
 
     def grouped(self):
         return jobs.encode_send(jobs.Send(self._queue(), self._bodies(), group=self._name()))
@@ -78,8 +100,9 @@ class Commands:
         return commands.encode_enqueue(b"topic", self._bodies(5))
 
     def put(self):
-        return kvcommands.encode_kv_put(self._name(), self._bodies(1)[0],
-                                        self._random.choice((0, HOUR_MS)))
+        return kvcommands.encode_kv_put(
+            self._name(), self._bodies(1)[0], self._random.choice((0, HOUR_MS))
+        )
 
     def configure(self):
         return queuecommands.encode_configure(self._name(), {Setting.DELIVERY_LIMIT: 3})
@@ -115,8 +138,11 @@ class Commands:
         return topics.encode_subscribe(self._queue(), self._name())
 
     def schedule(self):
-        return schedules.encode_schedule(schedules.Schedule(
-            self._queue(), self._name(), b"every 60s", b"UTC", message=self._bodies(1)[0]))
+        return schedules.encode_schedule(
+            schedules.Schedule(
+                self._queue(), self._name(), b"every 60s", b"UTC", message=self._bodies(1)[0]
+            )
+        )
 
     def token(self):
         return tokens.encode_token_put(self._name().decode(), Role.WRITE, self._name(), 0, 1)
@@ -129,14 +155,16 @@ class Commands:
 
 
 class EstimateTest(unittest.TestCase):
-
     def setUp(self):
         self.machine, self.sequence = Machine(MachineConfig(), WireConfig()), 1
         self.machine.state_version = STATE_VERSION
-        self.apply(queuecommands.encode_configure(
-            b"short", {Setting.MESSAGES_MAX: 30, Setting.OVERFLOW: Overflow.DEAD_LETTER}),
+        self.apply(
+            queuecommands.encode_configure(
+                b"short", {Setting.MESSAGES_MAX: 30, Setting.OVERFLOW: Overflow.DEAD_LETTER}
+            ),
             queuecommands.encode_configure(b"b", {Setting.TTL_MS: HOUR_MS}),
-            *[topics.encode_subscribe(name, b"topic") for name in (b"a", b"b", b"c")])
+            *[topics.encode_subscribe(name, b"topic") for name in (b"a", b"b", b"c")],
+        )
 
     def estimate(self, *pieces):
         growth = Growth(self.machine.executor)
@@ -149,8 +177,14 @@ class EstimateTest(unittest.TestCase):
         """Apply a request, and return its estimate."""
         machine, (estimate, body) = self.machine, self.estimate(*pieces)
         self.sequence += len(pieces)
-        machine.apply(encode_entry(machine.applied_index + 1, 1, EntryKind.BATCH,
-                                   commands.encode_batch(machine.time_ms + 1, [body])))
+        machine.apply(
+            encode_entry(
+                machine.applied_index + 1,
+                1,
+                EntryKind.BATCH,
+                commands.encode_batch(machine.time_ms + 1, [body]),
+            )
+        )
         return estimate
 
     def ratio(self, seed, kinds, count=1_000):
@@ -175,8 +209,16 @@ class EstimateTest(unittest.TestCase):
             self.assertTrue(1 <= ratio <= 3, (kinds, ratio))
 
     def test_commands_that_make_a_backlog_grow(self):
-        for kinds in (("lease",), ("lease", "nack"), ("lease", "reject"), ("redrive",),
-                      ("overflow",), ("subscribe",), ("schedule",), ("token",)):
+        for kinds in (
+            ("lease",),
+            ("lease", "nack"),
+            ("lease", "reject"),
+            ("redrive",),
+            ("overflow",),
+            ("subscribe",),
+            ("schedule",),
+            ("token",),
+        ):
             self.setUp()
             self.apply(*[commands.encode_enqueue(name, [b"x"] * 1_000) for name in QUEUES])
             self.assertGreaterEqual(self.ratio(1, kinds, runs(100, 300)), 1, kinds)
@@ -187,24 +229,37 @@ class EstimateTest(unittest.TestCase):
                 pieces = [commands.encode_enqueue(b"a", [bytes(size)]) for size in sizes]
                 pieces.append(commands.encode_enqueue(last, [bytes(9)]))
                 unlike = commands.encode_size(b"a")
-                self.assertEqual(self.estimate(*pieces)[0],
-                                 self.estimate(unlike, *pieces)[0] - len(unlike[4:]))
+                self.assertEqual(
+                    self.estimate(*pieces)[0], self.estimate(unlike, *pieces)[0] - len(unlike[4:])
+                )
 
     def test_puts_are_estimated_at_once_like_one_by_one(self):
         def figures(body):
             growth = Growth(self.machine.executor)
             growth.add_request(body)
-            return (growth.is_exchange(), growth.bytes, growth.others, growth.net_bytes,
-                    growth.brought, growth.taken, growth.largest)
+            return (
+                growth.is_exchange(),
+                growth.bytes,
+                growth.others,
+                growth.net_bytes,
+                growth.brought,
+                growth.taken,
+                growth.largest,
+            )
 
         choose = random.Random(1).choice
         equals = kvcommands.Condition(kvcommands.ConditionKind.EQUALS, b"old")
         for _ in range(100):
             condition = choose((kvcommands.NO_CONDITION, equals))
-            pieces = [kvcommands.encode_kv_put(b"k" * choose(range(1, 40)),
-                                               bytes(choose((0, 9, 300))), choose((0, HOUR_MS)),
-                                               condition)
-                      for _ in range(choose((2, 8)))]
+            pieces = [
+                kvcommands.encode_kv_put(
+                    b"k" * choose(range(1, 40)),
+                    bytes(choose((0, 9, 300))),
+                    choose((0, HOUR_MS)),
+                    condition,
+                )
+                for _ in range(choose((2, 8)))
+            ]
             body = self.estimate(*pieces)[1]
             with mock.patch.object(Growth, "add") as add:
                 at_once = figures(body)
@@ -215,26 +270,32 @@ class EstimateTest(unittest.TestCase):
 
     def test_each_of_several_equal_leases_counts(self):
         self.apply(commands.encode_enqueue(b"a", [b"x"] * 9))
-        one, two, three = (self.estimate(*[queuecommands.encode_lease(b"a", 9, 2)] * count)[0]
-                           for count in (1, 2, 3))
+        one, two, three = (
+            self.estimate(*[queuecommands.encode_lease(b"a", 9, 2)] * count)[0]
+            for count in (1, 2, 3)
+        )
         self.assertEqual(three - two, two - one)
         self.assertGreater(two - one, 1_000)
         with mock.patch.object(Growth, "_add_takes", return_value=False):
             self.assertEqual(self.estimate(*[queuecommands.encode_lease(b"a", 9, 2)] * 3)[0], three)
 
     def test_the_subscribers_are_visited_once_for_all_commands(self):
-        pieces = [jobs.encode_send(jobs.Send(b"topic", [b"m"], group=b"%d" % number))
-                  for number in range(100)]
-        with mock.patch.object(Growth, "_deliver", autospec=True,
-                               side_effect=Growth._deliver) as deliver:
+        pieces = [
+            jobs.encode_send(jobs.Send(b"topic", [b"m"], group=b"%d" % number))
+            for number in range(100)
+        ]
+        with mock.patch.object(
+            Growth, "_deliver", autospec=True, side_effect=Growth._deliver
+        ) as deliver:
             estimate, _ = self.estimate(*pieces)
         self.assertEqual(deliver.call_count, 1)
         self.assertGreater(estimate, 100 * 3 * 500)
 
     def test_no_request_grows_more_than_the_gateway_assumes_from_its_size(self):
         self.apply(*[topics.encode_subscribe(b"%d" % number, b"t") for number in range(100)])
-        estimate, body = self.estimate(jobs.encode_send(jobs.Send(
-            b"t", [b""] * 10_000, group=b"g", ttl_ms=HOUR_MS)))
+        estimate, body = self.estimate(
+            jobs.encode_send(jobs.Send(b"t", [b""] * 10_000, group=b"g", ttl_ms=HOUR_MS))
+        )
         self.assertLess(estimate, len(body) * gateway._GROWTH_FACTOR)
 
     def test_no_bytes_make_an_estimate_fail(self):

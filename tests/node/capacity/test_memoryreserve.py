@@ -23,7 +23,7 @@ class ReserveTest(MemoryCase):
         self.execute(encode_enqueue(b"jobs", [b"x"] * 2_000))
 
     def assert_done(self, *pieces):
-        results = self.execute(*pieces) or []       # the short reply to an enqueue has none
+        results = self.execute(*pieces) or []  # the short reply to an enqueue has none
         self.assertEqual([status for status, _ in results if status != Status.OK], [])
 
     def assert_only_workers_write(self):
@@ -57,12 +57,18 @@ class ReserveTest(MemoryCase):
         self.assert_done(*[encode_kv_put(b"%d" % number, bytes(100)) for number in range(20)])
 
     def test_a_topic_or_a_group_is_no_way_into_the_backlog(self):
-        self.execute(topics.encode_subscribe(b"jobs", b"events"),
-                     topics.encode_subscribe(b"audit", b"events"),
-                     topics.encode_subscribe(b"audit", b"small"))
+        self.execute(
+            topics.encode_subscribe(b"jobs", b"events"),
+            topics.encode_subscribe(b"audit", b"events"),
+            topics.encode_subscribe(b"audit", b"small"),
+        )
         self.use(90)
-        for name, check in ((b"events", self.assert_full), (b"jobs", self.assert_full),
-                            (b"small", self.assert_done), (b"audit", self.assert_done)):
+        for name, check in (
+            (b"events", self.assert_full),
+            (b"jobs", self.assert_full),
+            (b"small", self.assert_done),
+            (b"audit", self.assert_done),
+        ):
             check(encode_enqueue(name, [b"x"]))
             check(jobs.encode_send(jobs.Send(name, [b"x"], group=b"g")))
 
@@ -96,7 +102,7 @@ class ReserveTest(MemoryCase):
     def test_a_flood_ends_before_the_next_measurement(self):
         self.use(90)
         count = self.flood(lambda name: encode_kv_put(name, bytes(600)))
-        self.assertIn(count, range(25, 35))     # 50 kB, at about 1.6 kB each
+        self.assertIn(count, range(25, 35))  # 50 kB, at about 1.6 kB each
 
     def test_enqueues_to_many_queues_leave_room_for_locks(self):
         self.use(90)
@@ -118,7 +124,7 @@ class ReserveTest(MemoryCase):
 
     def test_released_locks_do_not_use_it_up(self):
         self.use(90)
-        for _ in range(10):                     # four times the reserve in all
+        for _ in range(10):  # four times the reserve in all
             self.assert_done(*[LOCK] * 45, UNLOCK)
             self.look()
 
@@ -135,16 +141,19 @@ class ReserveTest(MemoryCase):
         self.assert_only_workers_write()
 
     def test_a_new_leader_asks_the_followers_at_once(self):
-        for node, other in (self.others, self.others[::-1]):    # only the loser will be full
+        for node, other in (self.others, self.others[::-1]):  # only the loser will be full
             node.replica.memory._measure = lambda _, other=other: (
-                900_000 if other.state.serving_term else 0)
+                900_000 if other.state.serving_term else 0
+            )
         self.elect()
         self.assert_only_workers_write()
 
     def test_the_caches_of_full_nodes_do_not_grow_into_it(self):
         def cached():
-            return [(node.state.raft.log.memory_bytes, node.replica.watches._ring.held_bytes)
-                    for node in self.founded]
+            return [
+                (node.state.raft.log.memory_bytes, node.replica.watches._ring.held_bytes)
+                for node in self.founded
+            ]
 
         for _ in range(20):
             self.assert_done(*[LOCK, UNLOCK] * 5)

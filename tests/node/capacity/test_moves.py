@@ -22,8 +22,9 @@ class MovesTest(MemoryCase):
 
     def room(self):
         self.look()
-        _, body = self.nodes.answer_to(self.leader, Kind.READ,
-                                       requests.encode_read(False, moves.encode_sizes(0)))
+        _, body = self.nodes.answer_to(
+            self.leader, Kind.READ, requests.encode_read(False, moves.encode_sizes(0))
+        )
         return moves.decode_sizes_result(requests.decode_read_reply(body)[2]).room
 
     def pack(self, count=0):
@@ -41,8 +42,9 @@ class MovesTest(MemoryCase):
         self.use(20)
         self.use(70, self.others[0])
         packed = self.pack()
-        self.assertEqual((packed.slots, [each[:2] for each in packed.obstacles]),
-                         (0, [(Reason.SIZE, b"large")]))
+        self.assertEqual(
+            (packed.slots, [each[:2] for each in packed.obstacles]), (0, [(Reason.SIZE, b"large")])
+        )
         self.use(60, self.others[0])
         self.assertEqual(self.pack().slots, ALL_SLOTS)
         self.look()
@@ -57,11 +59,13 @@ class MovesTest(MemoryCase):
     def test_a_command_beside_a_pack_is_not_changed(self):
         self.use(70)
         body = b"\xff" * 8
-        results = self.execute(moves.encode_pack(ALL_SLOTS, 2, 0, NO_LIMIT),
-                               commands.encode_enqueue(b"q", [body]))
+        results = self.execute(
+            moves.encode_pack(ALL_SLOTS, 2, 0, NO_LIMIT), commands.encode_enqueue(b"q", [body])
+        )
         self.assertEqual([status for status, _ in results], [Status.LIMIT, Status.OK])
-        self.assertEqual(list(self.leader.state.machine.executor.queues.by_name[b"q"].messages),
-                         [body])
+        self.assertEqual(
+            list(self.leader.state.machine.executor.queues.by_name[b"q"].messages), [body]
+        )
 
     def test_the_room_on_a_disk_ends_before_its_warning(self):
         self.nodes.config.snapshot.small_state_bytes = 0

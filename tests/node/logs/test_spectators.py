@@ -40,14 +40,16 @@ class TestEntries(WatchingCase):
         self.nodes.step()
         line = next(x for x in leader.lines.lines if x.startswith("executed entry "))
         holders = [n.begin.address[-4:] for n in (leader, *others[1:])]
-        self.assertRegex(line, r'^executed entry \d+: enqueue q "1"; acknowledged by 3 of 4 '
-                         r"\((\d+, ){2}\d+\), 3 needed$")
+        self.assertRegex(
+            line,
+            r'^executed entry \d+: enqueue q "1"; acknowledged by 3 of 4 '
+            r"\((\d+, ){2}\d+\), 3 needed$",
+        )
         for port in holders:
             self.assertIn(port, line)
         self.pass_s(0.3)
         for follower in others[1:]:
-            self.assertIn(line.partition("; acknowledged")[0],
-                          follower.lines.lines)
+            self.assertIn(line.partition("; acknowledged")[0], follower.lines.lines)
 
     def test_only_what_somebody_asked_for(self):
         leader, _ = self.founded(A)
@@ -58,8 +60,10 @@ class TestEntries(WatchingCase):
             body = requests.encode_request(requests.NO_SESSION, 1, 0, list(pieces))
             self.nodes.answer_to(leader, Kind.REQUEST, body)
             return next(iter(state.raft.log.entries(before + 1, before + 1, 1 << 30)))
-        long = entry_of(commands.encode_enqueue(b"q", [b"x" * 300]),
-                        commands.encode_enqueue(b"q", [b"y"]))
+
+        long = entry_of(
+            commands.encode_enqueue(b"q", [b"x" * 300]), commands.encode_enqueue(b"q", [b"y"])
+        )
         text = executed_text(state, long)
         self.assertLess(len(text), 200)
         self.assertIn("and 1 more command", text)
@@ -83,11 +87,13 @@ class TestHeartbeats(WatchingCase):
         joining_node = self.nodes.add(B, join=A)
         self.nodes.step()
         self.assertIn(f"joining through {A}", heartbeat_text(joining_node.state))
-        self.nodes.run_until(lambda: self.nodes.settled() and joining_node.state.role_name
-                             == "follower")
+        self.nodes.run_until(
+            lambda: self.nodes.settled() and joining_node.state.role_name == "follower"
+        )
         self.pass_s(0.3)
-        self.assertEqual(heartbeat_text(node.state),
-                         "heartbeats: 10 per second to 1 node, 1 responding")
+        self.assertEqual(
+            heartbeat_text(node.state), "heartbeats: 10 per second to 1 node, 1 responding"
+        )
         self.assertRegex(heartbeat_text(joining_node.state), rf"^heartbeat from {A} 0\.\d s ago$")
 
     def test_trouble_is_told(self):
@@ -104,13 +110,22 @@ class TestHeartbeats(WatchingCase):
         for node in (one, other):
             self.nodes.kill(node.begin.address)
         self.pass_s(2)
-        self.assertIn("stepping down as leader: only 1 of 3 nodes is reachable, and the quorum is "
-                      "2", leader.lines.lines)
-        self.assertRegex(heartbeat_text(leader.state), r"^no leader for \d s: 1 of 3 reachable, 2 "
-                         "needed$")
+        self.assertIn(
+            "stepping down as leader: only 1 of 3 nodes is reachable, and the quorum is 2",
+            leader.lines.lines,
+        )
+        self.assertRegex(
+            heartbeat_text(leader.state),
+            r"^no leader for \d s: 1 of 3 reachable, 2 "
+            "needed$",
+        )
         self.pass_s(30)
-        self.assertTrue(any(line.startswith("no leader: 1 of 3 nodes is reachable; announcing")
-                            for line in leader.lines.lines))
+        self.assertTrue(
+            any(
+                line.startswith("no leader: 1 of 3 nodes is reachable; announcing")
+                for line in leader.lines.lines
+            )
+        )
 
     def test_a_new_leader_does_not_count_the_dead(self):
         leader, _ = self.founded(A, B, C)

@@ -36,9 +36,11 @@ class TerminalTest(unittest.TestCase):
     def setUp(self):
         self.stream = Terminal()
         self.now = 100.0
-        for patch in (mock.patch("raftnet.node.logs.actionlog.time.monotonic", lambda: self.now),
-                      mock.patch("raftnet.node.logs.actionlog._STOP_WAIT_S", 30.0),
-                      mock.patch.dict("os.environ", {"TERM": "xterm", "NO_COLOR": ""})):
+        for patch in (
+            mock.patch("raftnet.node.logs.actionlog.time.monotonic", lambda: self.now),
+            mock.patch("raftnet.node.logs.actionlog._STOP_WAIT_S", 30.0),
+            mock.patch.dict("os.environ", {"TERM": "xterm", "NO_COLOR": ""}),
+        ):
             patch.start()
             self.addCleanup(patch.stop)
         self.beats = 0
@@ -68,16 +70,23 @@ class TerminalTest(unittest.TestCase):
             self.beat(log)
         log.say("peer gone", "h:2 has gone")
         written = self.written(log)
-        self.assertEqual([re.sub(r"\d\d:\d\d:\d\d", "T", line) for line in screen(written)],
-                         [f"[{ADDRESS}] [T] leader term 3: elected leader",
-                          f"[{ADDRESS}] [T] leader term 3: h:2 has gone", ""])
-        before = written[:written.rindex("\r\x1b[K")]       # the end takes the line away
+        self.assertEqual(
+            [re.sub(r"\d\d:\d\d:\d\d", "T", line) for line in screen(written)],
+            [
+                f"[{ADDRESS}] [T] leader term 3: elected leader",
+                f"[{ADDRESS}] [T] leader term 3: h:2 has gone",
+                "",
+            ],
+        )
+        before = written[: written.rindex("\r\x1b[K")]  # the end takes the line away
         self.assertRegex(screen(before)[-1], r"^\[..:..:..\] leader term 3: beat 51$")
 
     def test_colours_and_none_of_them(self):
         for variable, shown in (("", True), ("1", False)):
-            with self.subTest(NO_COLOR=variable), mock.patch.dict("os.environ",
-                                                                  {"NO_COLOR": variable}):
+            with (
+                self.subTest(NO_COLOR=variable),
+                mock.patch.dict("os.environ", {"NO_COLOR": variable}),
+            ):
                 self.stream = Terminal()
                 log = self.log()
                 log.say("silence", "h:2 is silent", level=WARNING)
@@ -93,7 +102,7 @@ class TerminalTest(unittest.TestCase):
             self.beat(log)
             log.say("role leader", "elected leader, in a text that is longer than 30 columns")
             written = self.written(log)
-        live = screen(written[:written.index("elected")].rpartition("\r\x1b[K")[0])[-1]
+        live = screen(written[: written.index("elected")].rpartition("\r\x1b[K")[0])[-1]
         self.assertEqual(len(live), 29)
         self.assertIn("longer than 30 columns", written)
 
@@ -107,8 +116,9 @@ class TerminalTest(unittest.TestCase):
         lines = screen(self.written(log))
         self.assertEqual(sum(": entry " in line for line in lines), 10)
         self.assertEqual(calls, list(range(10)), "a text that nobody reads is not made")
-        self.assertTrue(any("executed entries: suppressed 91 more lines in the last "
-                            "second" in x for x in lines))
+        self.assertTrue(
+            any("executed entries: suppressed 91 more lines in the last second" in x for x in lines)
+        )
 
     def test_what_says_nothing_takes_no_room(self):
         log = self.log()
@@ -118,10 +128,13 @@ class TerminalTest(unittest.TestCase):
         self.assertIn("entry 5", self.written(log))
 
     def test_everything_and_simple_terminals_get_plain_lines(self):
-        for settings, term in (({"everything": True}, "xterm"), ({"level": DEBUG}, "xterm"),
-                               ({"form": "file"}, "xterm"), ({}, "dumb")):
-            with self.subTest(**settings, term=term), mock.patch.dict("os.environ",
-                                                                      {"TERM": term}):
+        for settings, term in (
+            ({"everything": True}, "xterm"),
+            ({"level": DEBUG}, "xterm"),
+            ({"form": "file"}, "xterm"),
+            ({}, "dumb"),
+        ):
+            with self.subTest(**settings, term=term), mock.patch.dict("os.environ", {"TERM": term}):
                 self.stream = Terminal()
                 log = self.log(**settings)
                 self.beat(log)

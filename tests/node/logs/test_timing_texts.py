@@ -25,10 +25,15 @@ class TimingTexts(ReplicaCase):
         timing.bottleneck = follower.state.node_id
         timing.election_timeout_ms = timing.links[timing.bottleneck].need_ms
         address = follower.state.address
-        self.assertEqual(both(leader), (
-            f"round trips to {address} take 900 ms, one in ten over 1200 ms",
-            f"RTT to {address} is 900 ms, 90th percentile 1200 ms"))
+        self.assertEqual(
+            both(leader),
+            (
+                f"round trips to {address} take 900 ms, one in ten over 1200 ms",
+                f"RTT to {address} is 900 ms, 90th percentile 1200 ms",
+            ),
+        )
 
         timing.election_timeout_ms *= 2
-        self.assertEqual(both(leader), ("the network was slower a moment ago",
-                                        "the network was slow recently"))
+        self.assertEqual(
+            both(leader), ("the network was slower a moment ago", "the network was slow recently")
+        )

@@ -17,15 +17,17 @@ class DamageCase(BacklogCase):
         return self.all
 
     def save(self, *nodes):
-        self.wait(1_500)        # the last full pages are written
+        self.wait(1_500)  # the last full pages are written
         for node in nodes:
             self.read_snapshot(self.nodes, node)
-        self.wait(1_500)        # the background verification ends
+        self.wait(1_500)  # the background verification ends
 
     def spoil(self, node, number):
-        (name, offset), = [(name, node.disk.get(name).index(self.bodies[number]))
-                           for name in node.disk.list()
-                           if file_number(name) and self.bodies[number] in node.disk.get(name)]
+        ((name, offset),) = [
+            (name, node.disk.get(name).index(self.bodies[number]))
+            for name in node.disk.list()
+            if file_number(name) and self.bodies[number] in node.disk.get(name)
+        ]
         node.disk.spoil(name, offset + 100)
 
     def restart(self, *nodes):
@@ -37,14 +39,19 @@ class DamageCase(BacklogCase):
 
     def assert_repaired(self):
         """Every node has its old identity, and keeps all messages through a power loss."""
-        self.nodes.run_until(lambda: self.nodes.settled() and not any(
-            node.disk.exists(SUSPECT_NAME) for node in self.all))
+        self.nodes.run_until(
+            lambda: (
+                self.nodes.settled()
+                and not any(node.disk.exists(SUSPECT_NAME) for node in self.all)
+            )
+        )
         self.lines = "\n".join(line for node in self.all for line in node.lines.lines)
         for node in self.all:
             node.disk = node.disk.crash(min)
         self.restart(*self.all)
-        self.assertEqual([node.state.store.damaged_pages for node in self.all],
-                         [{}] * len(self.all))
+        self.assertEqual(
+            [node.state.store.damaged_pages for node in self.all], [{}] * len(self.all)
+        )
         self.nodes.run_until(self.nodes.settled)
         self.assertEqual([node.state.node_id for node in self.all], self.ids)
         for node in self.all:

@@ -27,8 +27,11 @@ MARK, SESSION = b"<placeholder>", b"s" * 16
 class LossCase(DamageCase):
     def request(self, sequence, command):
         """Each request confirms the reply before it."""
-        self.nodes.answer_to(self.node, Kind.REQUEST,
-                             requests.encode_request(SESSION, sequence, sequence - 1, [command]))
+        self.nodes.answer_to(
+            self.node,
+            Kind.REQUEST,
+            requests.encode_request(SESSION, sequence, sequence - 1, [command]),
+        )
 
 
 class TestAlone(LossCase):
@@ -48,8 +51,10 @@ class TestAlone(LossCase):
 
     def test_a_power_loss_at_any_operation_does_no_harm(self):
         self.prepare(1)
-        self.execute(commands.encode_dequeue(b"q", 50),
-                     commands.encode_enqueue(b"q", newer := [b"n" * 5_000] * 9))
+        self.execute(
+            commands.encode_dequeue(b"q", 50),
+            commands.encode_enqueue(b"q", newer := [b"n" * 5_000] * 9),
+        )
         stopped, chosen = self.stop_damaged(), random.Random(1)
         self.bodies[:50] = newer
         for operation in itertools.count(1):
@@ -98,11 +103,18 @@ class TestRestore(LossCase):
         for each in self.node.disk.list():
             (self.folder / each).write_bytes(self.node.disk.get(each))
         with tempfile.TemporaryDirectory() as new:
-            restore(Disk(new), str(self.folder / name), "127.0.0.1:1", lambda: 1, self.nodes.config,
-                    len, accepts_loss=accepts_loss)
+            restore(
+                Disk(new),
+                str(self.folder / name),
+                "127.0.0.1:1",
+                lambda: 1,
+                self.nodes.config,
+                len,
+                accepts_loss=accepts_loss,
+            )
             machine, listing = rebuild(Disk(new), self.nodes.config).machine, Path(new, LOST_NAME)
             lines = listing.read_text().splitlines() if listing.exists() else []
-        self.assertNotIn(b" " * 100, b"".join(encode_state(machine)))       # of a placeholder
+        self.assertNotIn(b" " * 100, b"".join(encode_state(machine)))  # of a placeholder
         found = commands.decode_messages(machine.read(commands.encode_peek(b"q", 999))[1])
         return [body for _, body in found], [json.loads(line)["id"] for line in lines]
 
@@ -134,7 +146,7 @@ class TestRestore(LossCase):
         self.assertEqual(self.restored(), (self.bodies[50:], []))
 
     def test_files_that_were_set_aside(self):
-        self.execute(commands.encode_dequeue(b"q", 5))      # only in the log
+        self.execute(commands.encode_dequeue(b"q", 5))  # only in the log
         self.node.disk.kill()
         Store.set_aside(self.node.disk, ["127.0.0.1:2"], bytes(16))
         self.node.start()

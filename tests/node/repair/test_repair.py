@@ -74,17 +74,26 @@ class TestBodies(DamageCase):
         queue = node.state.machine.executor.queues.by_name[b"q"]
         good, bad = (Wanted(b"q", n, queue.sent_ms(n, 0), BODY_BYTES) for n in (41, 61))
         self.spoil(node, 60)
-        wanted = [good, bad, good._replace(sent_ms=1), good._replace(size=9),
-                  good._replace(queue=b"other"), good._replace(id=999)]
-        _, body = self.nodes.answer_to(node, Kind.BODIES,
-                                       encode_bodies(1, node.state.cluster_id, wanted))
+        wanted = [
+            good,
+            bad,
+            good._replace(sent_ms=1),
+            good._replace(size=9),
+            good._replace(queue=b"other"),
+            good._replace(id=999),
+        ]
+        _, body = self.nodes.answer_to(
+            node, Kind.BODIES, encode_bodies(1, node.state.cluster_id, wanted)
+        )
         self.assertEqual(decode_bodies_reply(body).bodies, [self.bodies[40], *[b""] * 5])
         for cluster_id, wanted, code in (
-                (bytes(16), [good], ErrorCode.NOT_READY),
-                (node.state.cluster_id, [good] * 257, ErrorCode.BAD_REQUEST),
-                (node.state.cluster_id, [good._replace(size=1 << 30)], ErrorCode.BAD_REQUEST)):
-            self.assert_error(self.nodes.answer_to(node, Kind.BODIES,
-                                                   encode_bodies(1, cluster_id, wanted)), code)
+            (bytes(16), [good], ErrorCode.NOT_READY),
+            (node.state.cluster_id, [good] * 257, ErrorCode.BAD_REQUEST),
+            (node.state.cluster_id, [good._replace(size=1 << 30)], ErrorCode.BAD_REQUEST),
+        ):
+            self.assert_error(
+                self.nodes.answer_to(node, Kind.BODIES, encode_bodies(1, cluster_id, wanted)), code
+            )
         self.assert_repaired()
 
 
@@ -135,15 +144,16 @@ class TestSnapshots(DamageCase):
     def test_older_members_supply_their_snapshot(self):
         leader, node, other = self.prepare()
         for older in (leader.replica, other.replica):
-            older.repair.donor.asked = lambda client, number, body, older=older: (
-                older.reads.frame(client, number, Kind.BODIES.value, body))
+            older.repair.donor.asked = lambda client, number, body, older=older: older.reads.frame(
+                client, number, Kind.BODIES.value, body
+            )
         self.spoil(node, 40)
         self.restart(node)
         self.assert_repaired()
         self.assertIn(FETCHED, self.lines)
 
     def test_a_consumed_page_needs_only_a_snapshot(self):
-        node, = self.prepare(1, verify_pause_ms=1_000)
+        (node,) = self.prepare(1, verify_pause_ms=1_000)
         self.consume_and_spoil(node)
         self.nodes.run_until(lambda: node.state.damage.found)
         self.assert_repaired()
@@ -161,11 +171,18 @@ class TestReaders(DamageCase):
     def test_a_backup_gets_the_repaired_snapshot(self):
         node, *_ = self.prepare()
         self.spoil(node, 40)
-        self.assert_error(self.nodes.answer_to(node, Kind.READ_SNAPSHOT, (
-            snapshots.encode_read_snapshot(self.take().index, 0, 1 << 20))), ErrorCode.NO_SNAPSHOT)
+        self.assert_error(
+            self.nodes.answer_to(
+                node,
+                Kind.READ_SNAPSHOT,
+                (snapshots.encode_read_snapshot(self.take().index, 0, 1 << 20)),
+            ),
+            ErrorCode.NO_SNAPSHOT,
+        )
         _, data = self.read_snapshot(self.nodes, node)
-        self.assert_holds_backlog(load_machine(
-            SnapshotFile.open(disk_with("backup", data), "backup"), self.nodes.config))
+        self.assert_holds_backlog(
+            load_machine(SnapshotFile.open(disk_with("backup", data), "backup"), self.nodes.config)
+        )
 
     def test_a_refill(self):
         leader, node, _ = self.prepare()

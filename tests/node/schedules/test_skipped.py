@@ -14,12 +14,17 @@ class TestSkipped(TickerCase):
         self.wait(2)
         leader, address = self.leader, self.leader.state.address
         _, body = self.nodes.answer_to(leader, Kind.STATISTICS, statistics.encode_statistics())
-        look = Look([address], {address: leader.replica.reads.status()},
-                    statistics={address: statistics.decode_statistics_reply(body)})
+        look = Look(
+            [address],
+            {address: leader.replica.reads.status()},
+            statistics={address: statistics.decode_statistics_reply(body)},
+        )
         found = [each for each in why.explain(look, look) if each.kind == "ticks_skipped"]
         self.assertFalse(any(each.wrong for each in found))
-        return ([line for line in leader.lines.lines if "skipped" in line],
-                [each.line for each in found])
+        return (
+            [line for line in leader.lines.lines if "skipped" in line],
+            [each.line for each in found],
+        )
 
     def test_an_outage_over_four_daily_ticks(self):
         self.schedule(b"0 3 * * *")
@@ -40,8 +45,10 @@ class TestSkipped(TickerCase):
         self.assertEqual((self.said(), self.ticks()), (([], []), [3 * HOUR, DAY + 3 * HOUR]))
 
     def test_refused_ticks_are_counted_once_when_the_queue_has_room(self):
-        self.execute(queuecommands.encode_configure(b"q", {Setting.MESSAGES_MAX: 1}),
-                     commands.encode_enqueue(b"q", [b"0"]))
+        self.execute(
+            queuecommands.encode_configure(b"q", {Setting.MESSAGES_MAX: 1}),
+            commands.encode_enqueue(b"q", [b"0"]),
+        )
         self.schedule(b"0 3 * * *")
         self.jump(2 * DAY + 4 * HOUR)
         self.wait(11)
@@ -57,6 +64,10 @@ class TestSkipped(TickerCase):
         findings = self.said()[1]
         self.assertEqual(len(findings), 5)
         self.assertRegex(findings[0], "skipped about 4,319,998 ticks.*7 schedules have skipped")
-        self.execute(*[schedules.encode_schedule(schedules.Schedule(b"q", b"s%d" % number))
-                       for number in range(7)])
+        self.execute(
+            *[
+                schedules.encode_schedule(schedules.Schedule(b"q", b"s%d" % number))
+                for number in range(7)
+            ]
+        )
         self.assertEqual(self.said()[1], [])

@@ -48,26 +48,33 @@ class TickerCase(ReplicaCase):
         self.calendar = Calendar()
         for node in self.nodes.founders(*self.addresses):
             node.state.calendar = self.calendar
-        self.nodes.run_until(lambda: self.nodes.settled()
-                             and self.leader.state.machine.state_version >= 4)
+        self.nodes.run_until(
+            lambda: self.nodes.settled() and self.leader.state.machine.state_version >= 4
+        )
         self.proposed = self.enterContext(
-            mock.patch.object(ticker, "encode_tick", wraps=schedules.encode_tick))
+            mock.patch.object(ticker, "encode_tick", wraps=schedules.encode_tick)
+        )
 
     @property
     def leader(self):
         return self.nodes.serving()
 
     def request(self, *pieces, session=requests.NO_SESSION):
-        return self.nodes.answer_to(self.leader, Kind.REQUEST,
-                                    requests.encode_request(session, 1, 0, list(pieces)))
+        return self.nodes.answer_to(
+            self.leader, Kind.REQUEST, requests.encode_request(session, 1, 0, list(pieces))
+        )
 
     def execute(self, *pieces):
         return requests.decode_reply(self.request(*pieces)[1]).results
 
     def schedule(self, rule, zone=b"UTC", queue=b"q", names=(b"s",)):
         """Set schedules, and let the leader plan them while the wall clock stands still."""
-        results = self.execute(*[schedules.encode_schedule(
-            Schedule(queue, name, rule, zone, message=b"{tick}")) for name in names])
+        results = self.execute(
+            *[
+                schedules.encode_schedule(Schedule(queue, name, rule, zone, message=b"{tick}"))
+                for name in names
+            ]
+        )
         self.assertEqual({status for status, _ in results}, {Status.OK})
         self.steps(5 + len(names) // 100)
 
@@ -88,7 +95,7 @@ class TickerCase(ReplicaCase):
 
     def ticks(self, queue=b"q"):
         """Dequeue all messages, and return their ticks in seconds since the start."""
-        (status, payload), = self.execute(commands.encode_dequeue(queue, 10_000))
+        ((status, payload),) = self.execute(commands.encode_dequeue(queue, 10_000))
         found = [] if status == Status.EMPTY else commands.decode_messages(payload)
         return [int(body) - START for _, body in found]
 
@@ -97,12 +104,15 @@ class TickerCase(ReplicaCase):
         leader = self.leader
         address = leader.state.address
         _, body = self.nodes.answer_to(leader, Kind.STATISTICS, statistics.encode_statistics())
-        look = Look([address], {address: leader.replica.reads.status()},
-                    statistics={address: statistics.decode_statistics_reply(body)})
+        look = Look(
+            [address],
+            {address: leader.replica.reads.status()},
+            statistics={address: statistics.decode_statistics_reply(body)},
+        )
         return [each for each in why.explain(look, look) if each.kind.startswith("schedule")]
 
     def assert_finding(self, kind, *parts):
-        finding, = self.findings()
+        (finding,) = self.findings()
         self.assertEqual((finding.kind, finding.wrong), (kind, True))
         for part in parts:
             self.assertIn(part, finding.line)
@@ -116,12 +126,12 @@ class TestTicks(TickerCase):
         self.schedule(b"every 2s")
         self.wait(7)
         self.assertEqual(self.ticks(), [2, 4, 6])
-        self.assertEqual(self.proposed.call_count, 4)       # the first one only plans
+        self.assertEqual(self.proposed.call_count, 4)  # the first one only plans
         self.assertEqual((self.findings(), self.warnings()), ([], []))
 
     def test_the_leader_wakes_when_a_tick_is_due_and_at_least_each_second(self):
         leadership, state = self.leader.replica.leadership, self.leader.state
-        self.wait(6)        # a new leader has one deadline, for orphaned waits
+        self.wait(6)  # a new leader has one deadline, for orphaned waits
         self.assertIsNone(leadership.next_deadline_ms())
         self.schedule(b"every 60s")
         self.nodes.step(1000)
@@ -170,7 +180,7 @@ class TestTicks(TickerCase):
         self.wait(3)
         self.jump(-3)
         self.wait(1)
-        self.schedule(b"every 2s")      # a replacement plans after the last tick too
+        self.schedule(b"every 2s")  # a replacement plans after the last tick too
         self.wait(4)
         self.assertEqual(self.ticks(), [1, 2, 3, 4])
 
@@ -188,8 +198,13 @@ class TestTicks(TickerCase):
     def test_a_turn_ends_when_its_time_is_up(self):
         self.schedule(b"every 60s", names=[b"a", b"b", b"c"])
         replica = self.leader.replica
-        slow = ticker.Ticker(replica.state, replica.gateway, replica.memory, replica.admission,
-                             itertools.count().__next__)
+        slow = ticker.Ticker(
+            replica.state,
+            replica.gateway,
+            replica.memory,
+            replica.admission,
+            itertools.count().__next__,
+        )
         self.jump(60)
         slow.tick()
         self.assertEqual((self.proposed.call_count, slow.due_ms), (3 + 1, replica.state.now_ms))
@@ -204,8 +219,9 @@ class TestTicks(TickerCase):
         self.schedule(b"every 60s")
         version = self.leader.state.machine.executor.schedules.by_key[b"q", b"s"].version
         tick = schedules.encode_tick(Tick(b"q", b"s", version, START + 60, START + 120, 0))
-        self.assert_error(self.request(tick, session=requests.INTERNAL_SESSION),
-                          ErrorCode.BAD_REQUEST)
+        self.assert_error(
+            self.request(tick, session=requests.INTERNAL_SESSION), ErrorCode.BAD_REQUEST
+        )
         self.assertEqual(self.execute(tick), [(Status.UNKNOWN, b"")])
         self.assertEqual(self.ticks(), [])
 
@@ -225,12 +241,13 @@ class TestUnknownZones(TickerCase):
     def test_the_whole_request_is_refused_and_its_sequence_number_stays_free(self):
         self.calendar.zones["Europe/London"] = UTC
         wrong, enqueue = self.command(b"No/Zone"), commands.encode_enqueue(b"q", [b"1"])
-        self.execute(commands.encode_execute([commands.encode_size(b"q")]))     # measures memory
+        self.execute(commands.encode_execute([commands.encode_size(b"q")]))  # measures memory
         for pieces in ([wrong], [enqueue, wrong], [commands.encode_execute([enqueue, wrong])]):
             for session in (self.SESSION, requests.NO_SESSION):
                 self.assertIn("zone No/Zone: use a name", self.refusal(*pieces, session=session))
-        self.assertEqual((self.ticks(), self.leader.state.machine.executor.schedules.by_key),
-                         ([], {}))
+        self.assertEqual(
+            (self.ticks(), self.leader.state.machine.executor.schedules.by_key), ([], {})
+        )
         _, body = self.request(self.command(b"Europe/London"), session=self.SESSION)
         self.assertEqual(requests.decode_reply(body).results, [(Status.OK, b"")])
 
@@ -241,8 +258,10 @@ class TestUnknownZones(TickerCase):
             self.assertTrue(text.isprintable())
 
     def test_an_interval_and_a_removal_need_no_zone(self):
-        self.assertEqual(self.execute(self.command(b"", b"every 5s"), self.command(b"No/Z", b"")),
-                         [(Status.OK, b"")] * 2)
+        self.assertEqual(
+            self.execute(self.command(b"", b"every 5s"), self.command(b"No/Z", b"")),
+            [(Status.OK, b"")] * 2,
+        )
 
     def test_a_retry_of_an_executed_request_gets_its_reply(self):
         self.calendar.zones["Some/Zone"] = UTC
@@ -264,24 +283,30 @@ class TestStuckSchedules(TickerCase):
             self.jump(HOUR)
             self.steps(5)
         self.wait(25)
-        self.assertEqual(self.proposed.call_count, 2 + 3)       # refused after 0, 10 and 20 s
+        self.assertEqual(self.proposed.call_count, 2 + 3)  # refused after 0, 10 and 20 s
         self.assertEqual((self.findings(), len(self.warnings())), ([], 1))
         self.jump(60)
         self.wait(1)
-        self.assert_finding("schedule_late", 's of the queue q ("0 * * * *", UTC) is 1 min 2',
-                            "is full", "Consume")
+        self.assert_finding(
+            "schedule_late", 's of the queue q ("0 * * * *", UTC) is 1 min 2', "is full", "Consume"
+        )
         self.assertEqual(self.ticks(), [HOUR])
         self.wait(10)
         self.assertEqual((self.ticks(), self.findings()), ([2 * HOUR], []))
 
     def test_a_tick_that_is_due_survives_a_new_message(self):
-        self.execute(queuecommands.encode_configure(b"q", {Setting.MESSAGES_MAX: 1}),
-                     commands.encode_enqueue(b"q", [b"%d" % START]))
+        self.execute(
+            queuecommands.encode_configure(b"q", {Setting.MESSAGES_MAX: 1}),
+            commands.encode_enqueue(b"q", [b"%d" % START]),
+        )
         self.schedule(b"0 * * * *")
         self.jump(HOUR)
         self.wait(1)
-        self.execute(schedules.encode_schedule(
-            Schedule(b"q", b"s", b"0 * * * *", b"UTC", message=b"+{tick}")))
+        self.execute(
+            schedules.encode_schedule(
+                Schedule(b"q", b"s", b"0 * * * *", b"UTC", message=b"+{tick}")
+            )
+        )
         self.assertEqual(self.ticks(), [0])
         self.wait(10)
         self.assertEqual(self.ticks(), [HOUR])
@@ -369,12 +394,17 @@ class TestStuckSchedules(TickerCase):
     def test_absurd_clocks_and_plans_neither_crash_nor_spin(self):
         self.schedule(b"* * * * *")
         machine = self.leader.state.machine.executor.schedules
-        for now_s, stored in ((-5, {}), (unix("9999-12-31"), {}), (1e12, {}),
-                              (START, {"next_s": 2**64 - 1}), (START, {"offset_s": 2**31 - 1}),
-                              (START, {"next_s": 0, "last_s": 2**64 - 1})):
+        for now_s, stored in (
+            (-5, {}),
+            (unix("9999-12-31"), {}),
+            (1e12, {}),
+            (START, {"next_s": 2**64 - 1}),
+            (START, {"offset_s": 2**31 - 1}),
+            (START, {"next_s": 0, "last_s": 2**64 - 1}),
+        ):
             with self.subTest(now_s=now_s, stored=stored):
                 machine.set((b"q", b"s"), machine.by_key[b"q", b"s"]._replace(**stored))
-                self.leader.replica.leadership.reset()      # as if a new term began
+                self.leader.replica.leadership.reset()  # as if a new term began
                 self.calendar.ms = 1000 * now_s
                 self.steps(5)
                 self.assertGreater(self.leader.replica.next_deadline_ms(), self.leader.state.now_ms)
@@ -403,7 +433,7 @@ class TestStuckSchedules(TickerCase):
         self.schedule(b"* * * * *", names=[b"good"])
         self.addCleanup(gc.enable)
         gc.disable()
-        while gc.collect():     # finalizers of earlier tests may leave further garbage
+        while gc.collect():  # finalizers of earlier tests may leave further garbage
             pass
         self.jump(60)
         self.wait(11)
@@ -414,7 +444,7 @@ class TestFailOver(TickerCase):
     addresses = ("a:1", "b:1", "c:1")
 
     def test_no_tick_is_lost_or_repeated(self):
-        for steps in range(4):      # how far the first tick has come when its leader dies
+        for steps in range(4):  # how far the first tick has come when its leader dies
             with self.subTest(steps=steps):
                 self.setUp()
                 self.schedule(b"every 1s")

@@ -39,9 +39,14 @@ class LosingTest(LossesCase):
         self.lose(1)
         self.assert_losing("It has no consumer.")
         note, well = why.explain(self.look())
-        self.assertEqual(note.line, (
-            "the queue q is losing messages: 4 messages expired in the last 1 min 19 s, and none "
-            "was acknowledged. It has no consumer. Start one, or stop sending to this queue"))
+        self.assertEqual(
+            note.line,
+            (
+                "the queue q is losing messages: 4 messages expired in the last 1 min 19 s, and "
+                "none was acknowledged. It has no consumer. Start one, or stop sending to this "
+                "queue"
+            ),
+        )
         self.assertTrue(well.line.startswith("the cluster itself is healthy"))
         self.assertFalse(note.wrong or well.wrong, "the exit status of `why` stays 0")
 
@@ -123,7 +128,7 @@ class NormalExpiryTest(LossesCase):
     def test_stale_messages_beside_a_working_consumer(self):
         for _ in range(5):
             self.put(b"job")
-            running, = self.lease(lease_ms=HOUR)
+            (running,) = self.lease(lease_ms=HOUR)
             self.lose(9, MINUTE)
             self.assert_green()
             self.ack(running)

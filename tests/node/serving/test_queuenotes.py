@@ -74,7 +74,7 @@ class NotesCase(QueueCase):
     def bury(self, queue=b"q", reason=b"KeyError: 'to'", **how):
         """Make a dead letter, and return its id."""
         self.put(b"job", queue=queue, **how)
-        leased, = self.lease(queue=queue)
+        (leased,) = self.lease(queue=queue)
         self.outcomes(queuecommands.encode_reject([leased[:2]], reason))
         return leased.id
 
@@ -85,10 +85,16 @@ class DeadLettersTest(NotesCase):
         self.wait(HOUR)
         self.bury()
         self.wait(5 * MINUTE)
-        self.assertEqual([note.line for note in self.notes()], [
-            ("the queue q has new dead letters: 2 messages in q.dead, the newest 5 min ago "
-            "(\"KeyError: 'to'\"). Show them with `inspect -q q.dead`, and retry them with "
-            "`redrive -q q.dead`")])
+        self.assertEqual(
+            [note.line for note in self.notes()],
+            [
+                (
+                    "the queue q has new dead letters: 2 messages in q.dead, the newest 5 min ago "
+                    "(\"KeyError: 'to'\"). Show them with `inspect -q q.dead`, and retry them with "
+                    "`redrive -q q.dead`"
+                )
+            ],
+        )
         self.machine = copy_of(self.machine)
         self.wait(DAY - 5 * MINUTE)
         self.assertEqual(self.kinds(), ["new_dead_letters"])
@@ -131,19 +137,32 @@ class NoConsumerTest(NotesCase):
         self.wait(MINUTE)
         self.assertEqual(self.kinds(), [])
         self.wait(1)
-        self.assertEqual([note.line for note in self.notes()], [
-            ("the queue q has no consumer: 2 messages ready, the oldest for 1 min. Start a "
-            "consumer, or show the messages with `inspect -q q`")])
+        self.assertEqual(
+            [note.line for note in self.notes()],
+            [
+                (
+                    "the queue q has no consumer: 2 messages ready, the oldest for 1 min. Start a "
+                    "consumer, or show the messages with `inspect -q q`"
+                )
+            ],
+        )
 
     def test_a_paused_queue_is_noted_instead(self):
         self.configure(paused=1)
-        self.assertEqual([note.text for note in self.notes()],
-                         ["the queue q is paused: 0 messages ready"])
+        self.assertEqual(
+            [note.text for note in self.notes()], ["the queue q is paused: 0 messages ready"]
+        )
         self.enqueue(b"q", b"1", b"2")
         self.wait(HOUR)
-        self.assertEqual([note.line for note in self.notes()], [
-            ("the queue q is paused: 2 messages ready, the oldest for 1 h. Continue its "
-             "deliveries with `unpause -q q`")])
+        self.assertEqual(
+            [note.line for note in self.notes()],
+            [
+                (
+                    "the queue q is paused: 2 messages ready, the oldest for 1 h. Continue its "
+                    "deliveries with `unpause -q q`"
+                )
+            ],
+        )
         told = decode_statistics_reply(self.reply())
         self.assertEqual((told.queues[0].paused, told.all_queues["paused"]), (1, 1))
 
@@ -156,10 +175,12 @@ class NoConsumerTest(NotesCase):
 
     def test_every_kind_of_consumer_counts(self):
         self.enqueue(b"q", *[b"job"] * 9)
-        for consume in (lambda: self.fine(commands.encode_dequeue(b"q")),
-                        lambda: self.fine(commands.encode_dequeue(b"q", 2)),
-                        lambda: self.ack(*self.lease()),
-                        lambda: self.nack(self.lease()[0])):
+        for consume in (
+            lambda: self.fine(commands.encode_dequeue(b"q")),
+            lambda: self.fine(commands.encode_dequeue(b"q", 2)),
+            lambda: self.ack(*self.lease()),
+            lambda: self.nack(self.lease()[0]),
+        ):
             self.wait(1 + MINUTE)
             self.assertEqual(self.kinds(), ["no_consumer"])
             consume()
@@ -190,7 +211,7 @@ class NoConsumerTest(NotesCase):
         self.configure(b"b", dead_letter=b"after")
         self.enqueue(b"after", b"by hand")
         self.wait(HOUR)
-        note, = self.notes()
+        (note,) = self.notes()
         self.assertRegex(note.text, "^the queue idle .* 1 h$")
 
     def test_the_worst_queues_are_named_and_the_others_counted(self):
@@ -199,12 +220,15 @@ class NoConsumerTest(NotesCase):
             self.wait(number < 3)
         self.wait(HOUR)
         notes = self.notes()
-        self.assertEqual([note.text.split()[2] for note in notes],
-                         ["q1199", "q1198", "q1197", "q0", "q1"])
+        self.assertEqual(
+            [note.text.split()[2] for note in notes], ["q1199", "q1198", "q1197", "q0", "q1"]
+        )
         self.assertIn("the same applies to 1,195 more queues", notes[-1].text)
         first, _ = self.shown()
-        self.assertEqual((first["headline"], len(first["queues"]), first["more"]),
-                         ("Queue q1199 and 1,199 others have no consumer.", 5, 1_195))
+        self.assertEqual(
+            (first["headline"], len(first["queues"]), first["more"]),
+            ("Queue q1199 and 1,199 others have no consumer.", 5, 1_195),
+        )
 
     def test_a_filtered_scan_has_no_notes(self):
         self.bury()
@@ -215,30 +239,41 @@ class NoConsumerTest(NotesCase):
 class LongJobTest(NotesCase):
     def test_extending_does_not_reset_the_hour(self):
         self.enqueue(b"q", b"1", b"2")
-        first, = self.lease(lease_ms=HOUR, consumer=b"host 7")
+        (first,) = self.lease(lease_ms=HOUR, consumer=b"host 7")
         self.wait(HOUR - MINUTE)
         self.lease(lease_ms=6 * HOUR)
         self.outcomes(queuecommands.encode_extend([first[:2]], HOUR))
         self.wait(MINUTE)
         self.assertEqual(self.kinds(), [])
         self.wait(1)
-        note, = self.notes()
-        self.assertEqual(note.text, f"the queue q has a long-running job: message {first.id} has "
-                                    'been leased by "host 7" for 1 h')
+        (note,) = self.notes()
+        self.assertEqual(
+            note.text,
+            f"the queue q has a long-running job: message {first.id} has "
+            'been leased by "host 7" for 1 h',
+        )
         self.assertIn(f"`inspect -q q --id {first.id}`", note.advice)
         self.ack(first)
         self.assertEqual(self.kinds(), [])
 
 
 class TextTest(NotesCase):
-    NAMES = (b"-rf", b"a b", b"it's \"x\"; $HOME", b"`id`", b"two\nlines\x1b[2J1", b"\xff\xfe\\!'",
-             "\u202e\u05d0\u2028".encode(), b"\x01" * 250)
+    NAMES = (
+        b"-rf",
+        b"a b",
+        b'it\'s "x"; $HOME',
+        b"`id`",
+        b"two\nlines\x1b[2J1",
+        b"\xff\xfe\\!'",
+        "\u202e\u05d0\u2028".encode(),
+        b"\x01" * 250,
+    )
 
     def test_text_is_printable_and_bounded(self):
         for name in (*self.NAMES, b"a\0b"):
             self.start()
             self.bury(name, name.ljust(255, b"\x07"))
-            note, = self.notes()
+            (note,) = self.notes()
             self.assertTrue(note.line.isprintable(), note.line)
             self.assertLess(len(note.text), 350)
             self.assertEqual(note.advice.count("`"), 0 if b"\0" in name else 4)
@@ -252,15 +287,20 @@ class TextTest(NotesCase):
             self.start()
             self.bury(name)
             command = self.notes()[0].advice.split("`")[1]
-            words = subprocess.run(["bash", "-c", f"printf '%s\\0' {command}"], check=True,
-                                   capture_output=True, timeout=120).stdout
+            words = subprocess.run(
+                ["bash", "-c", f"printf '%s\\0' {command}"],
+                check=True,
+                capture_output=True,
+                timeout=120,
+            ).stdout
             found = parser.parse_args(words.decode("utf-8", "surrogateescape").split("\0")[:-1])
             self.assertEqual(found.queue.encode("utf-8", "surrogateescape"), name + b".dead")
 
     def test_newer_kinds_and_columns_are_ignored(self):
-        table = Table("queue_notes", ("newer", "kind", "messages"),
-                      [(b"a", (1, 99, 1)), (b"b", (1, 2, 7))])
-        note, = notes_in(Statistics("", "", [table]))
+        table = Table(
+            "queue_notes", ("newer", "kind", "messages"), [(b"a", (1, 99, 1)), (b"b", (1, 2, 7))]
+        )
+        (note,) = notes_in(Statistics("", "", [table]))
         self.assertEqual((note.queue, note.kind, note.messages), (b"b", 2, 7))
 
 
@@ -281,11 +321,12 @@ class ReadersTest(NotesCase):
         return [(each["level"], each["headline"], each.get("link")) for each in self.shown()]
 
     def test_the_headline_is_the_first_note_and_does_not_count(self):
-        wanted = [("soon", "Queue mail has new dead letters.", "#/queues/mail/dead"),
-                  ("soon", "Queue idle has no consumer.", "#/queues/idle/ready"),
-                  ("soon", "Queue slow has a job running for over an hour.",
-                   "#/queues/slow/running"),
-                  ("well", "The cluster itself is healthy.", None)]
+        wanted = [
+            ("soon", "Queue mail has new dead letters.", "#/queues/mail/dead"),
+            ("soon", "Queue idle has no consumer.", "#/queues/idle/ready"),
+            ("soon", "Queue slow has a job running for over an hour.", "#/queues/slow/running"),
+            ("well", "The cluster itself is healthy.", None),
+        ]
         self.assertEqual(self.headlines(), wanted)
         self.wait(HOUR)
         self.bury(b"mail")
@@ -293,8 +334,10 @@ class ReadersTest(NotesCase):
 
     def test_a_node_that_is_down_comes_before_the_notes(self):
         self.play.kill(3)
-        self.assertEqual([each["kind"] for each in self.shown()],
-                         ["not_heard", "new_dead_letters", "no_consumer", "long_job"])
+        self.assertEqual(
+            [each["kind"] for each in self.shown()],
+            ["not_heard", "new_dead_letters", "no_consumer", "long_job"],
+        )
 
     def run_why(self, answer):
         """Run `why`; `answer` is the leader's reply to the request that scans its queues."""
@@ -303,16 +346,28 @@ class ReadersTest(NotesCase):
         self.leader = self.follower = self.cluster.node()
         numbers = Statistics("h:1", "1", [Table("numbers", ("value",), [(b"queues", (3,))])])
         look = self.play.look()._replace(statistics={"h:1": numbers})
-        with (mock.patch.object(cluster.reasons, "look_around", return_value=look),
-              mock.patch.object(cluster, "may_have_backlogs", return_value=False),
-              mock.patch.object(why, "ask_node", side_effect=[answer])):
+        with (
+            mock.patch.object(cluster.reasons, "look_around", return_value=look),
+            mock.patch.object(cluster, "may_have_backlogs", return_value=False),
+            mock.patch.object(why, "ask_node", side_effect=[answer]),
+        ):
             status, out, err = self.run_words("why")
         return status, [line.split(":")[0] for line in out.splitlines()], err
 
     def test_why_prints_the_notes_and_succeeds(self):
-        self.assertEqual(self.run_why(self.reply()), (0, [
-            "all is well", "the queue mail has new dead letters", "the queue idle has no consumer",
-            "the queue slow has a long-running job"], ""))
+        self.assertEqual(
+            self.run_why(self.reply()),
+            (
+                0,
+                [
+                    "all is well",
+                    "the queue mail has new dead letters",
+                    "the queue idle has no consumer",
+                    "the queue slow has a long-running job",
+                ],
+                "",
+            ),
+        )
 
     def test_why_says_if_the_scan_takes_too_long(self):
         status, lines, err = self.run_why(NoAnswerError("h:1: no reply", True))
@@ -323,13 +378,14 @@ class ReadersTest(NotesCase):
 class IdleLeaderTest(unittest.TestCase):
     def test_a_note_appears_without_a_write_to_the_log(self):
         nodes = Nodes()
-        leader, = nodes.founders("a:1")
+        (leader,) = nodes.founders("a:1")
         nodes.run_until(lambda: nodes.settled() and leader.state.machine.state_version >= 4)
         nodes.enqueue(leader, b"job", session=requests.NO_SESSION)
 
         def noted():
             _, body = nodes.answer_to(leader, Kind.STATISTICS, encode_statistics(ALL))
             return [note.queue for note in notes_in(decode_statistics_reply(body))]
+
         for _ in range(58):
             nodes.step(1_000)
         index = leader.state.raft.log.last_index

@@ -62,7 +62,7 @@ class BoundedTest(unittest.TestCase):
         last = state.machine.time_ms, state.raft.log.last_index
         self.nodes.run_until(lambda: state.replicated_ms > last[0] + 500)
         command = listings.encode_list_messages(listings.Query(b"q"))
-        for gateway.apply_work_max in (1 << 20, 0):     # in the loop, and in the background
+        for gateway.apply_work_max in (1 << 20, 0):  # in the loop, and in the background
             before_ms = state.replicated_ms
             _, body = self.nodes.answer_to(self.node, Kind.READ, requests.encode_read(0, command))
             page = listings.decode_page(requests.decode_read_reply(body)[2])
@@ -73,7 +73,7 @@ class BoundedTest(unittest.TestCase):
     def test_a_turn_answers_for_so_long(self):
         each_s = self.nodes.config.gateway.reads_slice_ms / 1000 / 3.5
         count = itertools.count()
-        self.reads._clock = lambda: next(count) * each_s        # asked once a read
+        self.reads._clock = lambda: next(count) * each_s  # asked once a read
         for _ in range(10):
             self.ask(commands.encode_size(b"q"))
         answered = []
@@ -88,24 +88,36 @@ class BoundedTest(unittest.TestCase):
     def test_one_that_takes_long_is_read_beside_the_loop(self):
         self.nodes.config.gateway.apply_work_max = 10_000
         background = self.node.state.background = Later()
-        for client, command in (("first", commands.encode_size(b"q")),
-                                ("long", commands.encode_peek(b"q", 1_000)),
-                                ("last", commands.encode_size(b"q"))):
+        for client, command in (
+            ("first", commands.encode_size(b"q")),
+            ("long", commands.encode_peek(b"q", 1_000)),
+            ("last", commands.encode_size(b"q")),
+        ):
             self.ask(command, client)
         for _ in range(5):
             self.nodes.step()
             self.assertGreater(self.node.replica.next_deadline_ms(), self.node.state.now_ms)
         self.assertEqual([answer[0] for answer in self.nodes.answers], ["first"])
         self.assertTrue(self.node.state.machine.is_lent)
-        self.nodes.ask(self.node, Kind.REQUEST, requests.encode_request(
-            requests.NO_SESSION, 1, 0, [commands.encode_enqueue(b"q", [b"m"])]), "writer")
+        self.nodes.ask(
+            self.node,
+            Kind.REQUEST,
+            requests.encode_request(
+                requests.NO_SESSION, 1, 0, [commands.encode_enqueue(b"q", [b"m"])]
+            ),
+            "writer",
+        )
         self.nodes.step()
         background.do()
         self.nodes.run_until(lambda: len(self.nodes.answers) == 4)
-        self.assertEqual([answer[0] for answer in self.nodes.answers],
-                         ["first", "long", "last", "writer"])
-        (status, payload), = [requests.decode_read_reply(body)[1:] for client, _, _, body
-                              in self.nodes.answers if client == "long"]
+        self.assertEqual(
+            [answer[0] for answer in self.nodes.answers], ["first", "long", "last", "writer"]
+        )
+        ((status, payload),) = [
+            requests.decode_read_reply(body)[1:]
+            for client, _, _, body in self.nodes.answers
+            if client == "long"
+        ]
         self.assertEqual((status, len(commands.decode_messages(payload))), (0, 1_000))
 
     def test_reads_wait_for_a_long_one_on_a_machine_that_a_snapshot_replaced(self):
@@ -114,7 +126,7 @@ class BoundedTest(unittest.TestCase):
         background = state.background = Later()
         self.ask(commands.encode_peek(b"q", 1_000), "first")
         self.nodes.run_until(lambda: state.machine.is_lent)
-        state.machine.is_lent = False       # as in a newly installed machine
+        state.machine.is_lent = False  # as in a newly installed machine
         self.ask(commands.encode_peek(b"q", 1_000), "second")
         for _ in range(5):
             self.nodes.step()
@@ -122,8 +134,9 @@ class BoundedTest(unittest.TestCase):
         for count in (1, 2):
             background.do()
             self.nodes.step()
-            self.assertEqual([answer[0] for answer in self.nodes.answers],
-                             ["first", "second"][:count])
+            self.assertEqual(
+                [answer[0] for answer in self.nodes.answers], ["first", "second"][:count]
+            )
 
     def test_a_series_of_long_ones_does_not_starve_writes_and_deadlines(self):
         self.nodes.config.gateway.apply_work_max = 10_000
@@ -132,14 +145,20 @@ class BoundedTest(unittest.TestCase):
         for _ in range(100):
             self.ask(commands.encode_peek(b"q", 1_000), "reader")
         self.nodes.run_until(lambda: state.machine.is_lent)
-        for client, command in (("writer", commands.encode_enqueue(b"other", [b"m"])),
-                                ("waiter", commands.encode_dequeue(b"empty", 1, 20))):
-            self.nodes.ask(self.node, Kind.REQUEST, requests.encode_request(
-                client.encode().ljust(16), 1, 0, [command]), client)
+        for client, command in (
+            ("writer", commands.encode_enqueue(b"other", [b"m"])),
+            ("waiter", commands.encode_dequeue(b"empty", 1, 20)),
+        ):
+            self.nodes.ask(
+                self.node,
+                Kind.REQUEST,
+                requests.encode_request(client.encode().ljust(16), 1, 0, [command]),
+                client,
+            )
         for _ in range(30):
             background.do()
             self.node.clock_ms += 10
-            self.node.replica.elapse(self.node.clock_ms)    # as the server does: no extra tick
+            self.node.replica.elapse(self.node.clock_ms)  # as the server does: no extra tick
             self.nodes.turn(self.node)
         clients = [answer[0] for answer in self.nodes.answers]
         self.assertEqual([each for each in clients if each != "reader"], ["writer", "waiter"])

@@ -23,8 +23,11 @@ NEVER = 1 << 30
 
 def page_bytes(node):
     """Return the bytes in the page files that are not in a hole."""
-    return sum(len(node.disk.get(name).replace(b"\0", b""))
-               for name in node.disk.list() if file_number(name))
+    return sum(
+        len(node.disk.get(name).replace(b"\0", b""))
+        for name in node.disk.list()
+        if file_number(name)
+    )
 
 
 class BacklogCase(SnapshotCase):
@@ -38,11 +41,12 @@ class BacklogCase(SnapshotCase):
 
     def fill(self):
         for first in range(0, BODIES, 10):
-            self.assert_enqueued(self.nodes.enqueue(self.node, *self.bodies[first:first + 10]))
+            self.assert_enqueued(self.nodes.enqueue(self.node, *self.bodies[first : first + 10]))
 
     def execute(self, *each):
-        kind, body = self.nodes.answer_to(self.node, Kind.REQUEST, requests.encode_request(
-            requests.NO_SESSION, 1, 0, list(each)))
+        kind, body = self.nodes.answer_to(
+            self.node, Kind.REQUEST, requests.encode_request(requests.NO_SESSION, 1, 0, list(each))
+        )
         self.assertEqual(kind, Kind.REPLY, body)
         return body
 
@@ -51,8 +55,9 @@ class BacklogCase(SnapshotCase):
             self.execute(kvcommands.encode_kv_put(b"key", bytes(200)))
 
     def take(self):
-        kind, body = self.nodes.answer_to(self.node, Kind.TAKE_SNAPSHOT,
-                                          snapshots.encode_take_snapshot(True))
+        kind, body = self.nodes.answer_to(
+            self.node, Kind.TAKE_SNAPSHOT, snapshots.encode_take_snapshot(True)
+        )
         self.assertEqual(kind, Kind.SNAPSHOT_TAKEN, body)
         return snapshots.decode_snapshot_taken(body)
 
@@ -76,9 +81,9 @@ class TestPages(BacklogCase):
         self.assertGreater(taken.size, BODIES * BODY_BYTES)
         self.assertLess(len(self.node.disk.get("snapshot")), BODIES * BODY_BYTES // 5)
         before = self.node.disk.get("pages-1")
-        self.node.disk = self.node.disk.crash(lambda low, high: low)    # loses all unsynced data
+        self.node.disk = self.node.disk.crash(lambda low, high: low)  # loses all unsynced data
         self.node.start()
-        self.assertEqual(self.node.disk.get("pages-1")[:len(before)], before)
+        self.assertEqual(self.node.disk.get("pages-1")[: len(before)], before)
         self.assertLess(page_bytes(self.node), BODIES * BODY_BYTES)
         self.assert_holds_backlog(self.node.state.machine)
 
@@ -101,9 +106,13 @@ class TestPages(BacklogCase):
             self.execute(commands.encode_dequeue(b"q", 20))
             self.take()
             self.wait(600)
-            data += snapshots.decode_snapshot_part(self.nodes.answer_to(
-                self.node, Kind.READ_SNAPSHOT,
-                snapshots.encode_read_snapshot(taken.index, len(data), 7_000))[1]).data
+            data += snapshots.decode_snapshot_part(
+                self.nodes.answer_to(
+                    self.node,
+                    Kind.READ_SNAPSHOT,
+                    snapshots.encode_read_snapshot(taken.index, len(data), 7_000),
+                )[1]
+            ).data
         backup = SnapshotFile.open(disk_with("backup", data), "backup")
         self.assertEqual(backup.meta.checksum, taken.checksum)
         self.assert_holds_backlog(load_machine(backup, self.nodes.config))
@@ -137,6 +146,7 @@ class TestPages(BacklogCase):
                 real(node, order)
             else:
                 node.replica.snapshots.failed(order, "killed", has_died=True)
+
         with mock.patch.object(self.nodes, "make_snapshot", make_snapshot):
             self.take()
         self.assertEqual(self.node.state.store.snapshot.pages, [])
@@ -149,6 +159,7 @@ class TestPages(BacklogCase):
                 node.replica.snapshots.failed(order, "killed", has_died=True)
             else:
                 type(self.nodes).make_snapshot(self.nodes, node, order)
+
         for deaths in (2, 3, 4):
             self.start(log_bytes_min=NEVER, obsolete_bytes_min=1_000, retry_ms=6_000)
             self.fill()
@@ -166,8 +177,12 @@ class TestPages(BacklogCase):
         del self.bodies[:-12]
         self.take()
         disk = self.node.disk
-        self.nodes.run_until(lambda: 24 * BODY_BYTES > sum(
-            len(disk.get(name)) for name in disk.list() if file_number(name)))
+        self.nodes.run_until(
+            lambda: (
+                24 * BODY_BYTES
+                > sum(len(disk.get(name)) for name in disk.list() if file_number(name))
+            )
+        )
         self.wait(20_000)
         self.assertEqual(self.count_lines("finished the snapshot"), 2)
         self.node.disk = disk.crash(min)
@@ -183,12 +198,13 @@ class TestPages(BacklogCase):
         with self.assertRaisesRegex(StorageError, "pages-1: damaged at byte"):
             self.wait(9_000)
         self.node.restart()
-        place, = self.node.state.store.damaged_pages
+        (place,) = self.node.state.store.damaged_pages
         self.assertIn(30_000 - place.offset, range(place.size))
         self.node.disk.kill()
         Store.set_aside(self.node.disk, [], bytes(16))
-        self.assertEqual([name for name in self.node.disk.list() if "pages" in name],
-                         ["damaged-1.pages-1"])
+        self.assertEqual(
+            [name for name in self.node.disk.list() if "pages" in name], ["damaged-1.pages-1"]
+        )
 
     def test_a_fork_that_cannot_read_a_page_stops_the_node(self):
         """Before state version 5, it reads all pages. Any other error would leave the node running
@@ -251,7 +267,7 @@ class TestAbsentMember(BacklogCase):
         disk = self.absent.disk
         self.assertLess(len(disk.get("snapshot")), BODIES * BODY_BYTES // 5)
         self.nodes.run_until(lambda: page_bytes(self.absent) < 1.1 * BODIES * BODY_BYTES)
-        self.absent.disk = disk.crash(lambda low, high: low)        # loses all unsynced data
+        self.absent.disk = disk.crash(lambda low, high: low)  # loses all unsynced data
         self.absent.start()
         self.assert_holds_backlog(self.absent.state.machine)
 
@@ -294,7 +310,7 @@ class TestReplay(BacklogCase):
         self.start(check_ms=20_000, log_bytes_min=NEVER)
         self.fill()
         with mock.patch("raftnet.machine.snapshot.sections.plain_of", lambda _: None):
-            self.take()     # without the messages
+            self.take()  # without the messages
         self.execute(commands.encode_dequeue(b"q", 1))
         del self.bodies[0]
         real, replay = self.nodes.make_snapshot, self.node.replica.snapshots.replay
@@ -304,10 +320,13 @@ class TestReplay(BacklogCase):
                 real(node, order)
             except StorageError as error:
                 node.replica.snapshots.failed(order, str(error))
+
         self.nodes.make_snapshot = make_snapshot
         self.nodes.run_until(lambda: replay.failure)
-        self.assertIn(b"could not reload this node's state",
-                      self.nodes.answer_to(self.node, Kind.STATUS, b"")[1])
+        self.assertIn(
+            b"could not reload this node's state",
+            self.nodes.answer_to(self.node, Kind.STATUS, b"")[1],
+        )
         self.nodes.run_until(lambda: not replay.failure)
         self.node.restart()
         self.assert_holds_backlog(self.node.state.machine)

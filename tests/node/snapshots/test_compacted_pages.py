@@ -19,8 +19,11 @@ class TestCompaction(BacklogCase):
         self.fill()
         self.take()
         ids = self.node.state.machine.executor.queues.by_name[b"q"].ids
-        self.execute(messagecommands.encode_cancel_messages(
-            b"q", [number for at, number in enumerate(ids) if at % 10]))
+        self.execute(
+            messagecommands.encode_cancel_messages(
+                b"q", [number for at, number in enumerate(ids) if at % 10]
+            )
+        )
         self.bodies = self.bodies[::10]
         self.wait(2_000)
 

@@ -13,7 +13,7 @@ from tests.support.replicas import Node, Nodes, ReplicaCase
 
 A, B, C = "a:1", "b:1", "c:1"
 WAIT_MS = 1_500
-LARGE = commands.encode_enqueue(b"other", [bytes(2 * KIB)])     # too large for the reserve
+LARGE = commands.encode_enqueue(b"other", [bytes(2 * KIB)])  # too large for the reserve
 
 
 def bodies(count: int, first: int = 0) -> list[bytes]:
@@ -24,10 +24,19 @@ class FootprintCase(ReplicaCase):
     """A cluster for which a few hundred messages are a large backlog."""
 
     def begin(self, *addresses: str, **limits: int) -> None:
-        limits = {"log_bytes_min": 200 * KIB, "tail_bytes": 2 * KIB, "shrink_wait_ms": WAIT_MS,
-                  "small_state_bytes": 8 * KIB, "obsolete_bytes_min": 4 * KIB} | limits
-        self.nodes = Nodes(config=Config(snapshot=SnapshotConfig(**limits), memory=MemoryConfig(
-            limit_bytes=10**9, return_bytes=50 * KIB, look_ms_min=500)))
+        limits = {
+            "log_bytes_min": 200 * KIB,
+            "tail_bytes": 2 * KIB,
+            "shrink_wait_ms": WAIT_MS,
+            "small_state_bytes": 8 * KIB,
+            "obsolete_bytes_min": 4 * KIB,
+        } | limits
+        self.nodes = Nodes(
+            config=Config(
+                snapshot=SnapshotConfig(**limits),
+                memory=MemoryConfig(limit_bytes=10**9, return_bytes=50 * KIB, look_ms_min=500),
+            )
+        )
         self.all = self.nodes.founders(*addresses)
         self.nodes.run_until(self.nodes.settled)
         self.leader = self.nodes.serving()
@@ -38,8 +47,11 @@ class FootprintCase(ReplicaCase):
             self.nodes.step(100)
 
     def request(self, *pieces: bytes) -> tuple[int, bytes]:
-        return self.nodes.answer_to(self.leader, Kind.REQUEST, requests.encode_request(
-            requests.NO_SESSION, 1, 0, list(pieces)))
+        return self.nodes.answer_to(
+            self.leader,
+            Kind.REQUEST,
+            requests.encode_request(requests.NO_SESSION, 1, 0, list(pieces)),
+        )
 
     def execute(self, *pieces: bytes) -> None:
         kind, body = self.request(*pieces)
@@ -64,7 +76,8 @@ class FootprintCase(ReplicaCase):
     def files(self, node: Node) -> int:
         """Return the bytes of the log and of all snapshots that the node holds open."""
         return node.state.store.log_bytes + sum(
-            file.meta.size for file in node.replica.snapshots._files())
+            file.meta.size for file in node.replica.snapshots._files()
+        )
 
     def assert_shrinks(self) -> None:
         self.assertGreater(min(map(self.files, self.all)), 200 * KIB)
@@ -141,26 +154,30 @@ class ShrinkTest(FootprintCase):
         for _ in range(4):
             self.execute(commands.encode_enqueue(b"q", [b"x"]))
             self.wait(WAIT_MS + 1_000)
-        self.assertEqual(self.taken(self.leader), 1)    # which corrects the estimate
+        self.assertEqual(self.taken(self.leader), 1)  # which corrects the estimate
 
     def test_a_backup_can_finish_reading_the_replaced_snapshot(self):
         self.begin(A)
         self.fill()
-        _, body = self.nodes.answer_to(self.leader, Kind.TAKE_SNAPSHOT,
-                                       snapshots.encode_take_snapshot(True))
+        _, body = self.nodes.answer_to(
+            self.leader, Kind.TAKE_SNAPSHOT, snapshots.encode_take_snapshot(True)
+        )
         index = snapshots.decode_snapshot_taken(body).index
         self.drain()
         self.wait(WAIT_MS + 2_500)
         self.assertGreater(self.leader.replica.snapshots.index, index)
-        kind, _ = self.nodes.answer_to(self.leader, Kind.READ_SNAPSHOT,
-                                       snapshots.encode_read_snapshot(index, 0, 700))
+        kind, _ = self.nodes.answer_to(
+            self.leader, Kind.READ_SNAPSHOT, snapshots.encode_read_snapshot(index, 0, 700)
+        )
         self.assertEqual(kind, Kind.SNAPSHOT_PART)
 
     def test_the_estimate_is_summed_in_slices(self):
         self.begin(A)
         for number, body in enumerate(bodies(25)):
-            self.execute(commands.encode_enqueue(b"q%d" % number, [body]),
-                         kvcommands.encode_kv_put(b"k%d" % number, body))
+            self.execute(
+                commands.encode_enqueue(b"q%d" % number, [body]),
+                kvcommands.encode_kv_put(b"k%d" % number, body),
+            )
         size, found = statesize.StateSize(), []
         with mock.patch.object(statesize, "SLICE_ITEMS", 10):
             for _ in range(4):
@@ -193,11 +210,18 @@ class DiskTest(FootprintCase):
     def finding(self, has_prefix: bool = False) -> tuple[str, str]:
         """Return the kind and the address of the finding of `why` about disk space."""
         told = {node.state.address: node.replica for node in self.all}
-        look = Look(list(told), {address: each.reads.status() for address, each in told.items()},
-                    statistics={address: each.figures.statistics([])
-                                for address, each in told.items() if not has_prefix})
-        return next(((each.kind, each.address) for each in explain(look) if "disk" in each.kind),
-                    ("", ""))
+        look = Look(
+            list(told),
+            {address: each.reads.status() for address, each in told.items()},
+            statistics={
+                address: each.figures.statistics([])
+                for address, each in told.items()
+                if not has_prefix
+            },
+        )
+        return next(
+            ((each.kind, each.address) for each in explain(look) if "disk" in each.kind), ("", "")
+        )
 
     def test_a_follower_warns_then_refuses_and_a_drain_ends_that(self):
         small = self.others[0]
@@ -211,8 +235,11 @@ class DiskTest(FootprintCase):
         self.free(0.99, small)
         self.assertEqual(self.finding(), ("disk_nearly_full", address))
         self.assertEqual(self.finding(has_prefix=True), ("disk_nearly_full", None))
-        self.assertRegex(self.assert_full(), f"^the disk of {address} is nearly full "
-                         r"\(0 MB free, a snapshot needs 0 MB\): consume")
+        self.assertRegex(
+            self.assert_full(),
+            f"^the disk of {address} is nearly full "
+            r"\(0 MB free, a snapshot needs 0 MB\): consume",
+        )
         for node in (self.leader, small):
             self.assertTrue(any("are refused" in line for line in node.lines.lines))
         self.assert_error(self.request(commands.encode_enqueue(b"q", [b"x"])), ErrorCode.FULL)
@@ -237,15 +264,17 @@ class DiskTest(FootprintCase):
         small = self.others[0]
         self.free(0.5, small)
         self.assert_full()
-        with mock.patch("raftnet.node.capacity.memory.encode_memory_reply",
-                        lambda use, disk: encode_memory_reply(use)):
+        with mock.patch(
+            "raftnet.node.capacity.memory.encode_memory_reply",
+            lambda use, disk: encode_memory_reply(use),
+        ):
             self.wait()
             self.execute(LARGE)
         self.wait()
         self.assert_full()
         small.replica.set_disk_full(True)
         self.wait()
-        self.execute(commands.encode_dequeue(b"other"))     # the test's disk finds room again
+        self.execute(commands.encode_dequeue(b"other"))  # the test's disk finds room again
         self.assertFalse(self.leader.replica.memory.refuses_for_disk)
         self.wait()
         self.assert_full()
@@ -263,12 +292,13 @@ class DiskTest(FootprintCase):
         self.free(1.6, *self.all)
         self.execute(LARGE)
         with mock.patch.object(self.leader.ports, "make_snapshot"):
-            self.nodes.ask(self.leader, Kind.TAKE_SNAPSHOT, snapshots.encode_take_snapshot(True),
-                           "backup")
+            self.nodes.ask(
+                self.leader, Kind.TAKE_SNAPSHOT, snapshots.encode_take_snapshot(True), "backup"
+            )
             self.wait()
             self.free(0.8, self.leader)
             self.execute(LARGE)
-            self.fill(150)      # but growth counts
+            self.fill(150)  # but growth counts
             self.assert_full()
 
 

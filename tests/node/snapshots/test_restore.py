@@ -33,7 +33,7 @@ LIMIT_S = 60.0
 DAY_S = 86_400
 YEAR_S = 365 * DAY_S
 NOW_S = datetime(2027, 3, 1, tzinfo=UTC).timestamp()
-RATES = (249_000, 249_000, 249_000, 31_000)     # per second, just below the documented ones
+RATES = (249_000, 249_000, 249_000, 31_000)  # per second, just below the documented ones
 LIMITS = (2**48, 2**48, 2**48, 2**45)
 
 
@@ -54,17 +54,35 @@ class ClockTest(unittest.TestCase):
         config = Config()
         machine = Machine(config.machine, config.wire)
         executor = machine.executor
-        (executor.next_message_id, executor.leases.next_delivery, executor.kv.version,
-         machine.applied_index) = counters
+        (
+            executor.next_message_id,
+            executor.leases.next_delivery,
+            executor.kv.version,
+            machine.applied_index,
+        ) = counters
         machine.state_version = state_version
         if token:
             executor.tokens.add(token)
             executor.tokens.serial = token.id >> 32
-        members = Membership(bytes(16), (Member(1, ADDRESS, True),), QuorumRule.MAJORITY, True,
-                             state_version=state_version)
+        members = Membership(
+            bytes(16),
+            (Member(1, ADDRESS, True),),
+            QuorumRule.MAJORITY,
+            True,
+            state_version=state_version,
+        )
         disk = Disk(tempfile.mkdtemp(dir=self.folder))
-        write_snapshot(disk, "backup", machine.applied_index, 2, 1, members, 0, bytes(16),
-                       encode_state(machine))
+        write_snapshot(
+            disk,
+            "backup",
+            machine.applied_index,
+            2,
+            1,
+            members,
+            0,
+            bytes(16),
+            encode_state(machine),
+        )
         disk.close_all()
         os.utime(disk.path("backup"), (written_s, written_s))
         return disk.path("backup")
@@ -80,8 +98,12 @@ class ClockTest(unittest.TestCase):
         machine, executor = rebuilt.machine, rebuilt.machine.executor
         self.assertEqual(rebuilt.membership.state_version, machine.state_version)
         self.tokens = executor.tokens
-        return (executor.next_message_id, executor.leases.next_delivery, executor.kv.version,
-                machine.applied_index)
+        return (
+            executor.next_message_id,
+            executor.leases.next_delivery,
+            executor.kv.version,
+            machine.applied_index,
+        )
 
     def test_tokens_come_back(self):
         token = TokenRow("shop", 0x3_0000_0007, Role.WRITE, b"shop.", 9)
@@ -147,8 +169,10 @@ class ClockTest(unittest.TestCase):
         for now_s, date in ((NOW_S - 2 * DAY_S, "2027-02-27"), (NOW_S + 20 * YEAR_S, "2047-02-24")):
             with self.subTest(date):
                 self.restore(self.backup(), now_s)
-                self.assertRegex("\n".join(self.warnings()),
-                                 rf"\A.*shows {date} .* written 2027-03-01 .*set the clock.*\Z")
+                self.assertRegex(
+                    "\n".join(self.warnings()),
+                    rf"\A.*shows {date} .* written 2027-03-01 .*set the clock.*\Z",
+                )
 
     def test_a_backup_ahead_of_the_clock_is_restored_with_a_warning(self):
         for place, ahead in enumerate((2**47, 2**47, 2**47, 2**44)):
@@ -172,8 +196,14 @@ def use(client: Client) -> dict:
     (message,) = queue.lease(3_600)
     with client.lock("report") as lock:
         fencing = lock.number
-    return {"version": version, "id": message_id, "delivery": message.delivery, "fencing": fencing,
-            "index": client.leader_status().commit_index, "receipt": message.receipt}
+    return {
+        "version": version,
+        "id": message_id,
+        "delivery": message.delivery,
+        "fencing": fencing,
+        "index": client.leader_status().commit_index,
+        "receipt": message.receipt,
+    }
 
 
 def start_restored(cluster: LocalCluster, source: str) -> str:
@@ -228,7 +258,7 @@ class StaleNumbersTest(NodesCase):
         cls.cluster = mock.Mock(addresses=[start_restored(cluster, backup)])
         with Client(cls.cluster.addresses, LIMIT_S) as client:
             cls.new = use(client)
-            for _ in range(5):      # without a jump, the log would pass the old index
+            for _ in range(5):  # without a jump, the log would pass the old index
                 client.kv_put("other", "1")
 
     async def test_a_stale_version_is_refused(self):
@@ -254,8 +284,9 @@ class StaleNumbersTest(NodesCase):
             self.assertEqual((await anext(aiter(events))).type, "gone")
 
     async def test_an_http_stream_from_an_old_id_reports_missed_changes(self):
-        pieces = await Streams(self.client).begin(Topic(KEY, b"other"),
-                                                  read_place(f"{self.old['index']}.1"))
+        pieces = await Streams(self.client).begin(
+            Topic(KEY, b"other"), read_place(f"{self.old['index']}.1")
+        )
         self.addAsyncCleanup(pieces.aclose)
         async for piece in pieces:
             if b"data: " in piece:

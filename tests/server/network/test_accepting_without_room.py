@@ -34,7 +34,8 @@ class WithoutRoomTest(AcceptingCase):
         super().setUp()
         self.lines = []
         self.server.actions.say = lambda kind, text, *values, level=0: self.lines.append(
-            text % values)
+            text % values
+        )
         self.listener = FailingListener(self.accepting._listeners[0])
         self.accepting._listeners[0] = self.listener
         sock = socket.create_connection(parse_address(self.address), LIMIT_S)
@@ -72,7 +73,7 @@ class WithoutRoomTest(AcceptingCase):
         self.turns()
         self.accepting.close()
         self.assertEqual(self.listener.fileno(), -1)
-        self.accepting._listeners[0] = socket.socket()      # for the end of the test
+        self.accepting._listeners[0] = socket.socket()  # for the end of the test
 
 
 if __name__ == "__main__":

@@ -54,10 +54,11 @@ class SmallBuffersTest(LoneLeaderCase):
         def all_came() -> bool:
             nonlocal left
             try:
-                left = left[sock.send(left):] if left else left
+                left = left[sock.send(left) :] if left else left
             except BlockingIOError:
                 pass
             return reader.offset + reader.held >= come
+
         self.turn_until(all_came)
 
     def ask_and_not_read(self, count: int) -> tuple:
@@ -66,8 +67,13 @@ class SmallBuffersTest(LoneLeaderCase):
         connection.sock.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 4_096)
         peek = encode_frame(Kind.READ, 1, encode_read(False, commands.encode_peek(b"q", 1)))
         sock.sendall(peek * count)
-        self.turn_until(lambda: connection.closed or connection._owed == 0
-                        and connection.reader.offset == len(peek) * count)
+        self.turn_until(
+            lambda: (
+                connection.closed
+                or connection._owed == 0
+                and connection.reader.offset == len(peek) * count
+            )
+        )
         return sock, connection
 
     def test_a_large_frame_that_finds_no_room(self):
@@ -97,7 +103,7 @@ class SmallBuffersTest(LoneLeaderCase):
         self.begin(*moving, request(1, 500_000)[:100_000])
         self.pass_time(6)
         self.begin(*moving, bytes(100))
-        self.assertFalse(still[1].closed)       # nobody needs the room
+        self.assertFalse(still[1].closed)  # nobody needs the room
         self.begin(*late, request(2, LARGE))
         self.assertEqual(decode_error(self.answer(late[0])[2])[0], ErrorCode.BUSY)
         self.turn_until(lambda: still[1].closed)
@@ -132,6 +138,7 @@ class SmallBuffersTest(LoneLeaderCase):
             except BlockingIOError:
                 pass
             return len(answers) == 3
+
         self.turn_until(read)
         self.turn_until(lambda: not self.buffers.answers.total)
         member.close()
@@ -140,8 +147,11 @@ class SmallBuffersTest(LoneLeaderCase):
         self.enqueue_a_megabyte()
         _, connection = self.ask_and_not_read(3)
         # The kernels still move a few bytes at moments of their own; here none arrives.
-        self.enterContext(mock.patch("raftnet.server.network.idlecheck.bytes_under_way",
-                                     lambda _: connection.sent_bytes))
+        self.enterContext(
+            mock.patch(
+                "raftnet.server.network.idlecheck.bytes_under_way", lambda _: connection.sent_bytes
+            )
+        )
         self.pass_time(50)
         self.assertFalse(connection.closed)
         self.pass_time(20)

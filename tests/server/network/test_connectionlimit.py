@@ -67,8 +67,9 @@ class FullNodeTest(LoneLeaderCase):
         for _ in range(5):
             self.connect()
         self.assertFalse(self.has_ended(member))
-        self.assertEqual([self.has_ended(client) for client in clients],
-                         [False] * CLIENTS + [True] * 2)
+        self.assertEqual(
+            [self.has_ended(client) for client in clients], [False] * CLIENTS + [True] * 2
+        )
         self.assertIsNotNone(self.accepting.peer(7))
 
     def test_the_status_is_told_and_a_client_must_wait(self):
@@ -83,7 +84,7 @@ class FullNodeTest(LoneLeaderCase):
         self.turn_until(lambda: len(self.accepting._open) == CLIENTS)
         self.assertEqual(self.ask(late, ENQUEUE)[0], Kind.REPLY)
         for _ in range(3):
-            self.connect()              # it is no guest any more
+            self.connect()  # it is no guest any more
         self.assertEqual(self.ask(late, ENQUEUE)[0], Kind.REPLY)
 
     def test_statistics_say_that_all_places_are_taken(self):
@@ -91,7 +92,7 @@ class FullNodeTest(LoneLeaderCase):
             self.connect()
         member, late = self.peer(), self.connect()
         late.sendall(encode_frame(Kind.STATISTICS, 5, encode_statistics(Page(1))))
-        late.shutdown(socket.SHUT_WR)           # as nc does
+        late.shutdown(socket.SHUT_WR)  # as nc does
         kind, _, body = self.answer(late)
         self.assertEqual(kind, Kind.STATISTICS_REPLY)
         told = decode_statistics_reply(body)
@@ -106,9 +107,14 @@ class FullNodeTest(LoneLeaderCase):
         for _ in range(CLIENTS):
             self.connect()
         late = self.connect()
-        with mock.patch.object(type(self.replica.state), "leads", False), \
-                mock.patch.object(self.replica.state, "why_not_serving",
-                                  lambda: (ErrorCode.NOT_LEADER, "another one leads")):
+        with (
+            mock.patch.object(type(self.replica.state), "leads", False),
+            mock.patch.object(
+                self.replica.state,
+                "why_not_serving",
+                lambda: (ErrorCode.NOT_LEADER, "another one leads"),
+            ),
+        ):
             _, _, body = self.ask(late, ENQUEUE)
         self.assertEqual(decode_error(body)[0], ErrorCode.NOT_LEADER)
 
@@ -120,20 +126,22 @@ class FullNodeTest(LoneLeaderCase):
         self.pass_time(70)
         late = self.connect()
         self.assertEqual(self.ask(late, ENQUEUE)[0], Kind.REPLY)
-        self.assertEqual([self.has_ended(client) for client in clients],
-                         [True] + [False] * (CLIENTS - 1))
+        self.assertEqual(
+            [self.has_ended(client) for client in clients], [True] + [False] * (CLIENTS - 1)
+        )
         later = self.connect()
         self.assertEqual(self.ask(later, ENQUEUE)[0], Kind.ERROR)
 
     def test_a_guest_has_a_while_to_say_who_it_is(self):
         for _ in range(CLIENTS + 1):
             self.connect()
-        self.server._began -= 10        # what was said so far is long ago
+        self.server._began -= 10  # what was said so far is long ago
         stopped = mock.Mock(wraps=time, monotonic=mock.Mock(return_value=time.monotonic()))
         with mock.patch("raftnet.server.server.time", stopped):
             first, second = self.connect(), self.connect()
-            socks = [socket.create_connection(parse_address(self.address), LIMIT_S)
-                     for _ in range(3)]
+            socks = [
+                socket.create_connection(parse_address(self.address), LIMIT_S) for _ in range(3)
+            ]
             for sock in socks:
                 self.addCleanup(sock.close)
             for _ in range(20):
@@ -147,6 +155,7 @@ class FullNodeTest(LoneLeaderCase):
         class Overdue:
             closing = "overdue"
             close = ended.append
+
         self.accepting._ends_at = {Overdue(): 5 for _ in range(ENDS_A_TURN + 7)}
         self.accepting.tick(4)
         self.assertEqual(len(ended), 0)
@@ -162,15 +171,19 @@ class PlacesTest(unittest.TestCase):
         def setrlimit(_, limits):
             if limits[0] > refused_above:
                 raise OSError(errno.EINVAL, "no")
-        with mock.patch.object(resource, "getrlimit", return_value=(soft, hard)), \
-                mock.patch.object(resource, "setrlimit", setrlimit):
+
+        with (
+            mock.patch.object(resource, "getrlimit", return_value=(soft, hard)),
+            mock.patch.object(resource, "setrlimit", setrlimit),
+        ):
             return ConnectionLimit(NetConfig())
 
     def test_ten_thousand_clients_where_descriptors_allow_it(self):
         self.assertGreaterEqual(self.places(1_024, 1 << 20).clients_max, 10_000)
         self.assertGreaterEqual(self.places(1 << 20, 1 << 20).clients_max, 10_000)
         self.assertGreaterEqual(
-            self.places(resource.RLIM_INFINITY, resource.RLIM_INFINITY).clients_max, 10_000)
+            self.places(resource.RLIM_INFINITY, resource.RLIM_INFINITY).clients_max, 10_000
+        )
 
     def test_fewer_where_they_do_not(self):
         places = self.places(100, 100)
@@ -183,8 +196,10 @@ class PlacesTest(unittest.TestCase):
         self.assertEqual(self.places(256, resource.RLIM_INFINITY, refused_above=0).total, 192)
 
     def test_what_is_allowed_already_is_left_alone(self):
-        with mock.patch.object(resource, "getrlimit", return_value=(50_000, 60_000)), \
-                mock.patch.object(resource, "setrlimit") as setrlimit:
+        with (
+            mock.patch.object(resource, "getrlimit", return_value=(50_000, 60_000)),
+            mock.patch.object(resource, "setrlimit") as setrlimit,
+        ):
             self.assertEqual(allow_descriptors(20_000), 50_000)
         setrlimit.assert_not_called()
 

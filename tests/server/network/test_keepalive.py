@@ -30,9 +30,13 @@ PORT = 7_000
 
 def options(sock: socket.socket) -> list[int]:
     """Whether the kernel asks, after how many seconds of silence, how often, how many times."""
-    return [sock.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE),
-            *(sock.getsockopt(socket.IPPROTO_TCP, option) for option in (
-                socket.TCP_KEEPIDLE, socket.TCP_KEEPINTVL, socket.TCP_KEEPCNT))]
+    return [
+        sock.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE),
+        *(
+            sock.getsockopt(socket.IPPROTO_TCP, option)
+            for option in (socket.TCP_KEEPIDLE, socket.TCP_KEEPINTVL, socket.TCP_KEEPCNT)
+        ),
+    ]
 
 
 @unittest.skipUnless(hasattr(socket, "TCP_INFO"), "this system has other options")
@@ -62,8 +66,9 @@ class AskedTest(AcceptingCase):
     @needs_tcp_counts
     def test_one_that_reads_nothing_is_not_taken_for_dead(self):
         """Its window is closed, and the kernel asks ever more rarely."""
-        self.assertEqual(self.connection.sock.getsockopt(
-            socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT), 0)
+        self.assertEqual(
+            self.connection.sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT), 0
+        )
         while self.connection.out_bytes < 3_000_000:
             self.connection.send_bytes(bytes(100_000))
             self.connection.flush()
@@ -127,16 +132,21 @@ class VanishedTest(unittest.TestCase):
 
     def test_it_waits_and_watches(self):
         for host, queue in ((self.cut_off, b"a"), (self.quiet, b"b")):
-            self.ask(host, Kind.REQUEST, encode_request(queue * 16, 1, 0, [
-                commands.encode_dequeue(queue, 1, 3_600_000)]))
-            self.ask(host, Kind.WATCH, encode_watch(
-                False, WatchWhat.QUEUE, 0, b"c"))
+            self.ask(
+                host,
+                Kind.REQUEST,
+                encode_request(queue * 16, 1, 0, [commands.encode_dequeue(queue, 1, 3_600_000)]),
+            )
+            self.ask(host, Kind.WATCH, encode_watch(False, WatchWhat.QUEUE, 0, b"c"))
         machine, watches = self.replica.state.machine, self.replica.watches
         self.turn_until(lambda: len(machine.waits()) == watches.count == 2)
         self.network.isolate(self.cut_off)
         # What the watches are told is on its way then; to the one that waits, nothing is.
-        self.ask(self.here, Kind.REQUEST, encode_request(bytes(16), 1, 0, [
-            commands.encode_enqueue(b"c", [b"x"])]))
+        self.ask(
+            self.here,
+            Kind.REQUEST,
+            encode_request(bytes(16), 1, 0, [commands.encode_enqueue(b"c", [b"x"])]),
+        )
         self.turn_until(lambda: len(machine.waits()) == watches.count == 1)
         self.assertEqual([session for session, _, _ in machine.waits()], [b"b" * 16])
         self.assertEqual(len(self.server._listener._open), 3)

@@ -26,6 +26,7 @@ class ListenTest(unittest.TestCase):
 
         def look_up(host, *arguments, **options):
             return [place for each in hosts for place in real(each, *arguments, **options)]
+
         with mock.patch("socket.getaddrinfo", look_up):
             listeners = listen(f"name:{self.port}", 5)
         for listener in listeners:
@@ -37,8 +38,10 @@ class ListenTest(unittest.TestCase):
 
     @needs_second_loopback
     def test_all_of_them(self):
-        self.assertEqual(self.places(self.listen("127.0.0.1", "127.0.0.2", "127.0.0.1")),
-                         ["127.0.0.1", "127.0.0.2"])
+        self.assertEqual(
+            self.places(self.listen("127.0.0.1", "127.0.0.2", "127.0.0.1")),
+            ["127.0.0.1", "127.0.0.2"],
+        )
         for host in ("127.0.0.1", "127.0.0.2"):
             socket.create_connection((host, self.port), LIMIT_S).close()
 
@@ -53,8 +56,10 @@ class ListenTest(unittest.TestCase):
 
     def test_those_of_other_machines_are_left_out(self):
         self.assertEqual(self.places(self.listen("192.0.2.1", "127.0.0.1")), ["127.0.0.1"])
-        with self.assertRaisesRegex(RaftnetError, f"cannot listen on name:{self.port}: Cannot"
-                                    ".* use one of this machine's own addresses"):
+        with self.assertRaisesRegex(
+            RaftnetError,
+            f"cannot listen on name:{self.port}: Cannot.* use one of this machine's own addresses",
+        ):
             self.listen("192.0.2.1")
 
     @needs_second_loopback

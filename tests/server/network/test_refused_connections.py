@@ -42,8 +42,16 @@ class LoneLeaderCase(AcceptingCase):
     def greet(self, sock, node_id=7, cluster_id=None, process=1):
         """Greeted, and answered; `process`: how often its directory was started."""
         cluster_id = cluster_id or self.replica.state.cluster_id
-        hello = requests.Hello(requests.ROLE_PEER, cluster_id, node_id,
-                               process, 0, "127.0.0.1:9", process, state_version=STATE_VERSION)
+        hello = requests.Hello(
+            requests.ROLE_PEER,
+            cluster_id,
+            node_id,
+            process,
+            0,
+            "127.0.0.1:9",
+            process,
+            state_version=STATE_VERSION,
+        )
         sock.sendall(encode_frame(Kind.HELLO, 1, requests.encode_hello(hello)))
         return self.answer(sock)
 
@@ -57,6 +65,7 @@ class LoneLeaderCase(AcceptingCase):
             except BlockingIOError:
                 return False
             return bool(frames)
+
         self.turn_until(came)
         return frames[0]
 
@@ -111,8 +120,16 @@ class RefusedPeerTest(LoneLeaderCase):
 
     def test_nothing_that_follows_a_refusal_is_done(self):
         sock = self.peer()
-        hello = requests.Hello(requests.ROLE_PEER, self.replica.state.cluster_id, 7, 1, 0,
-                               "127.0.0.1:9", 1, state_version=STATE_VERSION)
+        hello = requests.Hello(
+            requests.ROLE_PEER,
+            self.replica.state.cluster_id,
+            7,
+            1,
+            0,
+            "127.0.0.1:9",
+            1,
+            state_version=STATE_VERSION,
+        )
         again = encode_frame(Kind.HELLO, 1, requests.encode_hello(hello))
         sock.sendall(encode_frame(Kind.HELLO, 1, b"") + again)
         self.assertEqual(self.answer(sock)[0], Kind.ERROR)

@@ -24,9 +24,10 @@ class TestBackground(unittest.TestCase):
 
     def test_in_order_and_elsewhere(self) -> None:
         done: list[tuple[int, int]] = []
-        tasks = [self.background.run(
-            lambda number=number: done.append((number, threading.get_ident())))
-            for number in range(10)]
+        tasks = [
+            self.background.run(lambda number=number: done.append((number, threading.get_ident())))
+            for number in range(10)
+        ]
         self.wait(tasks[-1])
         self.assertTrue(all(task.done and task.error is None for task in tasks))
         self.assertEqual([number for number, _ in done], list(range(10)))
@@ -35,6 +36,7 @@ class TestBackground(unittest.TestCase):
     def test_an_error_is_kept_and_the_next_one_is_done(self) -> None:
         def fail() -> None:
             raise AssertionError("a bug")
+
         first, second = self.background.run(fail), self.background.run(int)
         self.wait(second)
         self.assertIsInstance(first.error, AssertionError)

@@ -35,8 +35,9 @@ class UseTest(unittest.TestCase):
     def take_and_free(self, size: int) -> list[float]:
         """MiB in use: with all objects; later, as the system sees it; when looked at closely."""
         code = TAKE_AND_FREE.format(size=size, count=60 * MIB // (size + 33))
-        done = subprocess.run([sys.executable, "-c", code], cwd=ROOT, capture_output=True,
-                              text=True, check=True)
+        done = subprocess.run(
+            [sys.executable, "-c", code], cwd=ROOT, capture_output=True, text=True, check=True
+        )
         return [int(word) / MIB for word in done.stdout.split()]
 
     def test_large_objects_are_given_back(self):
@@ -58,8 +59,9 @@ gc.collect()
 _call_c("malloc_trim", 0)
 print(gc.collect())
 """
-        done = subprocess.run([sys.executable, "-c", code], cwd=ROOT, capture_output=True,
-                              text=True, check=False)
+        done = subprocess.run(
+            [sys.executable, "-c", code], cwd=ROOT, capture_output=True, text=True, check=False
+        )
         self.assertEqual((done.stderr, done.stdout), ("", "0\n"))
 
     def test_while_it_is_drained_it_goes_on_below_the_limit(self):
@@ -72,8 +74,9 @@ for left, near in ((30_000, 0), (15_000, 1 << 60), (1, 1 << 60)):
     use._return_s = 0.0
     print(use.in_use(near))
 """
-        done = subprocess.run([sys.executable, "-c", code], cwd=ROOT, capture_output=True,
-                              text=True, check=True)
+        done = subprocess.run(
+            [sys.executable, "-c", code], cwd=ROOT, capture_output=True, text=True, check=True
+        )
         first, second, third = (int(word) / MIB for word in done.stdout.split())
         self.assertLess(second, first - 20)
         self.assertLess(third, second - 20)
@@ -103,14 +106,15 @@ class LimitTest(unittest.TestCase):
         machine = self.available("")
         two, one = "0::/a/b", "9:name=systemd:/\n4:memory:/a\n0::/"
         for groups, files, expected in (
-                (two, {"a/b/memory.max": "600000000", "a/memory.max": "max"}, 600_000_000),
-                (two, {"a/b/memory.max": "max", "a/memory.max": "500000000"}, 500_000_000),
-                (two, {"a/b/memory.high": "400000000", "a/b/memory.max": "max"}, 400_000_000),
-                (two, {"memory.max": "300000000"}, 300_000_000),        # as seen from inside
-                (one, {"memory/a/memory.limit_in_bytes": "200000000"}, 200_000_000),
-                (one, {"memory/memory.limit_in_bytes": "100000000"}, 100_000_000),
-                (one, {"memory/a/memory.limit_in_bytes": str(2**63 - 4096)}, machine),
-                (two, {}, machine)):
+            (two, {"a/b/memory.max": "600000000", "a/memory.max": "max"}, 600_000_000),
+            (two, {"a/b/memory.max": "max", "a/memory.max": "500000000"}, 500_000_000),
+            (two, {"a/b/memory.high": "400000000", "a/b/memory.max": "max"}, 400_000_000),
+            (two, {"memory.max": "300000000"}, 300_000_000),  # as seen from inside
+            (one, {"memory/a/memory.limit_in_bytes": "200000000"}, 200_000_000),
+            (one, {"memory/memory.limit_in_bytes": "100000000"}, 100_000_000),
+            (one, {"memory/a/memory.limit_in_bytes": str(2**63 - 4096)}, machine),
+            (two, {}, machine),
+        ):
             with self.subTest(groups, files=files):
                 self.assertEqual(self.available(groups, **files), expected)
 
@@ -123,8 +127,12 @@ class LimitTest(unittest.TestCase):
 
     def test_ulimit(self):
         def of(kind: int) -> tuple[int, int]:
-            return (777_000_000, 777_000_000) if kind == resource.RLIMIT_AS else (
-                resource.RLIM_INFINITY, resource.RLIM_INFINITY)
+            return (
+                (777_000_000, 777_000_000)
+                if kind == resource.RLIMIT_AS
+                else (resource.RLIM_INFINITY, resource.RLIM_INFINITY)
+            )
+
         with mock.patch.object(memory.resource, "getrlimit", of):
             self.assertEqual(self.available(""), 777_000_000)
 
@@ -134,8 +142,14 @@ class LimitTest(unittest.TestCase):
         self.assertEqual(config.memory.limit_bytes, available_bytes() // 2)
         limit_memory(config, 160 * MIB)
         self.assertEqual(config.memory.limit_bytes, 160 * MIB)
-        self.assertEqual({config.raft.log_memory_bytes_max, config.raft.uncommitted_bytes_max,
-                          config.gateway.waiting_bytes_max}, {10 * MIB})
+        self.assertEqual(
+            {
+                config.raft.log_memory_bytes_max,
+                config.raft.uncommitted_bytes_max,
+                config.gateway.waiting_bytes_max,
+            },
+            {10 * MIB},
+        )
         self.assertEqual(config.net.buffer_bytes_max, 20 * MIB)
         limit_memory(config, 100 * MIB)
         self.assertEqual(config.net.buffer_bytes_max, 2 * FRAME_BYTES_MAX)

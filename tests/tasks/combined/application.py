@@ -17,22 +17,33 @@ from tests.tasks.generated import durable
 
 ROUNDS = plans.draw(*json.loads(os.environ[world.PLAN]))
 _IS_OLDER = bool(os.environ.get(world.OLDER_CODE))
-_KNOWN = [series for round in ROUNDS for series in round.series
-          if not (_IS_OLDER and series.in_older_code == "missing")]
+_KNOWN = [
+    series
+    for round in ROUNDS
+    for series in round.series
+    if not (_IS_OLDER and series.in_older_code == "missing")
+]
 _POLL_S = 0.05
 
 
 def _backend(queue, options):
     options = {name.upper(): value for name, value in options.items()}
-    return {"BACKEND": "raftnet.tasks.django.Backend", "QUEUES": [queue],
-            "OPTIONS": options | {"ON_COMMIT": True}}
+    return {
+        "BACKEND": "raftnet.tasks.django.Backend",
+        "QUEUES": [queue],
+        "OPTIONS": options | {"ON_COMMIT": True},
+    }
 
 
 settings.configure(
     DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}},
-    TASKS={"default": _backend("shop", {})} | {
+    TASKS={"default": _backend("shop", {})}
+    | {
         series.name: _backend(series.queue, series.task_options)
-        for series in _KNOWN if series.is_django})
+        for series in _KNOWN
+        if series.is_django
+    },
+)
 django.setup()
 
 from raftnet.tasks.django import app, base
@@ -63,6 +74,7 @@ async def async_neighbour(_):
 @app.task(queue="shop")
 def django_neighbour(_, caller):
     """Make queries below Django's code, until a cancel interrupts them."""
+
     def wait():
         try:
             world.record("run")
@@ -116,8 +128,10 @@ class Script:
 
     async def run(self):
         world.record("run")
-        return [await self._perform(f"{self.path}/{place}", action)
-                for place, action in enumerate(self.actions)]
+        return [
+            await self._perform(f"{self.path}/{place}", action)
+            for place, action in enumerate(self.actions)
+        ]
 
     async def _perform(self, name, action):
         method = getattr(self, action.verb)
@@ -205,4 +219,4 @@ def _declare(series):
 
 
 TASKS = {series.name: _declare(series) for series in _KNOWN}
-globals().update(TASKS)     # a Django task must be a variable of its module
+globals().update(TASKS)  # a Django task must be a variable of its module

@@ -7,11 +7,12 @@ from django.db import transaction
 
 from tests.tasks.combined.application import TASKS, app
 
-ROLLED_BACK = "rolled back"     # the path of such calls
+ROLLED_BACK = "rolled back"  # the path of such calls
 
 
 def call_all(series, uses_transactions):
     """Return the id of each call's job, by its path."""
+
     def atomic_if(mode):
         if uses_transactions and series.transaction == mode:
             return transaction.atomic()

@@ -26,6 +26,7 @@ def _check_plan(seed, arguments, release):
     """Return the number of calls and the problems. A process can load only one plan's tasks."""
     os.environ[world.PLAN] = json.dumps([seed, arguments.rounds, arguments.series])
     from tests.tasks.combined import application, running, verdict
+
     _check_options_of_django()
     secret = secret_file() if seed % 2 else None
     facts = []
@@ -53,6 +54,7 @@ def _check_plan(seed, arguments, release):
 def _check_options_of_django():
     """test_plans.py checks the other options, but cannot import Django."""
     from raftnet.tasks.django import _DEFAULTS
+
     assert set(map(str.lower, _DEFAULTS)) == {*plans.POLICY, *plans.NOT_DRAWN["django"]}
 
 
@@ -64,20 +66,26 @@ def _unpack_release(folder):
 
 
 def main():
-    parser = argparse.ArgumentParser(prog="python3 -m tests.tasks.combined.long_seeds",
-                                     description=__doc__.split("\n")[0])
+    parser = argparse.ArgumentParser(
+        prog="python3 -m tests.tasks.combined.long_seeds", description=__doc__.split("\n")[0]
+    )
     parser.add_argument("--first", type=int, default=random.randrange(1 << 32), metavar="SEED")
     parser.add_argument("--count", type=int, default=18, help="number of plans (default: 18)")
     parser.add_argument("--rounds", type=int, default=8, help="in each plan (default: 8)")
     parser.add_argument("--series", type=int, default=15, help="tasks in each round (default: 15)")
     parser.add_argument("--nodes", type=int, default=3)
-    parser.add_argument("--beside-release", action="store_true",
-                        help="also run a pool of the newest release in each round")
+    parser.add_argument(
+        "--beside-release",
+        action="store_true",
+        help="also run a pool of the newest release in each round",
+    )
     arguments = parser.parse_args()
     seeds = range(arguments.first, arguments.first + arguments.count)
     total = failed = 0
-    with (tempfile.TemporaryDirectory(prefix="raftnet-") as folder,
-          ProcessPoolExecutor(3, max_tasks_per_child=1) as processes):
+    with (
+        tempfile.TemporaryDirectory(prefix="raftnet-") as folder,
+        ProcessPoolExecutor(3, max_tasks_per_child=1) as processes,
+    ):
         release = _unpack_release(folder) if arguments.beside_release else None
         check = functools.partial(_check_plan, arguments=arguments, release=release)
         outcomes = processes.map(check, seeds)

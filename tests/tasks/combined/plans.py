@@ -8,44 +8,84 @@ import random
 from typing import NamedTuple
 
 SHORT_TTL_S = 2
-TIMEOUT_S = 5           # of the pools; an outage lasts longer
+TIMEOUT_S = 5  # of the pools; an outage lasts longer
 RETRY_KINDS = ("with a delay", "without a delay", "from an error")
-DJANGO_CALLERS = ("manager", "post_save")       # functions of callers.py
+DJANGO_CALLERS = ("manager", "post_save")  # functions of callers.py
 DISTURBANCES = ("deploy", "older code", "cancel", "outage")
 
-POOL = {"concurrency": [4, 30, 30], "prefetch": [3, "auto"], "processes": [2], "max_jobs": [60],
-        "time_limit_s": [600], "lease_s": [600], "grace_s": [600], "start_limit_s": [600],
-        "tracebacks": [False]}
+POOL = {
+    "concurrency": [4, 30, 30],
+    "prefetch": [3, "auto"],
+    "processes": [2],
+    "max_jobs": [60],
+    "time_limit_s": [600],
+    "lease_s": [600],
+    "grace_s": [600],
+    "start_limit_s": [600],
+    "tracebacks": [False],
+}
 # These are drawn last, one after another, so that a chosen seed keeps its other options.
 NEWER_POOL = {"preload": [True], "history_s": ["1h"]}
-QUEUE = {"dead_letter": ["shop/failed"], "delivery_limit": [0], "ttl": ["1h"],
-         "max_messages": [1000], "max_bytes": ["10M"], "overflow": ["dead-letter"],
-         "dedup_window": ["1h"], "backoff": ["100ms"], "backoff_max": ["500ms"],
-         "expired": ["drop"], "group_limit": [1, 1, 3], "max_leased": [2, 10], "rate": ["50/s"]}
-POLICY = {"retries": [0, 1, 2], "attempts": [1, 1, 2, 10], "retry_on": [OSError, KeyError],
-          "backoff": ["20ms"], "backoff_max": ["50ms"], "time_limit": ["10m"],
-          "soft_limit": ["9m"], "keep": [0, "2h"]}
+QUEUE = {
+    "dead_letter": ["shop/failed"],
+    "delivery_limit": [0],
+    "ttl": ["1h"],
+    "max_messages": [1000],
+    "max_bytes": ["10M"],
+    "overflow": ["dead-letter"],
+    "dedup_window": ["1h"],
+    "backoff": ["100ms"],
+    "backoff_max": ["500ms"],
+    "expired": ["drop"],
+    "group_limit": [1, 1, 3],
+    "max_leased": [2, 10],
+    "rate": ["50/s"],
+}
+POLICY = {
+    "retries": [0, 1, 2],
+    "attempts": [1, 1, 2, 10],
+    "retry_on": [OSError, KeyError],
+    "backoff": ["20ms"],
+    "backoff_max": ["50ms"],
+    "time_limit": ["10m"],
+    "soft_limit": ["9m"],
+    "keep": [0, "2h"],
+}
 TASK = POLICY | {"priority": [3], "ttl": ["1h"], "on_failure": [True]}
-CALL = {"priority": [0, 7], "ttl": ["2h"], "keep": [0, "3h"], "delay": [0.05, 0.7],
-        "at": [0.5], "group": [True], "dedup": [True], "unique": [True], "time_limit": ["8m"],
-        "headers": [{"tenant": "ada"}]}
-BESIDE_RETRY = {"retries": [1, 2], "backoff": ["20ms"]}     # a second chance for these options
+CALL = {
+    "priority": [0, 7],
+    "ttl": ["2h"],
+    "keep": [0, "3h"],
+    "delay": [0.05, 0.7],
+    "at": [0.5],
+    "group": [True],
+    "dedup": [True],
+    "unique": [True],
+    "time_limit": ["8m"],
+    "headers": [{"tenant": "ada"}],
+}
+BESIDE_RETRY = {"retries": [1, 2], "backoff": ["20ms"]}  # a second chance for these options
 DJANGO_CALL = {"priority": [-100, 50], "run_after": [0.5]}
 
 NOT_DRAWN = {
-    "pool": {"messages": "a pool serves the queues of its round",
-             "function": "it is always the app",
-             "setup": "it runs before any job",
-             "burst": "such a pool exits before delayed jobs are due",
-             "reload": "it is a deploy that a file's change starts",
-             "history_size": "no round comes near the smallest size",
-             "client_for": "it only chooses the cluster"},
+    "pool": {
+        "messages": "a pool serves the queues of its round",
+        "function": "it is always the app",
+        "setup": "it runs before any job",
+        "burst": "such a pool exits before delayed jobs are due",
+        "reload": "it is a deploy that a file's change starts",
+        "history_size": "no round comes near the smallest size",
+        "client_for": "it only chooses the cluster",
+    },
     "queue": {"paused": "no job would run"},
     "task": {"queue": "each task gets one of its round's queues"},
     "call": {"queue": "each call uses its task's queue"},
-    "django": {"modules": "it only allows imports",
-               "on_commit": "it is always on, and the calls differ in their transactions",
-               "timeout": "workers use the timeout of their pool"}}
+    "django": {
+        "modules": "it only allows imports",
+        "on_commit": "it is always on, and the calls differ in their transactions",
+        "timeout": "workers use the timeout of their pool",
+    },
+}
 
 _POOL_DEFAULTS = {"processes": 1, "lease_s": 120, "grace_s": 120}
 _QUEUE_DEFAULTS = {"backoff": "20ms", "backoff_max": "1s", "delivery_limit": 5000}
@@ -56,9 +96,9 @@ class Action(NamedTuple):
 
     verb: str
     failures: int
-    has_gate: bool      # a disturbance can happen in the middle of it
-    requests: tuple[str, ...] = ()      # of RETRY_KINDS; each is raised once, before the failures
-    caller: str = "task"                # or one of DJANGO_CALLERS, which then calls the method
+    has_gate: bool  # a disturbance can happen in the middle of it
+    requests: tuple[str, ...] = ()  # of RETRY_KINDS; each is raised once, before the failures
+    caller: str = "task"  # or one of DJANGO_CALLERS, which then calls the method
 
 
 class Series(NamedTuple):
@@ -68,13 +108,13 @@ class Series(NamedTuple):
     queue: str
     is_django: bool
     is_async: bool
-    in_older_code: str      # "same", "missing" or "fewer parameters"
+    in_older_code: str  # "same", "missing" or "fewer parameters"
     task_options: dict
     call_options: dict
     actions: list[Action]
-    paths: list[str]        # each is the argument of one call
-    transaction: str        # "none", "one for each" or "one for all"
-    has_rollback: bool      # a further call is rolled back, and an operator promotes it
+    paths: list[str]  # each is the argument of one call
+    transaction: str  # "none", "one for each" or "one for all"
+    has_rollback: bool  # a further call is rolled back, and an operator promotes it
 
     @property
     def may_expire(self):
@@ -94,10 +134,13 @@ def draw(seed, round_count, series_per_round):
     rounds = []
     for number in range(round_count):
         disturbance = DISTURBANCES[number % len(DISTURBANCES)]
-        queues = {f"shop/{number}{letter}": _QUEUE_DEFAULTS | _options(chance, QUEUE)
-                  for letter in "ab"}
-        series = [_series(chance, f"task_{number}_{place}", chance.choice(list(queues)))
-                  for place in range(series_per_round)]
+        queues = {
+            f"shop/{number}{letter}": _QUEUE_DEFAULTS | _options(chance, QUEUE) for letter in "ab"
+        }
+        series = [
+            _series(chance, f"task_{number}_{place}", chance.choice(list(queues)))
+            for place in range(series_per_round)
+        ]
         pool = _POOL_DEFAULTS | _options(chance, POOL, share=0.6)
         rounds.append(Round(disturbance, pool, queues, series))
     for name, values in NEWER_POOL.items():
@@ -110,8 +153,9 @@ def draw(seed, round_count, series_per_round):
 
 
 def _options(chance, table, share=0.4):
-    return {name: chance.choice(values) for name, values in table.items()
-            if chance.random() < share}
+    return {
+        name: chance.choice(values) for name, values in table.items() if chance.random() < share
+    }
 
 
 def _series(chance, name, queue):
@@ -130,12 +174,19 @@ def _series(chance, name, queue):
         actions = _actions(chance, kind, task_options)
 
     suffix = ".g" if kind == "generated" else ""
-    return Series(name, queue, is_django, is_async=chance.random() < 0.5 or kind == "generated",
-                  in_older_code=chance.choice(["same", "missing", "fewer parameters"]),
-                  task_options=task_options, call_options=call_options, actions=actions,
-                  paths=[f"{name}.{call}{suffix}" for call in range(chance.randint(1, 4))],
-                  transaction=transaction,
-                  has_rollback=transaction != "none" and chance.random() < 0.3)
+    return Series(
+        name,
+        queue,
+        is_django,
+        is_async=chance.random() < 0.5 or kind == "generated",
+        in_older_code=chance.choice(["same", "missing", "fewer parameters"]),
+        task_options=task_options,
+        call_options=call_options,
+        actions=actions,
+        paths=[f"{name}.{call}{suffix}" for call in range(chance.randint(1, 4))],
+        transaction=transaction,
+        has_rollback=transaction != "none" and chance.random() < 0.3,
+    )
 
 
 def _varied(chance, series, action):
@@ -174,7 +225,7 @@ def _actions(chance, kind, task_options):
         verbs = [chance.choice(["effect", "effect", "thread", "enqueue"])]
     else:
         verbs = chance.choices(["step", "step", "sleep", "enqueue_step"], k=chance.randint(2, 4))
-        if task_options.get("attempts") == 2:       # leaving at a deploy uses one
+        if task_options.get("attempts") == 2:  # leaving at a deploy uses one
             failures = [0]
     if chance.random() < 0.4:
         verbs.append("then")

@@ -17,8 +17,11 @@ class Retries:
         self._limit = self._options.get("retries")
         if self._limit is None and series.is_django and "attempts" not in self._options:
             self._limit = 0
-        self._lines = [line for line in journal
-                       if line["path"] == path and line["event"] in ("retry", "failure")]
+        self._lines = [
+            line
+            for line in journal
+            if line["path"] == path and line["event"] in ("retry", "failure")
+        ]
 
     @property
     def has_met_release(self):
@@ -28,7 +31,7 @@ class Retries:
     def problems(self, is_dead, log):
         """Yield the broken rules. `log` has the pools' lines about its retries, by attempt."""
         must_die = False
-        used = Counter()        # by action, because each stored step starts the count again
+        used = Counter()  # by action, because each stored step starts the count again
         for count, line in enumerate(self._lines, 1):
             if must_die:
                 yield f"it ran again after its last retry, in attempt {line['attempt']}"
@@ -56,7 +59,7 @@ class Retries:
         elif self._limit and "backoff_max" not in self._options:
             first = self._queue_settings["backoff"]
         else:
-            return      # a Retry may lengthen this backoff, or it is always at its maximum
+            return  # a Retry may lengthen this backoff, or it is always at its maximum
         longest_ms = milliseconds(first, "backoff") * 2 ** (failures - 1) * _JITTER
         if round(logged["retry_in_s"] * 1000) > longest_ms:
             yield f"its backoff after failure {failures} was {logged['retry_in_s']} s"

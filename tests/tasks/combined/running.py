@@ -15,8 +15,8 @@ from tests.tasks.combined import application, calling, plans, world
 from tools.processes import ROOT, wait_until
 
 WAIT_S = 240
-SHARED_QUEUES = ["shop", "shop/parts"]      # of follow-ups, neighbours and children
-_CALM_S = 0.8       # longer than any drawn delay
+SHARED_QUEUES = ["shop", "shop/parts"]  # of follow-ups, neighbours and children
+_CALM_S = 0.8  # longer than any drawn delay
 _SOON_MS = 900_000  # longer than any drawn lease, and shorter than a long ttl
 
 
@@ -29,13 +29,25 @@ class Pool(Worker):
                 flags.append(f"--{flag}" if value else f"--no-{flag}")
             else:
                 flags.append(f"--{flag}={value}")
-        super().__init__(path, "mqclient.py", "work", f"{application.__name__}:app", "-s", servers,
-                         f"--timeout={plans.TIMEOUT_S}", "--log-format=json", *flags,
-                         checkout=checkout)
+        super().__init__(
+            path,
+            "mqclient.py",
+            "work",
+            f"{application.__name__}:app",
+            "-s",
+            servers,
+            f"--timeout={plans.TIMEOUT_S}",
+            "--log-format=json",
+            *flags,
+            checkout=checkout,
+        )
 
     def await_start(self):
-        wait_until(lambda: self.check_running() or "started" in self.log.read_text(), WAIT_S,
-                   "the pool starts")
+        wait_until(
+            lambda: self.check_running() or "started" in self.log.read_text(),
+            WAIT_S,
+            "the pool starts",
+        )
 
     def terminate(self):
         self._process.terminate()
@@ -46,8 +58,9 @@ class Pool(Worker):
 
     def jobs(self):
         """Return the log's lines about attempts."""
-        lines = [json.loads(line) for line in self.log.read_text().splitlines()
-                 if line.startswith("{")]
+        lines = [
+            json.loads(line) for line in self.log.read_text().splitlines() if line.startswith("{")
+        ]
         return [line for line in lines if "outcome" in line]
 
 
@@ -62,7 +75,7 @@ class Run:
         self.ids, self.journal, self.pools = {}, [], []
         self._cluster, self._servers, self._is_disturbed = cluster, servers, is_disturbed
         self._cleanups = contextlib.ExitStack()
-        self._started = set()       # paths
+        self._started = set()  # paths
         self._unread = b""
 
     def run(self):
@@ -78,8 +91,12 @@ class Run:
             released_pool = self._start_pool(round, checkout=self._release)
         if self._is_disturbed:
             world.file("gate").touch()
-            {"deploy": self._deploy, "older code": self._deploy, "cancel": self._cancel,
-             "outage": self._outage}[round.disturbance](round)
+            {
+                "deploy": self._deploy,
+                "older code": self._deploy,
+                "cancel": self._cancel,
+                "outage": self._outage,
+            }[round.disturbance](round)
         else:
             self._start_pool(round)
             self._call_all(round)
@@ -173,5 +190,6 @@ class Run:
 
     def _has_work(self, queue):
         now_ms, messages = self.client.queue(queue).inspect(1000, state="all", preview=1)
-        return any(message.state != "behind" and message.due_ms < now_ms + _SOON_MS
-                   for message in messages)
+        return any(
+            message.state != "behind" and message.due_ms < now_ms + _SOON_MS for message in messages
+        )

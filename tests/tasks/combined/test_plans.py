@@ -9,8 +9,12 @@ from raftnet.client.workers.pool import WorkerPool
 from raftnet.tasks import app, calls
 from tests.tasks.combined import plans
 
-EXISTING = {"pool": inspect.signature(WorkerPool).parameters, "queue": settings.NAMES,
-            "task": app._Options.__annotations__, "call": calls.Options.__annotations__}
+EXISTING = {
+    "pool": inspect.signature(WorkerPool).parameters,
+    "queue": settings.NAMES,
+    "task": app._Options.__annotations__,
+    "call": calls.Options.__annotations__,
+}
 
 
 class PlansTest(unittest.TestCase):

@@ -12,8 +12,14 @@ from tests.tasks.generated import verdict as generated
 
 _KEY = re.compile(r"shop(?:/parts|/\d+[ab])?/(?P<kind>[^/]+)/(?P<id>[^/]+).*")
 # These keys are about the disturbances themselves, and expire.
-_IGNORED_KINDS = {"raftnet.pools", "raftnet.history", "tracebacks", "awaited", "unstarted",
-                  "stopped"}
+_IGNORED_KINDS = {
+    "raftnet.pools",
+    "raftnet.history",
+    "tracebacks",
+    "awaited",
+    "unstarted",
+    "stopped",
+}
 _SERIES = {series.name: (round, series) for round in ROUNDS for series in round.series}
 
 
@@ -28,9 +34,14 @@ class Facts:
         self._paths = {line["id"]: line["path"] for line in run.journal}
         self._paths |= {id: path for path, id in run.ids.items()}
         started = {line["path"] for line in run.journal}
-        self.expired = {path for _, series in _SERIES.values() if series.may_expire
-                        for path in series.paths if path not in started}
-        self.met_release = set()        # the paths whose outcome depends on their pools' versions
+        self.expired = {
+            path
+            for _, series in _SERIES.values()
+            if series.may_expire
+            for path in series.paths
+            if path not in started
+        }
+        self.met_release = set()  # the paths whose outcome depends on their pools' versions
         self._add_effects()
         self._add_messages()
         self._add_keys()
@@ -70,7 +81,7 @@ class Facts:
             if kind == "held":
                 markers += 1
             elif kind in ("steps", "events") and self.by_path[path]["dead letter"]:
-                continue        # a redrive needs them
+                continue  # a redrive needs them
             elif kind == "steps":
                 self.problems.append(f"{path} has left the key {key}")
             elif kind not in _IGNORED_KINDS and path is not None:
@@ -84,15 +95,20 @@ class Facts:
             result = json.loads(data) if state == "done" else None
             self.by_path[path][f"{state} {json.dumps(result, sort_keys=True)}"] += 1
             if world.root_of(path) and state != "unknown":
-                journal = [line for line in self._run.journal
-                           if world.root_of(line["path"]) == path]
+                journal = [
+                    line for line in self._run.journal if world.root_of(line["path"]) == path
+                ]
                 self.problems += generated.of_effects(
-                    world.expected(path), journal, result[0] if result else Exception(data))
+                    world.expected(path), journal, result[0] if result else Exception(data)
+                )
 
     def _check_order(self, round, series):
         if "group" in series.call_options and round.queues[series.queue].get("group_limit", 1) == 1:
-            runs = [line["path"] for line in self._run.journal
-                    if line["event"] == "run" and line["path"] in series.paths]
+            runs = [
+                line["path"]
+                for line in self._run.journal
+                if line["event"] == "run" and line["path"] in series.paths
+            ]
             if runs != sorted(runs):
                 self.problems.append(f"the group {series.name} ran in the order {runs}")
 
@@ -103,11 +119,16 @@ class Facts:
             retries = Retries(series, round.queues[series.queue], self._run.journal, path)
             if retries.has_met_release:
                 self.met_release.add(path)
-            log = {attempt["attempt"]: attempt for attempt in self._attempts
-                   if attempt["id"] == self._run.ids[path] and attempt["outcome"] == "retry"}
+            log = {
+                attempt["attempt"]: attempt
+                for attempt in self._attempts
+                if attempt["id"] == self._run.ids[path] and attempt["outcome"] == "retry"
+            }
             is_dead = bool(self.by_path[path]["dead letter"])
-            self.problems += [f"{path}: {problem}{_circumstances(path)}"
-                              for problem in retries.problems(is_dead, log)]
+            self.problems += [
+                f"{path}: {problem}{_circumstances(path)}"
+                for problem in retries.problems(is_dead, log)
+            ]
 
     def _check_cleanups(self):
         for path in self._paths.values():
@@ -124,9 +145,9 @@ def problems(calm, disturbed):
     excused = calm.expired | disturbed.expired | {ROLLED_BACK, None}
     met_release = calm.met_release | disturbed.met_release
     if met_release:
-        excused.add("raftnet's own jobs")       # which include calls of on_failure
+        excused.add("raftnet's own jobs")  # which include calls of on_failure
     for path in sorted((calm.by_path.keys() | disturbed.by_path.keys()) - excused):
-        if path.partition("/")[0] in met_release:       # such a job, or one of its follow-ups
+        if path.partition("/")[0] in met_release:  # such a job, or one of its follow-ups
             continue
         lost = calm.by_path[path] - disturbed.by_path[path]
         extra = disturbed.by_path[path] - calm.by_path[path]

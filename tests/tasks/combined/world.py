@@ -30,8 +30,16 @@ def record(event, **fields):
     """Append a line about the running job to the journal."""
     run = running()
     job = run.job
-    line = {"event": event, "path": job.args[0], "id": job.id, "queue": job.queue,
-            "delivery": run.message.delivery, "attempt": job.attempt, "version": VERSION, **fields}
+    line = {
+        "event": event,
+        "path": job.args[0],
+        "id": job.id,
+        "queue": job.queue,
+        "delivery": run.message.delivery,
+        "attempt": job.attempt,
+        "version": VERSION,
+        **fields,
+    }
     with file("journal").open("a") as journal:
         journal.write(json.dumps(line) + "\n")
 
@@ -53,9 +61,10 @@ def root_of(path):
 
 @functools.cache
 def expected(root):
-    with ThreadPoolExecutor(1) as thread:       # the caller may be in an event loop
-        return thread.submit(reference.expected, f"{os.environ[PLAN]} {root}", root, _FEATURES,
-                             math.inf).result()
+    with ThreadPoolExecutor(1) as thread:  # the caller may be in an event loop
+        return thread.submit(
+            reference.expected, f"{os.environ[PLAN]} {root}", root, _FEATURES, math.inf
+        ).result()
 
 
 def jobs_of(path):

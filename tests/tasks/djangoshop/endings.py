@@ -13,10 +13,16 @@ if django.VERSION >= (6,):
 else:
     from django_tasks import task
 
-settings.configure(TASKS={
-    name: {"BACKEND": "raftnet.tasks.django.Backend", "QUEUES": ["jobs"],
-           "OPTIONS": {"MODULES": [__name__]} | {key.upper(): options[key] for key in options}}
-    for name, options in (endingtasks.OPTIONS | {"default": {}}).items()})
+settings.configure(
+    TASKS={
+        name: {
+            "BACKEND": "raftnet.tasks.django.Backend",
+            "QUEUES": ["jobs"],
+            "OPTIONS": {"MODULES": [__name__]} | {key.upper(): options[key] for key in options},
+        }
+        for name, options in (endingtasks.OPTIONS | {"default": {}}).items()
+    }
+)
 plain, awaiting = map(task(queue_name="jobs"), (endingtasks.plain, endingtasks.awaiting))
 setup = django.setup
 logging.disable()

@@ -72,7 +72,7 @@ def end(context, how):
         sys.exit(0)
     if how in ("retry", "reject"):
         raise Retry(0) if how == "retry" else Reject("no")
-    return object() if how == "object" else "a" * 2 ** 21
+    return object() if how == "object" else "a" * 2**21
 
 
 @task

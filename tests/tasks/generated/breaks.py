@@ -31,19 +31,31 @@ def _without_tail(writer, *arguments):
 BREAKS = {
     "results by position": (
         mock.patch.object(matching, "result_positions", lambda _, __, calls: range(len(calls))),
-        "wrong result"),
+        "wrong result",
+    ),
     "a TaskGroup cancels steps": (
-        mock.patch.object(introspection, "is_cancelled_by_group", bool), "healthy step repeated"),
+        mock.patch.object(introspection, "is_cancelled_by_group", bool),
+        "healthy step repeated",
+    ),
     "a job waits for its last wait": (
-        mock.patch.object(settling, "suspend", _until_the_last), "wrong time"),
+        mock.patch.object(settling, "suspend", _until_the_last),
+        "wrong time",
+    ),
     "a job sleeps although an event has arrived": (
-        mock.patch.object(Inbox, "unchanged", None), "does not end"),
+        mock.patch.object(Inbox, "unchanged", None),
+        "does not end",
+    ),
     "checkpoints need no lease": (
-        mock.patch.object(MemoryClient, "execute", _without_lease), "key left"),
+        mock.patch.object(MemoryClient, "execute", _without_lease),
+        "key left",
+    ),
     "a replay does not catch up first": (
-        mock.patch.object(Replay, "_first_missing_rank", lambda _: math.inf), "step: "),
+        mock.patch.object(Replay, "_first_missing_rank", lambda _: math.inf),
+        "step: ",
+    ),
     "parts lose their tail": (mock.patch.object(Writer, "plan", _without_tail), "step repeated"),
     "success keeps the parts": (
         mock.patch.object(Checkpoints, "deletes", lambda store: [{"delete": store.keys.steps}]),
-        "key left"),
+        "key left",
+    ),
 }

@@ -61,8 +61,9 @@ class Run(Interpreter):
         return await getattr(self.tasks.library, "a" + name)(*arguments, **options)
 
     def do_step(self, path, function):
-        return self._call("step", path,
-                          (lambda: drive(function())) if self.job.style == "plain" else function)
+        return self._call(
+            "step", path, (lambda: drive(function())) if self.job.style == "plain" else function
+        )
 
     def do_sleep(self, path, seconds):
         return self._call("sleep", path, seconds * self.world.wait_scale)
@@ -71,8 +72,9 @@ class Run(Interpreter):
         return self._call("receive", path, dict[str, str], timeout=timeout)
 
     def do_gather(self, path, calls, errors, timeout):
-        return self._call("gather", path, [self.tasks.call(*call) for call in calls], errors,
-                          timeout=timeout)
+        return self._call(
+            "gather", path, [self.tasks.call(*call) for call in calls], errors, timeout=timeout
+        )
 
     def do_then(self, path, number):
         self.tasks.library.then(self.tasks.call(path, number, keep=0))

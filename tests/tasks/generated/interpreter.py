@@ -30,8 +30,10 @@ class Interpreter:
             return early.args[0]
 
     async def block(self, path, statements):
-        return [await getattr(self, name)(f"{path}.{place}", *arguments)
-                for place, (name, *arguments) in enumerate(statements)]
+        return [
+            await getattr(self, name)(f"{path}.{place}", *arguments)
+            for place, (name, *arguments) in enumerate(statements)
+        ]
 
     def note_race(self, scope, winner):
         """The branch `winner` ends the other statements under the path `scope`."""
@@ -67,8 +69,10 @@ class Interpreter:
         calls = [(f"{path}.{place}", number) for place, number in enumerate(numbers)]
         calls = self.shuffled(calls) if reorders else calls
         found = await self.do_gather(path, calls, errors, timeout)
-        return {child: "failed" if isinstance(result, Exception) else result
-                for (child, _), result in zip(calls, found, strict=True)}
+        return {
+            child: "failed" if isinstance(result, Exception) else result
+            for (child, _), result in zip(calls, found, strict=True)
+        }
 
     async def then(self, path, number):
         self.do_then(path, number)

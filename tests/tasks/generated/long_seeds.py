@@ -25,8 +25,9 @@ def _run(seed):
 
 
 def main():
-    parser = argparse.ArgumentParser(prog="python3 -m tests.tasks.generated.long_seeds",
-                                     description=__doc__.split("\n")[0])
+    parser = argparse.ArgumentParser(
+        prog="python3 -m tests.tasks.generated.long_seeds", description=__doc__.split("\n")[0]
+    )
     parser.add_argument("--first", type=int, default=random.randrange(1 << 32), metavar="SEED")
     parser.add_argument("--count", type=int, default=20_000)
     arguments = parser.parse_args()
@@ -39,8 +40,10 @@ def main():
             if problems:
                 failed += 1
                 print(f"seed {seed}: " + "; ".join(each[:300] for each in problems[:5]), flush=True)
-    print(f"{len(seeds)} workflows from seed {arguments.first}, {failed} with problems; "
-          + ", ".join(f"{name}: {count}" for name, count in sorted(total.items())))
+    print(
+        f"{len(seeds)} workflows from seed {arguments.first}, {failed} with problems; "
+        + ", ".join(f"{name}: {count}" for name, count in sorted(total.items()))
+    )
     sys.exit(bool(failed))
 
 

@@ -29,9 +29,10 @@ def root_of(path):
 
 @functools.cache
 def _expected(root):
-    with ThreadPoolExecutor(1) as thread:       # the caller may be in an event loop
-        return thread.submit(reference.expected, f"{os.environ[crashtasks.SEED]} {root}", root,
-                             _FEATURES, math.inf).result()
+    with ThreadPoolExecutor(1) as thread:  # the caller may be in an event loop
+        return thread.submit(
+            reference.expected, f"{os.environ[crashtasks.SEED]} {root}", root, _FEATURES, math.inf
+        ).result()
 
 
 class _World:
@@ -90,6 +91,8 @@ class Generated:
 
     def may_be_left(self):
         """Return verdict.may_be_left for all workflows."""
-        found = [verdict.may_be_left(_expected(root), journal)
-                 for root, journal in self._journals.items()]
+        found = [
+            verdict.may_be_left(_expected(root), journal)
+            for root, journal in self._journals.items()
+        ]
         return [set().union(*(each[place] for each in found)) for place in (0, 1)]

@@ -6,20 +6,23 @@ arguments. Waits last multiples of 100 s, and timeouts end between those.
 
 from typing import NamedTuple
 
-FEATURES = frozenset({
-    "events",       # receive, and the timeouts of receive and gather
-    "branches",     # parallel steps
-    "waiting branches",
-    "reordering",   # the calls of a gather have another order in each run
-    "shortcuts",    # a job returns from its first line when it has woken up
-    "flaky",        # steps that fail once or twice, so that the job is retried
-    "failing"})     # steps that always fail, `try` and `finally`
+FEATURES = frozenset(
+    {
+        "events",  # receive, and the timeouts of receive and gather
+        "branches",  # parallel steps
+        "waiting branches",
+        "reordering",  # the calls of a gather have another order in each run
+        "shortcuts",  # a job returns from its first line when it has woken up
+        "flaky",  # steps that fail once or twice, so that the job is retried
+        "failing",
+    }
+)  # steps that always fail, `try` and `finally`
 ALWAYS = -1
 _JOBS_MAX = 7
 
 
 class Job(NamedTuple):
-    style: str              # "plain" or "async"
+    style: str  # "plain" or "async"
     has_shortcut: bool
     body: list
 
@@ -43,8 +46,9 @@ class _Drawing:
         self.catches = "failing" in features and not self.is_flaky
         self.has_shortcut = "shortcuts" in features and random.random() < 0.1
         self.sizes = random.choice([[0]] * 4 + [[0, 3000, 9000, 20_000]])
-        jobs[self.number] = Job("async" if self.is_async else "plain", self.has_shortcut,
-                                self.block(frozenset(), 5))
+        jobs[self.number] = Job(
+            "async" if self.is_async else "plain", self.has_shortcut, self.block(frozenset(), 5)
+        )
 
     def block(self, inside, most=3):
         count = self.random.randint(1, most)
@@ -56,17 +60,26 @@ class _Drawing:
         waits = "branch" not in inside or "waiting branches" in features
         spawns = len(self.jobs) < _JOBS_MAX
         weights = {
-            self.step: 8, self.sleep: 4 * waits, self.pause: self.is_async,
-            self.receive: 3 * (waits and "events" in features), self.gather: 2 * (waits and spawns),
-            self.then: spawns and not self.has_shortcut and "step" not in inside and not (
-                self.catches and "branch" in inside),
+            self.step: 8,
+            self.sleep: 4 * waits,
+            self.pause: self.is_async,
+            self.receive: 3 * (waits and "events" in features),
+            self.gather: 2 * (waits and spawns),
+            self.then: spawns
+            and not self.has_shortcut
+            and "step" not in inside
+            and not (self.catches and "branch" in inside),
             self.leave: 0.4 * inside.isdisjoint({"branch", "step"}),
             self.loop: nests and "loop" not in inside,
             self.outer_step: 0.7 * (nests and not self.catches),
-            self.catch: 4 * (nests and self.catches), self.clean_up: 2 * (nests and self.catches),
-            self.give_up: nests and self.is_async and self.catches and {
-                "events", "waiting branches"} <= features,
-            self.parallel: 6 * (nests and self.is_async and "branches" in features)}
+            self.catch: 4 * (nests and self.catches),
+            self.clean_up: 2 * (nests and self.catches),
+            self.give_up: nests
+            and self.is_async
+            and self.catches
+            and {"events", "waiting branches"} <= features,
+            self.parallel: 6 * (nests and self.is_async and "branches" in features),
+        }
         return self.random.choices(list(weights), weights.values())[0](inside)
 
     def step(self, inside):
@@ -101,8 +114,13 @@ class _Drawing:
 
     def gather(self, inside):
         jobs = [self.job() for _ in range(self.random.choice((0, 1, 1, 2, 2, 3)))]
-        return ("gather", jobs, self.random.random() < 0.4, self.timeout(inside),
-                "reordering" in self.features)
+        return (
+            "gather",
+            jobs,
+            self.random.random() < 0.4,
+            self.timeout(inside),
+            "reordering" in self.features,
+        )
 
     def then(self, _):
         return "then", self.job()
@@ -122,12 +140,16 @@ class _Drawing:
     def give_up(self, inside):
         """One branch fails well between the waits of another. Chance rarely draws that."""
         after_s, branch = 100 * self.random.randint(0, 4) + 50, inside | {"branch"}
-        failing = self.random.choice(([("receive", None, after_s)],
-                                      [("sleep", after_s), ("step", 0.1, 0, ALWAYS)]))
+        failing = self.random.choice(
+            ([("receive", None, after_s)], [("sleep", after_s), ("step", 0.1, 0, ALWAYS)])
+        )
         other = [self.pause(branch), self.clean_up(branch), self.sleep(branch), self.step(branch)]
         kind = self.random.choice(("group", "group", "race", "gather"))
-        return ("catch", [("parallel", kind, self.random.sample([failing, other], 2))],
-                [self.step(inside), self.sleep(inside)])
+        return (
+            "catch",
+            [("parallel", kind, self.random.sample([failing, other], 2))],
+            [self.step(inside), self.sleep(inside)],
+        )
 
     def parallel(self, inside):
         kind = self.random.choice(["gather", "group"] * 2 + ["settle", "race"] * self.catches)

@@ -31,12 +31,12 @@ class Reference:
 
     def __init__(self, jobs, root):
         self.jobs, self.root, self.result = jobs, root, None
-        self.states = {}                    # of jobs: "done", "failed" or "cancelled"
-        self.parents = {}                   # of children
-        self.calls = {}                     # the time of each step
-        self.events = defaultdict(dict)     # by job: the time at which each is sent
-        self.moments = []                   # (time, path) of all that happens, or would happen
-        self.races = []                     # (time, scope, winner)
+        self.states = {}  # of jobs: "done", "failed" or "cancelled"
+        self.parents = {}  # of children
+        self.calls = {}  # the time of each step
+        self.events = defaultdict(dict)  # by job: the time at which each is sent
+        self.moments = []  # (time, path) of all that happens, or would happen
+        self.races = []  # (time, scope, winner)
         self.tasks = []
 
     async def run(self):
@@ -49,9 +49,13 @@ class Reference:
         return job
 
     def is_ambiguous(self, margin_s):
-        return any(abs(time - at) < margin_s and f"{path}.".startswith(f"{scope}.")
-                   and not f"{path}.".startswith(f"{winner}.")
-                   for at, scope, winner in self.races for time, path in self.moments)
+        return any(
+            abs(time - at) < margin_s
+            and f"{path}.".startswith(f"{scope}.")
+            and not f"{path}.".startswith(f"{winner}.")
+            for at, scope, winner in self.races
+            for time, path in self.moments
+        )
 
 
 def _now():
@@ -74,8 +78,9 @@ class _Job(Interpreter):
             result = error
         self.note_moment(self.path)
         self.reference.states.setdefault(
-            self.path, "failed" if isinstance(result, Exception) else "done")
-        self.reference.races += [(_now(), *race) for race in self.losers]   # they may still run
+            self.path, "failed" if isinstance(result, Exception) else "done"
+        )
+        self.reference.races += [(_now(), *race) for race in self.losers]  # they may still run
         for call in self.follow_ups if self.reference.states[self.path] == "done" else ():
             self.reference.start(*call)
         return result
@@ -84,7 +89,7 @@ class _Job(Interpreter):
         """Also stop the branches of a job that has ended."""
         if self.path in self.reference.states:
             raise asyncio.CancelledError
-        if ".f." not in path.removeprefix(self.path):       # a cancellation may cause that step
+        if ".f." not in path.removeprefix(self.path):  # a cancellation may cause that step
             self.reference.moments += [(_now(), path), (_now() + after_s, path)]
 
     def note_race(self, scope, winner):

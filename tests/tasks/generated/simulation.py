@@ -24,7 +24,7 @@ from tests.tasks.generated.durable import Tasks
 QUEUES = "shop", "shop/parts"
 _EPOCH = 1_900_000_000
 _FAULTS_MAX, _RUNS_MAX, _END_S = 6, 2000, 50_000
-_message = contextvars.ContextVar("message", default=None)      # of the calling worker
+_message = contextvars.ContextVar("message", default=None)  # of the calling worker
 
 
 def problems(seed, features=programs.FEATURES, libraries=(raftnet.tasks,), counts=None):
@@ -32,10 +32,14 @@ def problems(seed, features=programs.FEATURES, libraries=(raftnet.tasks,), count
     simulation = Simulation(seed, reference.expected(seed, features=features), libraries)
     with contextlib.ExitStack() as stack:
         for name in ("raftnet", "asyncio"):
-            stack.enter_context(mock.patch.object(
-                logging.getLogger(name), "handle",
-                lambda record: simulation.problems.append(f"logged: {record.getMessage()}")))
-        for library in libraries:       # else the parent's timer would hide a lost wake-up
+            stack.enter_context(
+                mock.patch.object(
+                    logging.getLogger(name),
+                    "handle",
+                    lambda record: simulation.problems.append(f"logged: {record.getMessage()}"),
+                )
+            )
+        for library in libraries:  # else the parent's timer would hide a lost wake-up
             children = sys.modules[library.ChildError.__module__]
             stack.enter_context(mock.patch.object(children, "CHECK_S_MIN", 600))
         virtualloop.run(simulation.run(), seed)
@@ -50,7 +54,7 @@ class _Client(MemoryClient):
         self._around, self._send_due = around, send_due
 
     def execute(self, operations, when=None):
-        if any("release" in each for each in operations):       # the worst moment for an event
+        if any("release" in each for each in operations):  # the worst moment for an event
             contextvars.Context().run(self._send_due, 0.5)
         return super().execute(operations, when)
 
@@ -73,7 +77,7 @@ class Simulation:
         self.expected, self.random = expected, random.Random(f"faults {seed}")
         self.fault_share = self.random.choice((0, 0.01, 0.03, 0.1))
         self.client, self.journal = _Client(self.around_request, self.send_due), []
-        self.disturbed, self.crashed = set(), set()     # deliveries
+        self.disturbed, self.crashed = set(), set()  # deliveries
         self.started, self.unsent, self.failures = set(), {}, Counter()
         self.changed = asyncio.Event()
         self.workers = [Tasks(library, library.App("shop"), self) for library in libraries]
@@ -96,9 +100,16 @@ class Simulation:
     def record(self, event, **fields):
         if (message := _message.get()).delivery not in self.crashed:
             self.counts[event] += 1
-            self.journal.append({"event": event, "path": message.json()["args"][0], **fields,
-                                 "id": message.id, "delivery": message.delivery,
-                                 "time": self.loop.time()})
+            self.journal.append(
+                {
+                    "event": event,
+                    "path": message.json()["args"][0],
+                    **fields,
+                    "id": message.id,
+                    "delivery": message.delivery,
+                    "time": self.loop.time(),
+                }
+            )
 
     # --- the pool
 
@@ -119,8 +130,9 @@ class Simulation:
                 task.add_done_callback(running.discard)
                 task.add_done_callback(lambda _: self.changed.set())
             due_s = (self.client.next_deadline_ms() or 1000 * _END_S) / 1000
-            timer = self.loop.call_at(min(due_s, self.loop.time() + (1 if running else _END_S))
-                                      + 0.001, self.changed.set)
+            timer = self.loop.call_at(
+                min(due_s, self.loop.time() + (1 if running else _END_S)) + 0.001, self.changed.set
+            )
             await self.changed.wait()
             timer.cancel()
         self.problems += self.judge(root)
@@ -139,8 +151,11 @@ class Simulation:
             if tasks.library is raftnet.tasks or not self.disturbed:
                 self.problems.append(f"unexpected exception: {reason}")
         if not message.settled:
-            {"ack": lambda: message.ack(value), "reject": lambda: message.reject(reason),
-             "nack": lambda: message.nack(None, reason)}[verb]()
+            {
+                "ack": lambda: message.ack(value),
+                "reject": lambda: message.reject(reason),
+                "nack": lambda: message.nack(None, reason),
+            }[verb]()
         if tasks.library is raftnet.tasks:
             self.client.sweep(message)
         if message.delivery in self.disturbed:
@@ -189,8 +204,11 @@ class Simulation:
     def disturb(self, message):
         self.send_due(0.05)
         fault = None
-        if (self.random.random() < self.fault_share and len(self.disturbed) < _FAULTS_MAX
-                and message.delivery not in self.disturbed):
+        if (
+            self.random.random() < self.fault_share
+            and len(self.disturbed) < _FAULTS_MAX
+            and message.delivery not in self.disturbed
+        ):
             self.counts[fault := self.random.choice(("crashes", "lost leases", "timeouts"))] += 1
             self.disturbed.add(message.delivery)
             if fault != "timeouts":
@@ -211,11 +229,15 @@ class Simulation:
         yield from verdict.of_effects(self.expected, self.journal, result)
         yield from verdict.of_timing(self.expected, self.journal, self.disturbed)
         dead, keys = verdict.may_be_left(self.expected, self.journal)
-        found = {each.id for name in QUEUES
-                 for each in self.client.queue(f"{name}.dead").inspect(1000)[1]}
+        found = {
+            each.id
+            for name in QUEUES
+            for each in self.client.queue(f"{name}.dead").inspect(1000)[1]
+        }
         if found != dead:
             yield f"wrong dead letters: {found}, not {dead}"
         for seconds, allowed in ((601, keys), (90 * 86_400, ())):
             self.client.set_time(self.client.time_ms + 1000 * seconds)
-            yield from (f"key left: {key}" for key in self.client.kv
-                        if verdict.owner_of(key) not in allowed)
+            yield from (
+                f"key left: {key}" for key in self.client.kv if verdict.owner_of(key) not in allowed
+            )

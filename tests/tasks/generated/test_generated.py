@@ -30,6 +30,7 @@ class GeneratedTest(unittest.TestCase):
         for name, (patch, text) in BREAKS.items():
             with self.subTest(name):
                 with patch:
-                    seed = next(seed for seed in range(1000)
-                                if text in str(simulation.problems(seed)))
+                    seed = next(
+                        seed for seed in range(1000) if text in str(simulation.problems(seed))
+                    )
                 self.assertEqual(simulation.problems(seed), [])

@@ -5,13 +5,14 @@ A line of the journal has an `event`, and the `path`, `id` and `delivery` of its
 
 from collections import defaultdict
 
-TOLERANCE_S = 15        # for repeated code, backoffs and faults
+TOLERANCE_S = 15  # for repeated code, backoffs and faults
 
 
 def of_effects(reference, journal, result):
     """These checks hold whatever the timing and the faults were."""
-    want, got = ("failed" if isinstance(each, Exception) else each
-                 for each in (reference.result, result))
+    want, got = (
+        "failed" if isinstance(each, Exception) else each for each in (reference.result, result)
+    )
     if got != want:
         yield f"wrong result: {result!r}, not {want!r}"
     ids = _ids(journal)
@@ -43,8 +44,13 @@ def of_timing(reference, journal, disturbed):
 def may_be_left(reference, journal):
     """Return the ids of the dead letters, and (kind, id) of the keys that may remain."""
     ids, states = _ids(journal), reference.states
-    keys = {(kind, id) for path, state in states.items() if state != "done"
-            for id in ids[path] for kind in ("steps", "events")}
+    keys = {
+        (kind, id)
+        for path, state in states.items()
+        if state != "done"
+        for id in ids[path]
+        for kind in ("steps", "events")
+    }
     unread = [child for child, parent in reference.parents.items() if states[parent] != "done"]
     keys |= {("jobs", id) for path in (reference.root, *unread) for id in ids[path]}
     return {id for path, state in states.items() if state == "failed" for id in ids[path]}, keys

@@ -20,8 +20,13 @@ LIMIT_S = 30.0
 
 def lift_time_limits(test: unittest.TestCase) -> None:
     """Let the web process wait for slow nodes. A test of one of these limits sets it itself."""
-    for name in ("api.delivery._SETTLED_S", "observer.contact.NODE_S", "observer.contact._BRIEF_S",
-                 "observer.scans._WAIT_S", "observer.observer._HEALTH_S"):
+    for name in (
+        "api.delivery._SETTLED_S",
+        "observer.contact.NODE_S",
+        "observer.contact._BRIEF_S",
+        "observer.scans._WAIT_S",
+        "observer.observer._HEALTH_S",
+    ):
         test.enterContext(mock.patch(f"raftnet.web.{name}", LIMIT_S))
 
 
@@ -61,9 +66,15 @@ class ApiCase(unittest.IsolatedAsyncioTestCase):
         self.addAsyncCleanup(service.acks.settled)
         self.api = Api(service, Router(ROUTES))
 
-    async def ask(self, method: str, target: str, body: bytes | str | None = None,
-                  arrives: bool = True, read: Callable[[], Awaitable[None]] | None = None,
-                  **headers: str) -> Answered:
+    async def ask(
+        self,
+        method: str,
+        target: str,
+        body: bytes | str | None = None,
+        arrives: bool = True,
+        read: Callable[[], Awaitable[None]] | None = None,
+        **headers: str,
+    ) -> Answered:
         """As the server does. Without a `body` none is sent; `if_match`: the header If-Match;
         `arrives`: the client is there until it has the answer, and while it does `read`."""
         path, _, query = target.partition("?")
@@ -86,8 +97,7 @@ class ApiCase(unittest.IsolatedAsyncioTestCase):
         """A GET."""
         return await self.ask("GET", target, **headers)
 
-    async def post(self, target: str, body: bytes | str | None = None,
-                   **headers: Any) -> Answered:
+    async def post(self, target: str, body: bytes | str | None = None, **headers: Any) -> Answered:
         """A POST."""
         return await self.ask("POST", target, body, **headers)
 

@@ -14,12 +14,32 @@ from tests.web.api.asking import ApiCase
 from tests.web.http import serving
 
 _NAME_MAX, _BODY_MAX = WireConfig().queue_name_bytes_max, WireConfig().message_bytes_max
-_PLAIN = b"abcXYZ019-._~:@!$&'()*+,;="       # need no escape in a path
-_NAMES = (b"take", b"messages", b"a/b", b"a%2Fb", b"..", b".", b"/", b"//", b"+", b"\0", b"%00",
-          b"?peek", b"#", b" ", b"a\nb", b"a\tb", b"\\", "größe".encode(), b"\xff", b"\xed\xa0\x80")
+_PLAIN = b"abcXYZ019-._~:@!$&'()*+,;="  # need no escape in a path
+_NAMES = (
+    b"take",
+    b"messages",
+    b"a/b",
+    b"a%2Fb",
+    b"..",
+    b".",
+    b"/",
+    b"//",
+    b"+",
+    b"\0",
+    b"%00",
+    b"?peek",
+    b"#",
+    b" ",
+    b"a\nb",
+    b"a\tb",
+    b"\\",
+    "größe".encode(),
+    b"\xff",
+    b"\xed\xa0\x80",
+)
 _ALPHABETS = (bytes(range(256)), b"%/?#+ .2Ff\n\r\t\0", "aé€𝄞\u202e".encode())
 _JSON = "application/json"
-LIMIT_S = 300.0         # for all of a test
+LIMIT_S = 300.0  # for all of a test
 
 
 def bytes_in(found: dict[str, Any], name: str) -> bytes:
@@ -38,11 +58,14 @@ class AnyBytesTest(ApiCase):
         self.served = await self.enterAsyncContext(serving.serving(self.api.begin))
         self.peer = await self.served.connect()
 
-    async def send(self, method: str, target: str, body: bytes = b"", headers: str = "",
-                   status: int = 200) -> tuple[dict[str, str], bytes]:
+    async def send(
+        self, method: str, target: str, body: bytes = b"", headers: str = "", status: int = 200
+    ) -> tuple[dict[str, str], bytes]:
         """An answer with that status: its headers and its body."""
-        head = (f"{method} {target} HTTP/1.1\r\nHost: localhost\r\n{headers}"
-                f"Content-Length: {len(body)}\r\n\r\n")
+        head = (
+            f"{method} {target} HTTP/1.1\r\nHost: localhost\r\n{headers}"
+            f"Content-Length: {len(body)}\r\n\r\n"
+        )
         found, its_headers, answer = await self.peer.ask(head.encode() + body, method)
         self.assertEqual(found, status, (method, target[:300], body[:100], answer[:300]))
         return its_headers, answer
@@ -55,8 +78,12 @@ class AnyBytesTest(ApiCase):
     def path(self, name: bytes, slashes: bool = False) -> str:
         """One of the ways to write it. `slashes` may stand as they are."""
         plain = _PLAIN + (b"/" if slashes else b"")
-        return "".join(chr(byte) if byte in plain and self.rng.random() < 0.9 else
-                       self.rng.choice(("%{:02x}", "%{:02X}")).format(byte) for byte in name)
+        return "".join(
+            chr(byte)
+            if byte in plain and self.rng.random() < 0.9
+            else self.rng.choice(("%{:02x}", "%{:02X}")).format(byte)
+            for byte in name
+        )
 
     def some(self, most: int, least: int = 0) -> bytes:
         """Some bytes."""
@@ -67,8 +94,10 @@ class AnyBytesTest(ApiCase):
         names = [*_NAMES, *(self.some(_NAME_MAX, 1) for _ in range(runs(20, 300)))]
         for place, name in enumerate(names):
             body, queue = self.some(300), f"/queues/{self.path(name)}"
-            text = {"name": name.decode("utf-8", "surrogateescape"),
-                    "body": body.decode("utf-8", "surrogateescape")}
+            text = {
+                "name": name.decode("utf-8", "surrogateescape"),
+                "body": body.decode("utf-8", "surrogateescape"),
+            }
             await self.send("POST", queue, body, status=201)
             (found,) = await self.json("GET", f"{queue}?peek")
             self.assertEqual(bytes_in(found, "text"), body)
@@ -84,14 +113,19 @@ class AnyBytesTest(ApiCase):
             self.assertEqual(bytes_in(found, "text"), body)
             await self.send("POST", f"/ack/{found['receipt']}", status=204)
             # in lists, and with a key
-            await self.json("POST", "/execute", json.dumps(
-                [{"enqueue": text["name"], "messages": [text["body"]] * 2}]).encode())
-            (found,) = await self.json("POST", "/execute", json.dumps(
-                [{"dequeue": text["name"]}]).encode())
+            await self.json(
+                "POST",
+                "/execute",
+                json.dumps([{"enqueue": text["name"], "messages": [text["body"]] * 2}]).encode(),
+            )
+            (found,) = await self.json(
+                "POST", "/execute", json.dumps([{"dequeue": text["name"]}]).encode()
+            )
             self.assertEqual(bytes_in(found["messages"][0], "text"), body)
             for _ in range(2):
-                _, answer = await self.send("POST", f"{queue}/take",
-                                            headers=f"Idempotency-Key: {place}\r\n")
+                _, answer = await self.send(
+                    "POST", f"{queue}/take", headers=f"Idempotency-Key: {place}\r\n"
+                )
                 self.assertEqual(answer, body)
             await self.send("DELETE", queue, status=404)
 
@@ -122,7 +156,7 @@ class AnyBytesTest(ApiCase):
         for method, target in (("POST", "/queues/a"), ("PUT", "/kv/a")):
             await self.send(method, f"{target}%00{name}", b"x", status=400)
             await self.send(method, target, body + b"x", "Connection: close\r\n", status=413)
-            self.peer = await self.served.connect()     # the server did not read that body
+            self.peer = await self.served.connect()  # the server did not read that body
 
 
 if __name__ == "__main__":

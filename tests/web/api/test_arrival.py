@@ -21,10 +21,11 @@ SO_ATTACH_FILTER, SO_DETACH_FILTER, SO_NWRITE = 26, 27, 0x1024
 
 def drop_incoming(sock):
     """Make a socket ignore all packets, like a machine that is switched off."""
-    program = ctypes.create_string_buffer(struct.pack("HBBI", 6, 0, 0, 0))      # return 0
+    program = ctypes.create_string_buffer(struct.pack("HBBI", 6, 0, 0, 0))  # return 0
     try:
-        sock.setsockopt(socket.SOL_SOCKET, SO_ATTACH_FILTER,
-                        struct.pack("HP", 1, ctypes.addressof(program)))
+        sock.setsockopt(
+            socket.SOL_SOCKET, SO_ATTACH_FILTER, struct.pack("HP", 1, ctypes.addressof(program))
+        )
     except PermissionError:
         raise unittest.SkipTest("this kernel needs root for a filter on a TCP socket") from None
 
@@ -40,7 +41,8 @@ class ArrivalCase(ApiCase):
     async def asyncSetUp(self):
         await super().asyncSetUp()
         self.served = await self.enterAsyncContext(
-            serving(self.api.begin, Limits(look_s=LIMIT_S, stop_s=0.05)))
+            serving(self.api.begin, Limits(look_s=LIMIT_S, stop_s=0.05))
+        )
         self.queue = self.client.queue("jobs")
         self.written = asyncio.Event()
         self.after_write = lambda: None
@@ -51,6 +53,7 @@ class ArrivalCase(ApiCase):
             if not out.streams:
                 self.after_write()
                 self.written.set()
+
         self.enterContext(mock.patch.object(Outgoing, "drain", noting))
 
     async def request(self, data=REQUEST % b"take", messages=("a",), is_deaf=False):
@@ -120,7 +123,7 @@ class AcknowledgedTest(ArrivalCase):
         self.assertEqual(await self.counts(), (0, 1))
         accept_incoming(sock)
         sock.settimeout(LIMIT_S)
-        sock.recv(1000)         # blocks the server, which then sees the ACK and the reset together
+        sock.recv(1000)  # blocks the server, which then sees the ACK and the reset together
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_QUICKACK, 1)
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
         sock.close()
@@ -137,7 +140,8 @@ class AcknowledgedTest(ArrivalCase):
         await self.queue.configure(max_messages=1)
         accept_incoming(await self.request(is_deaf=True))
         listed, enqueued = await asyncio.gather(
-            self.get("/queues/jobs", accept="application/json"), self.post("/queues/jobs", "b"))
+            self.get("/queues/jobs", accept="application/json"), self.post("/queues/jobs", "b")
+        )
         self.assertEqual((listed.json["leased"], enqueued.status), (0, 201))
 
     async def test_macos_is_asked_with_so_nwrite(self):
@@ -146,8 +150,11 @@ class AcknowledgedTest(ArrivalCase):
 
         def of_macos(sock, level, option):
             return left if option == SO_NWRITE else getsockopt(sock, level, option)
-        with (mock.patch.object(socket.socket, "getsockopt", of_macos),
-              mock.patch.object(sys, "platform", "darwin")):
+
+        with (
+            mock.patch.object(socket.socket, "getsockopt", of_macos),
+            mock.patch.object(sys, "platform", "darwin"),
+        ):
             await self.request()
             self.assertEqual(await self.counts(), (0, 1))
             left = 0
@@ -163,9 +170,11 @@ class WithoutCountTest(ArrivalCase):
 
     async def test_a_clean_close_is_an_arrival_and_a_reset_is_not(self):
         for read_bytes, ready in ((1000, 0), (10, 1)):
+
             def read_and_close(read_bytes=read_bytes):
                 self.sock.recv(read_bytes)
                 self.sock.close()
+
             self.after_write = read_and_close
             await self.request()
             self.assertEqual(await self.ready_at_last(), ready)
@@ -175,7 +184,7 @@ class WithoutCountTest(ArrivalCase):
         sock = await self.request()
         sock.shutdown(socket.SHUT_WR)
         self.assertEqual(await self.counts(), (0, 1))
-        sock.close()            # with the answer unread: a reset
+        sock.close()  # with the answer unread: a reset
         self.assertEqual(await self.ready_at_last(), 1)
 
     async def test_the_next_request_is_an_arrival(self):

@@ -81,7 +81,7 @@ class AcksTest(ApiCase):
         with mock.patch.object(delivery, "_SETTLED_S", 0.01):
             async with asyncio.timeout(LIMIT_S / 2):
                 self.assertEqual((await self.get("/queues")).body, b"jobs\t1\n")
-        self.node.connections[-1].close()       # so it is sent again at once
+        self.node.connections[-1].close()  # so it is sent again at once
 
     async def test_nothing_has_to_follow(self) -> None:
         await self.post("/queues/jobs", "x")

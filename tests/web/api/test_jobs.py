@@ -49,16 +49,27 @@ class Events(QueueCase):
         for headers in ({}, {"idempotency_key": '"hook"'}):
             id = await self.queue.enqueue("job")
             path = f"{self.path}/jobs/{id}/events/a%2F%C3%A9"
-            self.assertEqual([(await self.ask("POST", path, body, **headers)).status
-                              for body in (b'{"total": 1.10}', b"2")], [204, 409])
-            self.assertEqual((await self.client.kv_get(f"{self.name}/events/{id}/a/é")).value,
-                             b'{"total": 1.10}')
+            self.assertEqual(
+                [
+                    (await self.ask("POST", path, body, **headers)).status
+                    for body in (b'{"total": 1.10}', b"2")
+                ],
+                [204, 409],
+            )
+            self.assertEqual(
+                (await self.client.kv_get(f"{self.name}/events/{id}/a/é")).value, b'{"total": 1.10}'
+            )
 
     async def test_a_refused_event_changes_nothing(self):
         path = f"{self.path}/jobs/{await self.queue.enqueue('job')}/events/"
-        for name, body, text in (("a", b"", "or null"), ("a", b"{", "invalid JSON"),
-                                 ("a", b"NaN", "float"), ("a", b"[" * 100_000, "invalid JSON"),
-                                 ("%FF", b"1", "event's name"), ("a" * 250, b"1", "event's name")):
+        for name, body, text in (
+            ("a", b"", "or null"),
+            ("a", b"{", "invalid JSON"),
+            ("a", b"NaN", "float"),
+            ("a", b"[" * 100_000, "invalid JSON"),
+            ("%FF", b"1", "event's name"),
+            ("a" * 250, b"1", "event's name"),
+        ):
             await self.assert_refused("POST", path + name, body, text)
         await self.queue.purge()
         await self.assert_refused("POST", path + "a", b"1", "not in this queue", 409)
@@ -68,8 +79,9 @@ class Events(QueueCase):
 class Groups(QueueCase):
     async def test_every_kind_of_enqueue_takes_a_group_and_a_keep_time(self):
         ids = []
-        for number, (query, key) in enumerate(itertools.product(
-                ("", "&lines", "&dedup={}", "&lines&dedup={}"), (False, True))):
+        for number, (query, key) in enumerate(
+            itertools.product(("", "&lines", "&dedup={}", "&lines&dedup={}"), (False, True))
+        ):
             target = f"{self.path}?group=g&keep=1h{query.format(number)}"
             headers = {"idempotency_key": f"k{number}"} if key else {}
             answer = await self.post(target, str(number), **headers)
@@ -108,11 +120,16 @@ class Groups(QueueCase):
 
     @only_thorough
     async def test_bad_options_store_nothing(self):
-        for query, text in (("group=", "group: "), ("group=" + "g" * 256, "255"),
-                            ("keep=soon", "keep: "), ("keep=-1", "keep: ")):
+        for query, text in (
+            ("group=", "group: "),
+            ("group=" + "g" * 256, "255"),
+            ("keep=soon", "keep: "),
+            ("keep=-1", "keep: "),
+        ):
             await self.assert_refused("POST", f"{self.path}?{query}", "a", text)
-        for name, value in itertools.product(("rate", "rate_per_day"),
-                                             ("fast", "1/\n", -1, True, None, [], 1e-9, 10**400)):
+        for name, value in itertools.product(
+            ("rate", "rate_per_day"), ("fast", "1/\n", -1, True, None, [], 1e-9, 10**400)
+        ):
             await self.assert_refused("PUT", self.path, json.dumps({name: value}), "rate")
         found = await self.queue.describe()
         self.assertEqual((found.ready, found.configured), (0, False))
@@ -163,6 +180,7 @@ class TakeLoops(QueueCase):
             second.append(asyncio.create_task(self.post(f"{self.path}/take")))
             second[0].add_done_callback(lambda _: waits.set())
             await waits.wait()
+
         with mock.patch.object(delivery.Acks, "settled", noting):
             await self.post(f"{self.path}/take", read=take_again)
             self.assertEqual((await second[0]).body, b"b")
@@ -191,17 +209,23 @@ class Results(QueueCase):
             expected = await self.get("/kv/same")
             del expected.headers["ETag"]
             self.assertEqual(await self.get(job), expected)
-            self.assertEqual((await self.get(job, accept=JSON)).json["result"],
-                             result.decode(errors="backslashreplace"))
+            self.assertEqual(
+                (await self.get(job, accept=JSON)).json["result"],
+                result.decode(errors="backslashreplace"),
+            )
 
     async def test_a_pending_job_names_its_last_failure(self):
         job, receipt = await self.leased_job()
         await self.queue._client.nack(receipt, 0, "é\r\nX: 1")
         answer = await self.get(job)
-        self.assertEqual((answer.body, answer.headers["Progress"]), (
-            b"pending\n", r"attempt 1 failed with '\xe9\r\nX: 1', and attempt 2 is ready"))
-        self.assertLessEqual({"state": "pending", "attempt": 1, "reason": "é\r\nX: 1"}.items(),
-                             (await self.get(job, accept=JSON)).json.items())
+        self.assertEqual(
+            (answer.body, answer.headers["Progress"]),
+            (b"pending\n", r"attempt 1 failed with '\xe9\r\nX: 1', and attempt 2 is ready"),
+        )
+        self.assertLessEqual(
+            {"state": "pending", "attempt": 1, "reason": "é\r\nX: 1"}.items(),
+            (await self.get(job, accept=JSON)).json.items(),
+        )
 
     async def test_results_with_a_key_and_in_a_transaction(self):
         job, receipt = await self.leased_job()
@@ -217,8 +241,9 @@ class Results(QueueCase):
     async def test_refused_results_leave_the_job_pending(self):
         job, receipt = await self.leased_job()
         await self.assert_refused("POST", f"/ack/{receipt},1:1", "x", "one job", 422)
-        await self.assert_refused("POST", f"/ack/{receipt}", b"x" * (RESULT_BYTES_MAX + 1),
-                                  "too large", 413)
+        await self.assert_refused(
+            "POST", f"/ack/{receipt}", b"x" * (RESULT_BYTES_MAX + 1), "too large", 413
+        )
         self.assertEqual((await self.get(job, accept=JSON)).json["state"], "pending")
         await self.post(f"/ack/{receipt}", b"x" * RESULT_BYTES_MAX)
         self.assertEqual(len((await self.get(job)).body), RESULT_BYTES_MAX)
@@ -233,8 +258,9 @@ class Results(QueueCase):
         self.assertEqual((await self.post(f"/ack/{receipt}", "dropped")).status, 204)
         await self.assert_refused("GET", f"{self.path}/jobs/{plain}?wait=1h", None, "keep", 404)
         await self.assert_refused("GET", f"{self.path}/jobs/{plain}", None, "no stored result", 404)
-        await self.assert_refused("GET", f"/queues/{'q' * 255}/jobs/1", None,
-                                  "229 bytes has no stored results", 404)
+        await self.assert_refused(
+            "GET", f"/queues/{'q' * 255}/jobs/1", None, "229 bytes has no stored results", 404
+        )
         for rest in ("0", "x", "%FF", "9" * 5000, "1?wait=2h"):
             await self.assert_refused("GET", f"{self.path}/jobs/{rest}", None, "")
 
@@ -245,6 +271,7 @@ class Results(QueueCase):
         async def until_watches(count):
             while turns._value != JOB_WATCHES_MAX - count:
                 await asyncio.sleep(0.001)
+
         async with serving(self.api.begin) as served:
             peers = [await served.connect() for _ in range(3)]
             for peer in peers:
@@ -264,16 +291,19 @@ class Topics(QueueCase):
     async def test_subscribe_publish_and_unsubscribe(self):
         target = f"{self.path}/topics/{QUOTED}"
         self.assertEqual(await self.statuses("PUT", target), [201, 204])
-        self.assertEqual(await self.statuses("PUT", f"{self.path}b/topics/{QUOTED}",
-                                             idempotency_key="k"), [201, 201])
+        self.assertEqual(
+            await self.statuses("PUT", f"{self.path}b/topics/{QUOTED}", idempotency_key="k"),
+            [201, 201],
+        )
         await self.post(f"/queues/{QUOTED}?group=g", "news")
         for path in (self.path, f"{self.path}b"):
             answer = await self.post(f"{path}/take")
             self.assertEqual((answer.body, answer.headers["Group"]), (b"news", "g"))
         await self.assert_refused("POST", f"/queues/{QUOTED}?keep=1", "job", "topic")
         line = (await self.get(f"/subscriptions?queue={self.quoted}")).body.removesuffix(b"\n")
-        self.assertEqual(list(map(unquote_to_bytes, line.split(b"\t"))),
-                         [AWKWARD, self.name.encode()])
+        self.assertEqual(
+            list(map(unquote_to_bytes, line.split(b"\t"))), [AWKWARD, self.name.encode()]
+        )
         self.assertEqual(await self.statuses("DELETE", target), [204, 404])
         found = (await self.get(f"/subscriptions?topic={QUOTED}", accept=JSON)).json
         self.assertEqual([row["queue"] for row in found], [f"{self.name}b"])
@@ -289,8 +319,10 @@ class Topics(QueueCase):
         await asyncio.gather(*[self.client.queue(name).subscribe(self.name) for name in names])
         target = f"/subscriptions?topic={self.quoted}"
         with mock.patch.object(answers, "_PAGE", 2):
-            self.assertEqual((await self.get(target, accept=JSON)).json,
-                             [{"topic": self.name, "queue": name} for name in names])
+            self.assertEqual(
+                (await self.get(target, accept=JSON)).json,
+                [{"topic": self.name, "queue": name} for name in names],
+            )
             self.assertEqual((await self.get(target)).body.count(b"\n"), 7)
 
 
@@ -301,11 +333,24 @@ class Schedules(QueueCase):
         for query, status in (("every=1000000000", 201), (rule, 201), (rule, 204)):
             self.assertEqual((await self.put(f"{target}?{query}", "m")).status, status)
         (found,) = (await self.get(listing, accept=JSON)).json
-        self.assertEqual(found | {"next": 0}, {
-            "queue": self.name, "name": "a/b", "rule": "*/5 2 29 feb *", "zone": "UTC", "next": 0,
-            "last": None, "group": "g", "priority": 3, "ttl_ms": 60_000})
-        self.assertEqual((await self.get(listing)).body.decode().split("\t")[:4],
-                         [self.quoted, "a%2Fb", "*/5 2 29 feb *", "UTC"])
+        self.assertEqual(
+            found | {"next": 0},
+            {
+                "queue": self.name,
+                "name": "a/b",
+                "rule": "*/5 2 29 feb *",
+                "zone": "UTC",
+                "next": 0,
+                "last": None,
+                "group": "g",
+                "priority": 3,
+                "ttl_ms": 60_000,
+            },
+        )
+        self.assertEqual(
+            (await self.get(listing)).body.decode().split("\t")[:4],
+            [self.quoted, "a%2Fb", "*/5 2 29 feb *", "UTC"],
+        )
         for key, status in (("k", 204), ("k", 204), ("other", 404)):
             self.assertEqual((await self.ask("DELETE", target, idempotency_key=key)).status, status)
 
@@ -329,8 +374,9 @@ class Schedules(QueueCase):
         first, again = [await self.post(f"{target}/run", idempotency_key="k") for _ in "12"]
         self.assertEqual((first.status, first.body), (201, again.body))
         now_ms, (found,) = await other.inspect()
-        self.assertIn(found.message, [b"\xff%d %d" % (now, now)
-                                      for now in range(began, int(time.time()) + 1)])
+        self.assertIn(
+            found.message, [b"\xff%d %d" % (now, now) for now in range(began, int(time.time()) + 1)]
+        )
         self.assertEqual((found.priority, found.group), (3, b"g"))
         self.assertAlmostEqual(found.expires_ms - now_ms, 3_600_000, delta=600_000)
         self.assertEqual(await self.client.schedules(self.name), before)
@@ -341,11 +387,20 @@ class Schedules(QueueCase):
     async def test_bad_schedules_store_nothing(self):
         target = f"{self.path}/schedules/s"
         for query, text in (
-                ("", "exactly one"), ("every=1&cron=*+*+*+*+*", "exactly one"),
-                ("every=0.5", "whole"), ("every=0", "whole"), ("every=often", "every: "),
-                ("cron=*+*", "five"), ("cron=61+*+*+*+*", "61"), ("cron=0+0+30+feb+*", "never"),
-                (f"cron={QUOTED}", "rule"), ("cron=", "rule"), ("every=1&group=", "group: "),
-                (f"cron=*+*+*+*+*&zone={QUOTED}", "zone"), ("every=1&zone=UTC", "zone")):
+            ("", "exactly one"),
+            ("every=1&cron=*+*+*+*+*", "exactly one"),
+            ("every=0.5", "whole"),
+            ("every=0", "whole"),
+            ("every=often", "every: "),
+            ("cron=*+*", "five"),
+            ("cron=61+*+*+*+*", "61"),
+            ("cron=0+0+30+feb+*", "never"),
+            (f"cron={QUOTED}", "rule"),
+            ("cron=", "rule"),
+            ("every=1&group=", "group: "),
+            (f"cron=*+*+*+*+*&zone={QUOTED}", "zone"),
+            ("every=1&zone=UTC", "zone"),
+        ):
             with self.subTest(query):
                 await self.assert_refused("PUT", f"{target}?{query}", "m", text)
         await self.assert_refused("PUT", f"{target}?every=1", None, "no body")
@@ -361,11 +416,16 @@ class OldCluster(ApiCase):
         await self.post("/queues/q?lines", "a\nb\n")
         receipt = (await self.post("/queues/q/lease")).headers["Receipt"]
         for method, target, body in (
-                ("POST", "/queues/q?group=g", "x"), ("POST", "/queues/q?keep=1&lines", "x\n"),
-                ("POST", f"/ack/{receipt}", "result"), ("PUT", "/queues/q", '{"rate": 1}'),
-                ("PUT", "/queues/q/topics/t", None), ("GET", "/subscriptions", None),
-                ("POST", "/queues/q/schedules/s/run", None),
-                ("PUT", "/queues/q/schedules/s?every=1", "x"), ("GET", "/schedules", None)):
+            ("POST", "/queues/q?group=g", "x"),
+            ("POST", "/queues/q?keep=1&lines", "x\n"),
+            ("POST", f"/ack/{receipt}", "result"),
+            ("PUT", "/queues/q", '{"rate": 1}'),
+            ("PUT", "/queues/q/topics/t", None),
+            ("GET", "/subscriptions", None),
+            ("POST", "/queues/q/schedules/s/run", None),
+            ("PUT", "/queues/q/schedules/s?every=1", "x"),
+            ("GET", "/schedules", None),
+        ):
             with self.subTest(target):
                 answer = await self.ask(method, target, body)
                 self.assertEqual(answer.status, 501, answer)

@@ -29,45 +29,65 @@ class KeysTest(ApiCase):
 
     async def test_json(self) -> None:
         began = time.monotonic()
-        self.assertEqual((await self.put("/kv/a?ttl=1m", b"\xff", accept=JSON)).json,
-                         {"version": 1})
+        self.assertEqual(
+            (await self.put("/kv/a?ttl=1m", b"\xff", accept=JSON)).json, {"version": 1}
+        )
         found = (await self.get("/kv/a", accept=JSON)).json
-        self.assertEqual((found["key"], found["value"], found["value_base64"], found["version"]),
-                         ("a", "\\xff", "/w==", 1))
+        self.assertEqual(
+            (found["key"], found["value"], found["value_base64"], found["version"]),
+            ("a", "\\xff", "/w==", 1),
+        )
         took_s = time.monotonic() - began
         self.assertTrue(59 - took_s < found["expires_in_s"] <= 60, found)
 
     async def test_conditions(self) -> None:
         for status, headers in (
-                (200, {"if_none_match": "*"}), (412, {"if_none_match": "*"}),
-                (200, {"if_match": '"1"'}), (412, {"if_match": '"1"'}), (200, {"if_match": "2"}),
-                (200, {"if_match": 'W/"3"'}), (200, {"if_match": "*"}), (412, {"if_match": '"0"'}),
-                (400, {"if_match": '"blue"'}), (412, {"if_match": '"3", "6"'}),
-                (400, {"if_none_match": '"5"'}), (400, {"if_match": ""}),
-                (412, {"if_match": "*", "if_none_match": "*"})):
+            (200, {"if_none_match": "*"}),
+            (412, {"if_none_match": "*"}),
+            (200, {"if_match": '"1"'}),
+            (412, {"if_match": '"1"'}),
+            (200, {"if_match": "2"}),
+            (200, {"if_match": 'W/"3"'}),
+            (200, {"if_match": "*"}),
+            (412, {"if_match": '"0"'}),
+            (400, {"if_match": '"blue"'}),
+            (412, {"if_match": '"3", "6"'}),
+            (400, {"if_none_match": '"5"'}),
+            (400, {"if_match": ""}),
+            (412, {"if_match": "*", "if_none_match": "*"}),
+        ):
             answer = await self.put("/kv/k", "v", **headers)
             self.assertEqual(answer.status, status, (headers, answer))
         answer = await self.put("/kv/k", "v", if_match='"4"')
-        self.assertEqual((answer.json["code"], answer.json["version"], answer.headers["ETag"]),
-                         ("CONFLICT", 5, '"5"'))
+        self.assertEqual(
+            (answer.json["code"], answer.json["version"], answer.headers["ETag"]),
+            ("CONFLICT", 5, '"5"'),
+        )
         self.assertEqual((await self.ask("DELETE", "/kv/k", if_match='"4"')).status, 412)
         self.assertEqual((await self.ask("DELETE", "/kv/k", if_match='"5"')).status, 204)
         answer = await self.ask("DELETE", "/kv/k", if_match='"5"')
         self.assertEqual((answer.status, answer.json["version"]), (412, 0))
 
     async def test_an_invalid_request_is_refused_before_its_conditions(self) -> None:
-        for path, value, status in (("/kv/" + "k" * 256, "v", 400), ("/kv/k?ttl=x", "v", 400),
-                                    ("/kv/k", "v" * (2 ** 20 + 1), 413)):
+        for path, value, status in (
+            ("/kv/" + "k" * 256, "v", 400),
+            ("/kv/k?ttl=x", "v", 400),
+            ("/kv/k", "v" * (2**20 + 1), 413),
+        ):
             for headers in ({"if_match": '"7"'}, {"if_match": "*", "if_none_match": "*"}):
                 answer = await self.put(path, value, **headers)
                 self.assertEqual(answer.status, status, (path, headers))
 
     async def test_a_list_of_versions(self) -> None:
-        for tags, status, version in (('"7", "0"', 200, 1), ('"9",W/"1"', 200, 2),
-                                      ('"0", "1"', 412, 2), ('"other", "2"', 200, 3)):
+        for tags, status, version in (
+            ('"7", "0"', 200, 1),
+            ('"9",W/"1"', 200, 2),
+            ('"0", "1"', 412, 2),
+            ('"other", "2"', 200, 3),
+        ):
             answer = await self.put("/kv/k", "v", if_match=tags)
             self.assertEqual((answer.status, answer.headers.get("ETag")), (status, f'"{version}"'))
-        for _ in range(2):          # the repetition gets the first answer
+        for _ in range(2):  # the repetition gets the first answer
             answer = await self.put("/kv/k", "v", if_match='"1", "3"', idempotency_key="x")
             self.assertEqual((answer.status, answer.body), (200, b"4\n"))
         self.assertEqual((await self.ask("DELETE", "/kv/k", if_match='"3", "4"')).status, 204)
@@ -75,8 +95,13 @@ class KeysTest(ApiCase):
     async def test_a_read_with_if_match(self) -> None:
         self.assertEqual((await self.get("/kv/k", if_match='"1"')).status, 404)
         await self.put("/kv/k", "v")
-        for tags, status in (('"1"', 200), ("*", 200), ('"2", "1"', 200), ('"2"', 412),
-                             ('"other"', 412)):
+        for tags, status in (
+            ('"1"', 200),
+            ("*", 200),
+            ('"2", "1"', 200),
+            ('"2"', 412),
+            ('"other"', 412),
+        ):
             answer = await self.get("/kv/k", if_match=tags)
             self.assertEqual((answer.status, answer.headers["ETag"]), (status, '"1"'), tags)
         self.assertEqual((await self.get("/kv/k", if_match='"2"', if_none_match='"1"')).status, 412)
@@ -84,17 +109,28 @@ class KeysTest(ApiCase):
     async def test_qualities_in_accept(self) -> None:
         await self.put("/kv/k", "v")
         for accept, is_json in (
-                ("text/plain, application/json;q=0", False), ("application/json; Q=0.0", False),
-                ("application/json;q=0.5, text/*", False), ("*/*", False),
-                ("application/json, text/plain, */*", True), ("Application/JSON", True),
-                ("application/json;charset=utf-8;q=0.5, */*;q=.2", True)):
+            ("text/plain, application/json;q=0", False),
+            ("application/json; Q=0.0", False),
+            ("application/json;q=0.5, text/*", False),
+            ("*/*", False),
+            ("application/json, text/plain, */*", True),
+            ("Application/JSON", True),
+            ("application/json;charset=utf-8;q=0.5, */*;q=.2", True),
+        ):
             answer = await self.get("/kv/k", accept=accept)
             self.assertEqual(answer.headers["Content-Type"] == JSON, is_json, accept)
 
     async def test_what_is_known_is_not_sent_again(self) -> None:
         await self.put("/kv/k", "v")
-        for tags, status in (('"1"', 304), ("1", 304), ("*", 304), ('"0", "1"', 304), ('"2"', 200),
-                             ('"abc"', 200), ('"0"', 200)):
+        for tags, status in (
+            ('"1"', 304),
+            ("1", 304),
+            ("*", 304),
+            ('"0", "1"', 304),
+            ('"2"', 200),
+            ('"abc"', 200),
+            ('"0"', 200),
+        ):
             self.assertEqual((await self.get("/kv/k", if_none_match=tags)).status, status, tags)
 
 
@@ -155,14 +191,20 @@ class ManyKeysTest(ApiCase):
     async def test_a_list_of_keys(self) -> None:
         for name in ("a/b", "a/c%0A", "b"):
             await self.put(f"/kv/{name}", "x")
-        for query, names in (("", "a/b a/c%0A b"), ("?prefix=a/", "a/b a/c%0A"),
-                             ("?prefix=a%2F&after=a/b", "a/c%0A"), ("?limit=1", "a/b"),
-                             ("?prefix=c", "")):
+        for query, names in (
+            ("", "a/b a/c%0A b"),
+            ("?prefix=a/", "a/b a/c%0A"),
+            ("?prefix=a%2F&after=a/b", "a/c%0A"),
+            ("?limit=1", "a/b"),
+            ("?prefix=c", ""),
+        ):
             answer = await self.get(f"/kv/{query}")
             self.assertEqual(answer.body.decode().split(), names.split(), query)
         answer = await self.get("/kv/?limit=1", accept=JSON)
-        self.assertEqual([(each["key"], each["value"], each["version"]) for each in answer.json],
-                         [("a/b", "x", 1)])
+        self.assertEqual(
+            [(each["key"], each["value"], each["version"]) for each in answer.json],
+            [("a/b", "x", 1)],
+        )
         self.assertEqual((await self.get("/kv/?prefix=c", accept=JSON)).json, [])
 
     async def test_listed_keys_can_be_pasted_into_a_path(self) -> None:
@@ -170,14 +212,16 @@ class ManyKeysTest(ApiCase):
         await self.client.execute([{"put": name, "value": name} for name in names])
         listed = (await self.get("/kv/")).body.decode().split()
         self.assertIn("a/.b/c..", listed)
-        self.assertEqual([(await self.get(urljoin("/kv/", name))).body.decode() for name in listed],
-                         names)
+        self.assertEqual(
+            [(await self.get(urljoin("/kv/", name))).body.decode() for name in listed], names
+        )
 
     async def test_listed_names_can_be_pasted_after_after(self) -> None:
         names = ["a&b", "a&c", "c++", "c++11"]
         for name in names:
-            await self.client.execute([{"put": name, "value": ""},
-                                       {"enqueue": name, "messages": [""]}])
+            await self.client.execute(
+                [{"put": name, "value": ""}, {"enqueue": name, "messages": [""]}]
+            )
         for path in ("/kv/", "/queues"):
             pages = [""]
             for _ in range(len(names) + 1):
@@ -193,24 +237,40 @@ class ManyKeysTest(ApiCase):
             answer = await self.post("/execute", json.dumps(operations))
             self.assertEqual(answer.status, 200)
         answer = await self.get("/kv/", accept=JSON)
-        self.assertEqual([each["key"] for each in answer.json],
-                         [f"{begin}{number:05}" for begin in "abc" for number in range(1_000)])
+        self.assertEqual(
+            [each["key"] for each in answer.json],
+            [f"{begin}{number:05}" for begin in "abc" for number in range(1_000)],
+        )
 
     async def test_operations(self) -> None:
-        answer = await self.post("/execute", '[{"put": "a", "value": "1"}, {"get": "a"}, '
-                                 '{"enqueue": "q", "messages": ["x"]}, {"dequeue": "q"}]')
-        self.assertEqual(answer.json, [
-            {"version": 1}, {"version": 1, "value": "1"}, {"ids": [1]},
-            {"messages": [{"id": 1, "text": "x"}]}])
+        answer = await self.post(
+            "/execute",
+            '[{"put": "a", "value": "1"}, {"get": "a"}, '
+            '{"enqueue": "q", "messages": ["x"]}, {"dequeue": "q"}]',
+        )
+        self.assertEqual(
+            answer.json,
+            [
+                {"version": 1},
+                {"version": 1, "value": "1"},
+                {"ids": [1]},
+                {"messages": [{"id": 1, "text": "x"}]},
+            ],
+        )
         for document, status, code, position in (
-                ('{"when": [{"kv": "a", "equals": "2"}], "do": [{"delete": "a"}]}', 409, "CONFLICT",
-                 0),
-                ('[{"get": "a"}, {"ack": "9:9"}]', 409, "STALE", 1),
-                ('[{"get": ""}]', 400, "MALFORMED", None), ("[{}", 400, "MALFORMED", None),
-                ("", 400, "MALFORMED", None), (b'[{"get": "\xff"}]', 400, "MALFORMED", None)):
+            ('{"when": [{"kv": "a", "equals": "2"}], "do": [{"delete": "a"}]}', 409, "CONFLICT", 0),
+            ('[{"get": "a"}, {"ack": "9:9"}]', 409, "STALE", 1),
+            ('[{"get": ""}]', 400, "MALFORMED", None),
+            ("[{}", 400, "MALFORMED", None),
+            ("", 400, "MALFORMED", None),
+            (b'[{"get": "\xff"}]', 400, "MALFORMED", None),
+        ):
             answer = await self.post("/execute", document)
-            self.assertEqual((answer.status, answer.json["code"], answer.json.get("position")),
-                             (status, code, position), document)
+            self.assertEqual(
+                (answer.status, answer.json["code"], answer.json.get("position")),
+                (status, code, position),
+                document,
+            )
 
 
 if __name__ == "__main__":

@@ -13,11 +13,14 @@ class TestLongValues(ApiCase):
         long = "1" * 3_000
         twice = json.dumps({"\n" + long: 1})[1:-1]
         for method, target, body in (
-                ("GET", f"/kv/k?wait={long}!", None), ("POST", f"/nack/{long}", "x"),
-                ("POST", f"/queues/{long}", None), ("GET", "/kv/k?wait=9%0Ah", None),
-                ("PUT", "/queues/q", json.dumps({long: 1})),
-                ("PUT", "/queues/q", f"{{{twice}, {twice}}}"),
-                ("POST", "/execute", json.dumps(dict.fromkeys(range(1_000))))):
+            ("GET", f"/kv/k?wait={long}!", None),
+            ("POST", f"/nack/{long}", "x"),
+            ("POST", f"/queues/{long}", None),
+            ("GET", "/kv/k?wait=9%0Ah", None),
+            ("PUT", "/queues/q", json.dumps({long: 1})),
+            ("PUT", "/queues/q", f"{{{twice}, {twice}}}"),
+            ("POST", "/execute", json.dumps(dict.fromkeys(range(1_000)))),
+        ):
             with self.subTest(target[:20]):
                 answer = await self.ask(method, target, body)
                 self.assertEqual(answer.status, 400)

@@ -46,24 +46,45 @@ class DocumentTest(unittest.TestCase):
         self.assertEqual(set(answers["503"]["content"]), {"text/plain", "application/problem+json"})
 
     def test_parameters_that_need_no_value_are_marked(self) -> None:
-        marked = {parameter["name"] for path in openapi.document(ROUTES)["paths"].values()
-                  for operation in path.values() for parameter in operation["parameters"]
-                  if parameter.get("allowEmptyValue")}
+        marked = {
+            parameter["name"]
+            for path in openapi.document(ROUTES)["paths"].values()
+            for operation in path.values()
+            for parameter in operation["parameters"]
+            if parameter.get("allowEmptyValue")
+        }
         self.assertEqual(marked, {"lines", "peek", "raw", "running"})
 
     def test_the_manual_has_the_same_table(self) -> None:
         with open(os.path.join(ROOT, "raftnet/docs/http.md"), encoding="utf-8") as file:
             page = file.read()
-        self.assertTrue(page.endswith("\n\n" + manual.table(ROUTES)),
-                        "python3 -m raftnet.web.api.manual prints the end of http.md")
+        self.assertTrue(
+            page.endswith("\n\n" + manual.table(ROUTES)),
+            "python3 -m raftnet.web.api.manual prints the end of http.md",
+        )
 
     def test_a_table(self) -> None:
         async def answer(_: object) -> None: ...
-        routes = [Route(method, "/a/{key*}", answer, "does", {200: "x"}, (
-            Parameter("wait", str, "so long"),), ("If-Match",)) for method in ("GET", "PUT")]
-        self.assertEqual(manual.table(routes).splitlines()[2:], [
-            "| `GET /a/KEY` | does | `wait`, `If-Match` |",
-            "| `PUT /a/KEY` | does | `wait`, `If-Match` |"])
+
+        routes = [
+            Route(
+                method,
+                "/a/{key*}",
+                answer,
+                "does",
+                {200: "x"},
+                (Parameter("wait", str, "so long"),),
+                ("If-Match",),
+            )
+            for method in ("GET", "PUT")
+        ]
+        self.assertEqual(
+            manual.table(routes).splitlines()[2:],
+            [
+                "| `GET /a/KEY` | does | `wait`, `If-Match` |",
+                "| `PUT /a/KEY` | does | `wait`, `If-Match` |",
+            ],
+        )
 
 
 if __name__ == "__main__":

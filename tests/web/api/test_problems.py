@@ -33,21 +33,38 @@ class ProblemsTest(unittest.TestCase):
         conflict = kvcommands.encode_kv_conflict(7, b"v")
         aborted = transactions.encode_aborted_result(2, Status.FULL, b"messages_max")
         for status, payload, operation, found in (
-                (Status.MALFORMED, b"", None, (400, {"code": "MALFORMED"})),
-                (Status.UNKNOWN, b"", None, (501, {"code": "UNKNOWN"})),
-                (Status.LIMIT, b"over lease_ms_max", None,
-                 (400, {"code": "LIMIT", "limit": "lease_ms_max"})),
-                (Status.LIMIT, b"message_bytes_max", None,
-                 (413, {"code": "LIMIT", "limit": "message_bytes_max"})),
-                (Status.REPLY_FULL, b"", None, (400, {"code": "REPLY_FULL"})),
-                (Status.STALE, b"", None, (410, {"code": "STALE"})),
-                (Status.FULL, b"bytes_max", None, (409, {"code": "FULL", "limit": "max_bytes"})),
-                (Status.IN_USE, b"", None, (409, {"code": "IN_USE"})),
-                (Status.CONFLICT, conflict, None, (412, {"code": "CONFLICT", "version": 7})),
-                (Status.CONFLICT, transactions.encode_conflict_result(3), Operation.TRANSACT,
-                 (409, {"code": "CONFLICT", "position": 3})),
-                (Status.ABORTED, aborted, Operation.EXECUTE,
-                 (409, {"code": "FULL", "position": 2, "limit": "max_messages"}))):
+            (Status.MALFORMED, b"", None, (400, {"code": "MALFORMED"})),
+            (Status.UNKNOWN, b"", None, (501, {"code": "UNKNOWN"})),
+            (
+                Status.LIMIT,
+                b"over lease_ms_max",
+                None,
+                (400, {"code": "LIMIT", "limit": "lease_ms_max"}),
+            ),
+            (
+                Status.LIMIT,
+                b"message_bytes_max",
+                None,
+                (413, {"code": "LIMIT", "limit": "message_bytes_max"}),
+            ),
+            (Status.REPLY_FULL, b"", None, (400, {"code": "REPLY_FULL"})),
+            (Status.STALE, b"", None, (410, {"code": "STALE"})),
+            (Status.FULL, b"bytes_max", None, (409, {"code": "FULL", "limit": "max_bytes"})),
+            (Status.IN_USE, b"", None, (409, {"code": "IN_USE"})),
+            (Status.CONFLICT, conflict, None, (412, {"code": "CONFLICT", "version": 7})),
+            (
+                Status.CONFLICT,
+                transactions.encode_conflict_result(3),
+                Operation.TRANSACT,
+                (409, {"code": "CONFLICT", "position": 3}),
+            ),
+            (
+                Status.ABORTED,
+                aborted,
+                Operation.EXECUTE,
+                (409, {"code": "FULL", "position": 2, "limit": "max_messages"}),
+            ),
+        ):
             with self.assertRaises(RefusedError) as raised:
                 check_status(status, payload, operation)
             problem = problem_of(raised.exception)
@@ -55,9 +72,11 @@ class ProblemsTest(unittest.TestCase):
 
     def test_the_others(self) -> None:
         for error, status, word in (
-                (NoAnswerError("no answer", True), 503, "retry later"),
-                (NoAnswerError("no answer", False), 504, "Idempotency-Key"),
-                (MalformedError("x"), 400, "x"), (RaftnetError("x"), 500, "x")):
+            (NoAnswerError("no answer", True), 503, "retry later"),
+            (NoAnswerError("no answer", False), 504, "Idempotency-Key"),
+            (MalformedError("x"), 400, "x"),
+            (RaftnetError("x"), 500, "x"),
+        ):
             problem = problem_of(error)
             self.assertEqual(problem.status, status)
             self.assertIn(word, str(problem))

@@ -24,8 +24,9 @@ class MessagesTest(ApiCase):
         answer = await self.post("/queues/jobs", "hello")
         self.assertEqual((answer.status, answer.body), (201, b"1\n"))
         answer = await self.post("/queues/jobs/lease?seconds=100")
-        self.assertEqual((answer.status, answer.body, answer.headers["Receipt"]),
-                         (200, b"hello", "1:1"))
+        self.assertEqual(
+            (answer.status, answer.body, answer.headers["Receipt"]), (200, b"hello", "1:1")
+        )
         self.assertEqual((await self.post("/queues/jobs/take")).status, 204)
         self.assertEqual((await self.post("/ack/1:1")).status, 204)
         answer = await self.post("/ack/1:1")
@@ -36,8 +37,10 @@ class MessagesTest(ApiCase):
         await self.post("/queues/jobs/lease?count=3")
         self.assertEqual((await self.post("/reject/1:1?reason=no+%3Cb%3E")).status, 204)
         answer = await self.post("/reject/1:1,2:2")
-        self.assertEqual((answer.status, [each["outcome"] for each in answer.json["outcomes"]]),
-                         (410, ["stale", "dead_lettered"]))
+        self.assertEqual(
+            (answer.status, [each["outcome"] for each in answer.json["outcomes"]]),
+            (410, ["stale", "dead_lettered"]),
+        )
         self.assertEqual((await self.post("/reject/3")).status, 400)
         answer = await self.post("/execute", '[{"reject": "3:3", "reason": "step"}]')
         self.assertEqual(answer.json, [{"outcomes": ["dead_lettered"]}])
@@ -50,19 +53,23 @@ class MessagesTest(ApiCase):
         await queue.enqueue("a")
         for route in ("take", "lease"):
             self.assertEqual((await self.post(f"/queues/jobs/{route}", arrives=False)).body, b"a")
-        self.assertEqual([(each.text, each.deliveries) for each in await queue.lease(60)],
-                         [("a", 1)])
+        self.assertEqual(
+            [(each.text, each.deliveries) for each in await queue.lease(60)], [("a", 1)]
+        )
 
     async def test_json(self) -> None:
         answer = await self.post("/queues/jobs", b"\xff", accept=JSON)
         self.assertEqual(answer.json, {"ids": [1]})
         await self.post("/queues/jobs", "b")
         answer = await self.get("/queues/jobs?peek")
-        self.assertEqual(answer.json, [{"id": 1, "text": "\\xff", "base64": "/w=="},
-                                       {"id": 2, "text": "b"}])
+        self.assertEqual(
+            answer.json, [{"id": 1, "text": "\\xff", "base64": "/w=="}, {"id": 2, "text": "b"}]
+        )
         answer = await self.post("/queues/jobs/lease?count=5")
-        self.assertEqual([(each["receipt"], each["deliveries"]) for each in answer.json],
-                         [("1:1", 1), ("2:2", 1)])
+        self.assertEqual(
+            [(each["receipt"], each["deliveries"]) for each in answer.json],
+            [("1:1", 1), ("2:2", 1)],
+        )
         answer = await self.post("/ack/1:1,2:2")
         self.assertEqual(answer.status, 204)
 
@@ -72,15 +79,18 @@ class MessagesTest(ApiCase):
         def written(found: object) -> bytes:
             writers.add(threading.current_thread())
             return json_line(found)
-        text = "\xf6" * 40_000                   # pieces of it end within a letter
+
+        text = "\xf6" * 40_000  # pieces of it end within a letter
         for _ in range(2):
             await self.post("/queues/jobs", b"\xff" + text.encode())
         await self.put("/kv/k", b"\xff" + text.encode())
         with mock.patch.object(answers, "json_line", written):
-            found = [(await self.get("/queues/jobs?peek")).json[1]["text"],
-                     (await self.post("/queues/jobs/take?count=2")).json[1]["text"],
-                     (await self.get("/kv/k", accept=JSON)).json["value"],
-                     (await self.post("/execute", '[{"get": "k"}]')).json[0]["value"]]
+            found = [
+                (await self.get("/queues/jobs?peek")).json[1]["text"],
+                (await self.post("/queues/jobs/take?count=2")).json[1]["text"],
+                (await self.get("/kv/k", accept=JSON)).json["value"],
+                (await self.post("/execute", '[{"get": "k"}]')).json[0]["value"],
+            ]
         self.assertEqual(found, ["\\xff" + text] * 4)
         self.assertNotIn(threading.main_thread(), writers)
 
@@ -109,8 +119,9 @@ class MessagesTest(ApiCase):
         self.assertEqual((await self.post("/queues/jobs?lines=1", b"")).status, 200)
 
     async def test_lines_as_editors_save_them(self) -> None:
-        for place, (encoding, end) in enumerate((("utf-8", "\r\n"), ("utf-8-sig", "\n"),
-                                                 ("utf-16", "\r\n"))):
+        for place, (encoding, end) in enumerate(
+            (("utf-8", "\r\n"), ("utf-8-sig", "\n"), ("utf-16", "\r\n"))
+        ):
             body = f"größe{end}b{end}".encode(encoding)
             for name, headers in ((f"a{place}", {}), (f"b{place}", {"idempotency_key": "x"})):
                 with self.subTest(encoding=encoding, headers=headers):
@@ -124,8 +135,10 @@ class MessagesTest(ApiCase):
     async def test_lines_that_are_refused(self) -> None:
         await self.put("/queues/jobs", json.dumps({"max_messages": 2}))
         answer = await self.post("/queues/jobs?lines", "a\nb\nc\nd\n")
-        self.assertEqual((answer.status, answer.json["ids"], answer.json["code"]),
-                         (409, [1, 2, None, None], "FULL"))
+        self.assertEqual(
+            (answer.status, answer.json["ids"], answer.json["code"]),
+            (409, [1, 2, None, None], "FULL"),
+        )
         self.assertIn("the first is line 3", answer.detail)
 
     async def test_lines_that_nobody_takes(self) -> None:
@@ -149,6 +162,7 @@ class MessagesTest(ApiCase):
                     self.cluster._started -= 1
                 now_ms, (lease,) = await queue.leases()
                 self.assertGreater(lease.deadline_ms, now_ms)
+
         self.enterContext(mock.patch.object(loop, "time", lambda: real_time() + skipped_s))
         with self.assertNoLogs("raftnet"):
             answer = await self.post("/queues/jobs/take", read=read_slowly)
@@ -177,19 +191,28 @@ class WholeQueuesTest(ApiCase):
         found = (await self.get("/queues/jobs", accept=JSON)).json
         self.assertEqual((found["queue"], found["ready"]), ("jobs", 0))
         answer = await self.put("/queues/jobs", json.dumps(found["settings"]))
-        self.assertEqual(answer.json, found["settings"])        # what is told can be said
+        self.assertEqual(answer.json, found["settings"])  # what is told can be said
 
     async def test_a_list_of_queues(self) -> None:
         for name in ("a", "a%2Fb%0A", "b", "%FF"):
             await self.post(f"/queues/{name}", "x")
-        for query, names in (("", "a a%2Fb%0A b %FF"), ("?search=b", "a%2Fb%0A b"),
-                             ("?prefix=a", "a a%2Fb%0A"), ("?after=a&limit=1", "a%2Fb%0A"),
-                             ("?prefix=%ff", "%FF"), ("?prefix=c", ""), ("?limit=2", "a a%2Fb%0A")):
+        for query, names in (
+            ("", "a a%2Fb%0A b %FF"),
+            ("?search=b", "a%2Fb%0A b"),
+            ("?prefix=a", "a a%2Fb%0A"),
+            ("?after=a&limit=1", "a%2Fb%0A"),
+            ("?prefix=%ff", "%FF"),
+            ("?prefix=c", ""),
+            ("?limit=2", "a a%2Fb%0A"),
+        ):
             answer = await self.get(f"/queues{query}")
-            self.assertEqual(answer.body.decode(),
-                             "".join(f"{name}\t1\n" for name in names.split()), query)
-        self.assertEqual((await self.get("/queues?after=b", accept=JSON)).json, [
-            {"queue": "\\xff", "messages": 1, "queue_base64": "/w=="}])
+            self.assertEqual(
+                answer.body.decode(), "".join(f"{name}\t1\n" for name in names.split()), query
+            )
+        self.assertEqual(
+            (await self.get("/queues?after=b", accept=JSON)).json,
+            [{"queue": "\\xff", "messages": 1, "queue_base64": "/w=="}],
+        )
 
     async def test_the_end_of_a_queue(self) -> None:
         self.assertEqual((await self.ask("DELETE", "/queues/jobs")).status, 404)
@@ -206,13 +229,15 @@ class ErrorsTest(ApiCase):
     async def test_no_leader(self) -> None:
         self.node.script += [Refuse(ErrorCode.SESSION_LIMIT)]
         answer = await self.post("/queues/jobs", "a")
-        self.assertEqual((answer.status, answer.json["code"], answer.headers["Retry-After"]),
-                         (503, "SESSION_LIMIT", "1"))
+        self.assertEqual(
+            (answer.status, answer.json["code"], answer.headers["Retry-After"]),
+            (503, "SESSION_LIMIT", "1"),
+        )
 
     async def test_a_message_that_did_not_come_can_be_asked_for_again(self) -> None:
         for how in ("take", "lease"):
             self.client.timeout_s = LIMIT_S
-            await self.post("/queues/other", "x")       # connects, so the next one is sent at once
+            await self.post("/queues/other", "x")  # connects, so the next one is sent at once
             self.client.timeout_s = 0.3
             self.node.script.append(SILENT_AFTER)
             answer = await self.post(f"/queues/jobs/{how}")
@@ -224,6 +249,7 @@ class ErrorsTest(ApiCase):
             for _ in range(5):
                 yield b"x"
             raise NoAnswerError("nobody leads", True)
+
         body = (await answers.pieces(pieces(), "text/plain")).body
         assert not isinstance(body, bytes)
         with self.assertRaisesRegex(Problem, "nobody leads"):
@@ -231,8 +257,10 @@ class ErrorsTest(ApiCase):
                 pass
 
     async def test_a_fault_of_the_web_process_is_counted(self) -> None:
-        with (mock.patch.object(AsyncQueue, "describe", side_effect=KeyError),
-              self.assertRaises(KeyError)):
+        with (
+            mock.patch.object(AsyncQueue, "describe", side_effect=KeyError),
+            self.assertRaises(KeyError),
+        ):
             await self.get("/queues/jobs")
         self.assertEqual(self.api._service.requests["GET /queues/{queue}", 500], 1)
 

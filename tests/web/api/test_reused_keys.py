@@ -34,9 +34,12 @@ class ReusedKeysTest(ApiCase):
         self.assertEqual(self.cluster.messages(b"q"), before)
 
     async def test_another_number_of_messages(self):
-        requests = [("/queues/q", "a"), ("/queues/q?lines", "a\nb"),
-                    ("/queues/q?lines&priority=1", "a\nb\nc"),
-                    ("/queues/q?lines&group=g", "\n" * 4)]
+        requests = [
+            ("/queues/q", "a"),
+            ("/queues/q?lines", "a\nb"),
+            ("/queues/q?lines&priority=1", "a\nb\nc"),
+            ("/queues/q?lines&group=g", "\n" * 4),
+        ]
         for first, second in itertools.permutations(requests, 2):
             await self.check_refused(first, second)
 
@@ -50,20 +53,33 @@ class ReusedKeysTest(ApiCase):
 
         async def others():
             receipts = [each.receipt for each in await self.client.queue("held").lease(600, 4)]
-            return [PUT, {"get": "k"}, {"delete": "k"}, {"size": "q"}, {"purge": "none"},
-                    {"ack": receipts}, {"dequeue": "held"}, {"peek": "none"}, enqueue(3),
-                    {"lease": "held", "seconds": 600}, {"configure": "c", "settings": {"ttl": 9}}]
+            return [
+                PUT,
+                {"get": "k"},
+                {"delete": "k"},
+                {"size": "q"},
+                {"purge": "none"},
+                {"ack": receipts},
+                {"dequeue": "held"},
+                {"peek": "none"},
+                enqueue(3),
+                {"lease": "held", "seconds": 600},
+                {"configure": "c", "settings": {"ttl": 9}},
+            ]
 
         for second in ([enqueue(1)], [enqueue(2, priority=1)], [enqueue(1), {"get": "k"}]):
             for other in await others():
-                await self.check_refused(("/execute", json.dumps([other])),
-                                         ("/execute", json.dumps(second)))
+                await self.check_refused(
+                    ("/execute", json.dumps([other])), ("/execute", json.dumps(second))
+                )
 
     async def test_another_number_of_receipts(self):
         await self.client.queue("held").enqueue_batch(["a", "b"])
         receipts = [each.receipt for each in await self.client.queue("held").lease(600, 2)]
-        await self.check_refused(("/execute", json.dumps([{"ack": receipts[:1]}])),
-                                 ("/execute", json.dumps([{"ack": receipts}])))
+        await self.check_refused(
+            ("/execute", json.dumps([{"ack": receipts[:1]}])),
+            ("/execute", json.dumps([{"ack": receipts}])),
+        )
 
     async def test_a_take_of_one_message_does_not_drop_the_others(self):
         await self.client.queue("q").enqueue_batch(["a", "b", "c", "d"])
@@ -73,14 +89,17 @@ class ReusedKeysTest(ApiCase):
     async def test_other_settings(self):
         bodies = ['{"ttl": 5, "dead-letter": "d"}', '{"max-leased": 3}', '{"paused": true}']
         for number, (first, second) in enumerate(itertools.permutations(bodies, 2)):
-            await self.check_refused((f"/queues/{number}", first), (f"/queues/{number}", second),
-                                     "PUT")
+            await self.check_refused(
+                (f"/queues/{number}", first), (f"/queues/{number}", second), "PUT"
+            )
 
     async def test_replies_in_the_plain_form_are_accepted(self):
-        for method, target, body in (("POST", "/queues/q?lines", "a\nb"),
-                                     ("POST", "/queues/q", "a"),
-                                     ("POST", "/execute", json.dumps([PUT, enqueue(2)])),
-                                     ("PUT", "/queues/q", '{"ttl": 900}')):
+        for method, target, body in (
+            ("POST", "/queues/q?lines", "a\nb"),
+            ("POST", "/queues/q", "a"),
+            ("POST", "/execute", json.dumps([PUT, enqueue(2)])),
+            ("PUT", "/queues/q", '{"ttl": 900}'),
+        ):
             key = next(self.keys)
             with mock.patch.object(idempotency, "checked_form", lambda command: command):
                 first = await self.ask(method, target, body, idempotency_key=key)
@@ -89,10 +108,12 @@ class ReusedKeysTest(ApiCase):
         self.assertEqual(len(self.cluster.messages(b"q")), 5)
 
     async def test_requests_at_the_limits_are_still_executed(self):
-        count = 2090        # these lines fit in an ENQUEUE, but not in an ENQUEUE_WITH
+        count = 2090  # these lines fit in an ENQUEUE, but not in an ENQUEUE_WITH
         body = ("x" * 999 + "\n") * count
-        for target, text, results in (("/queues/q?lines", body, count),
-                                      ("/execute", json.dumps([PUT] * 1000), 1000)):
+        for target, text, results in (
+            ("/queues/q?lines", body, count),
+            ("/execute", json.dumps([PUT] * 1000), 1000),
+        ):
             first = await self.post(target, text, idempotency_key="k")
             found = first.json if target == "/execute" else first.body.split()
             self.assertEqual((first.status < 300, len(found)), (True, results))

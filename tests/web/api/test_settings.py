@@ -39,19 +39,24 @@ class SettingsTest(ApiCase):
 
     async def test_each_spelling_of_each_setting(self) -> None:
         self.assertEqual([option.replace("-", "_") for option in SETTINGS], list(NAMES))
-        documented = {name for spelling in COMPONENTS["GivenSettings"]["anyOf"]
-                      for name in spelling["properties"]}
+        documented = {
+            name
+            for spelling in COMPONENTS["GivenSettings"]["anyOf"]
+            for name in spelling["properties"]
+        }
         defaults = await self.settings("unused")
         for option, (values, field, stored) in SETTINGS.items():
             self.assertNotEqual(defaults[field], stored)
-            cases = [(name, value) for name in (option, option.replace("-", "_"))
-                     for value in values]
+            cases = [
+                (name, value) for name in (option, option.replace("-", "_")) for value in values
+            ]
             for number, (name, value) in enumerate([*cases, (field, stored)]):
                 with self.subTest(name=name, value=value):
                     queue = f"{option}{number}"
                     self.assertIn(name, documented)
-                    self.assertEqual((await self.configure(queue, {name: value})).json,
-                                     {field: stored})
+                    self.assertEqual(
+                        (await self.configure(queue, {name: value})).json, {field: stored}
+                    )
                     self.assertEqual((await self.settings(queue))[field], stored)
 
     async def test_the_settings_of_a_response_can_be_sent_back(self) -> None:
@@ -68,12 +73,15 @@ class SettingsTest(ApiCase):
             answer = await self.configure(queue, await self.settings(queue))
             self.assertEqual(answer.status, 200)
             self.assertIn(b"\ndead-letter\t%b\n" % row, (await self.get(f"/queues/{queue}")).body)
-        await self.configure("jobs", {"dead_letter": "a\\xff"})     # not the current name
+        await self.configure("jobs", {"dead_letter": "a\\xff"})  # not the current name
         self.assertIn(b"\ndead-letter\ta\\xff\n", (await self.get("/queues/jobs")).body)
 
     async def test_two_spellings_of_one_setting_are_refused(self) -> None:
-        for first, second in (("ttl", "ttl_ms"), ("max-messages", "max_messages"),
-                              ("max-bytes", "bytes_max")):
+        for first, second in (
+            ("ttl", "ttl_ms"),
+            ("max-messages", "max_messages"),
+            ("max-bytes", "bytes_max"),
+        ):
             answer = await self.configure("jobs", {first: 1, second: 1})
             self.assertEqual(answer.status, 400)
             self.assertIn("twice", answer.detail)
@@ -112,23 +120,28 @@ class TransactionTest(ApiCase):
             before = await self.describe(queue)
             step = {"configure": queue, "settings": {"max_messages": 1, "ttl": 9, "group_limit": 2}}
             for found, code in (
-                    (await self.execute(step, when=({"kv": "k", "present": True},)), "CONFLICT"),
-                    (await self.execute(step, {"ack": "99:1"}), "STALE"),
-                    (await self.execute(step, {"enqueue": queue, "messages": ["x", "y"]}), "FULL")):
+                (await self.execute(step, when=({"kv": "k", "present": True},)), "CONFLICT"),
+                (await self.execute(step, {"ack": "99:1"}), "STALE"),
+                (await self.execute(step, {"enqueue": queue, "messages": ["x", "y"]}), "FULL"),
+            ):
                 self.assertEqual((found.status, found.json["code"]), (409, code))
                 self.assertEqual(await self.describe(queue), before)
 
     async def test_bad_settings_are_refused(self) -> None:
         first = {"put": "k", "value": "v"}
         for settings, status, text in (
-                ([], 400, 'operation 2: "settings" must be an object'),
-                ({}, 400, "operation 2: configure requires at least one"),
-                ({"size": 1}, 400, "operation 2: unknown setting 'size'"),
-                ({"ttl": 1, "ttl_ms": 1}, 400, 'operation 2: "ttl" is given twice'),
-                ({"ttl": 4 * 10**8}, 400, "the maximum time to live"),
-                ({"dead-letter": "q"}, 422, "operation 2: a queue cannot send dead letters to"),
-                *(({name: value}, 400, "operation 2: ")
-                  for name in NAMES for value in (-1, 2 if name == "paused" else True, [], {}))):
+            ([], 400, 'operation 2: "settings" must be an object'),
+            ({}, 400, "operation 2: configure requires at least one"),
+            ({"size": 1}, 400, "operation 2: unknown setting 'size'"),
+            ({"ttl": 1, "ttl_ms": 1}, 400, 'operation 2: "ttl" is given twice'),
+            ({"ttl": 4 * 10**8}, 400, "the maximum time to live"),
+            ({"dead-letter": "q"}, 422, "operation 2: a queue cannot send dead letters to"),
+            *(
+                ({name: value}, 400, "operation 2: ")
+                for name in NAMES
+                for value in (-1, 2 if name == "paused" else True, [], {})
+            ),
+        ):
             found = await self.execute(first, {"configure": "q", "settings": settings})
             self.assertEqual(found.status, status, settings)
             self.assertIn(text, found.detail)
@@ -145,7 +158,8 @@ class TransactionTest(ApiCase):
         new = {"configure": "r", "settings": {"group-limit": 1, "ttl": 1, "rate_per_day": 5}}
         for more in ((), ({"lease": "q", "seconds": 1},)):
             found = await self.execute(old, new, *more)
-            self.assertEqual((found.status, found.detail),
-                             (501, f"group_limit, rate: {TOO_OLD_MEANING}"))
+            self.assertEqual(
+                (found.status, found.detail), (501, f"group_limit, rate: {TOO_OLD_MEANING}")
+            )
         self.assertFalse((await self.describe("q"))["configured"])
         self.assertEqual((await self.execute(old)).json, [{"configured": True}])

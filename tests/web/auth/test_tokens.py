@@ -34,7 +34,7 @@ from tests.support.secretfiles import secret, secret_file
 from tests.web.api.asking import LIMIT_S
 from tests.web.secured import Secured
 
-ENDED_S = 2.0               # after a revocation
+ENDED_S = 2.0  # after a revocation
 WEB = None
 
 
@@ -45,8 +45,11 @@ def setUpModule():
 
 def tearDownModule():
     """Check that no token was written anywhere."""
-    written = b"".join(path.read_bytes() for path in pathlib.Path(WEB.cluster.directory).rglob("*")
-                       if path.is_file())
+    written = b"".join(
+        path.read_bytes()
+        for path in pathlib.Path(WEB.cluster.directory).rglob("*")
+        if path.is_file()
+    )
     assert b"self-signed" in written and "Traceback" not in WEB.log(), WEB.log()
     assert not [token for token in WEB.tokens if token[-32:].encode() in written]
 
@@ -65,15 +68,32 @@ class Header(unittest.TestCase):
     def test_forms_that_are_read(self):
         token = self.TOKEN
         url = f"raftnet://{token}@a:1,b:2/{'0' * 32}"
-        for value in (f"Bearer {token}", f"bearer \t {token}", f'BEARER "{token}"', f"Bearer {url}",
-                      basic(f":{token}"), basic(f"zoë:{token}\r\n"), basic(f"me: {url}")):
+        for value in (
+            f"Bearer {token}",
+            f"bearer \t {token}",
+            f'BEARER "{token}"',
+            f"Bearer {url}",
+            basic(f":{token}"),
+            basic(f"zoë:{token}\r\n"),
+            basic(f"me: {url}"),
+        ):
             self.assertEqual(token_of(Request("GET", "/", "", {"authorization": value})), token)
 
     def test_no_error_shows_the_token(self):
         token = self.TOKEN
-        for value in ("", "Bearer", token, f"Token {token}", f"Bearer {token[:-1]}", "Basic \xff",
-                      f"Bearer {token}, Bearer {token}", f"Basic {token}", basic(f"{token}:"),
-                      f"Bearer \xff{token}", f"Bearer raftnet://{token}@{token}/"):
+        for value in (
+            "",
+            "Bearer",
+            token,
+            f"Token {token}",
+            f"Bearer {token[:-1]}",
+            "Basic \xff",
+            f"Bearer {token}, Bearer {token}",
+            f"Basic {token}",
+            basic(f"{token}:"),
+            f"Bearer \xff{token}",
+            f"Bearer raftnet://{token}@{token}/",
+        ):
             with self.subTest(value), self.assertRaises(Problem) as raised:
                 token_of(Request("GET", "/", "", {"authorization": value}))
             self.assertEqual(raised.exception.status, 401)
@@ -87,13 +107,20 @@ class Header(unittest.TestCase):
 class Routes(unittest.TestCase):
     def test_every_route_has_a_rule(self):
         names = {f"{route.method} {route.path}" for route in (*ROUTES, *PAGE_ROUTES)}
-        self.assertEqual({rights.PAGE if name.startswith(rights.PAGE) else name for name in names},
-                         {*rights.RULES, f"GET {rights.HEALTH}"})
+        self.assertEqual(
+            {rights.PAGE if name.startswith(rights.PAGE) else name for name in names},
+            {*rights.RULES, f"GET {rights.HEALTH}"},
+        )
         self.assertRaises(Problem, rights.check, ROOT_GRANT, "GET", "/new")
 
     def test_every_route_as_every_caller(self):
-        tokens = {"none": None, "read": WEB.token("r", "read"), "admin": WEB.token("a", "admin"),
-                  "write": WEB.token("w"), "prefixed": WEB.token("p", "write", "shop.")}
+        tokens = {
+            "none": None,
+            "read": WEB.token("r", "read"),
+            "admin": WEB.token("a", "admin"),
+            "write": WEB.token("w"),
+            "prefixed": WEB.token("p", "write", "shop."),
+        }
         tokens["wrong"] = mistyped(tokens["admin"])
         for route in (*ROUTES, *PAGE_ROUTES):
             first = route.words[0]
@@ -104,10 +131,12 @@ class Routes(unittest.TestCase):
             else:
                 allowed = {"write", "prefixed", "admin", *["read"] * (route.method == "GET")}
             parts = {"receipts": "999:1", "address": "no-port", "id": "1", "file": "app.js"}
-            path = re.sub(r"\{(\w+)\*?\}", lambda part, parts=parts: parts.get(part[1], "shop.a"),
-                          route.path)
+            path = re.sub(
+                r"\{(\w+)\*?\}", lambda part, parts=parts: parts.get(part[1], "shop.a"), route.path
+            )
             body = {"/execute": '[{"delete": "shop.a"}]'}.get(
-                route.path, ('{"max_messages": 9}' if route.body else None))
+                route.path, ('{"max_messages": 9}' if route.body else None)
+            )
             for name, token in tokens.items():
                 with self.subTest(f"{route.method} {path} as {name}"):
                     answer = WEB.ask(token, route.method, path, body)
@@ -115,8 +144,9 @@ class Routes(unittest.TestCase):
                         self.assertEqual(answer[:2], (200, b"ok\n"))
                     elif name in ("none", "wrong"):
                         self.assertEqual(answer.status, 401)
-                        self.assertIn("Bearer" if token else "Basic",
-                                      answer.headers["WWW-Authenticate"])
+                        self.assertIn(
+                            "Bearer" if token else "Basic", answer.headers["WWW-Authenticate"]
+                        )
                     elif name in allowed:
                         self.assertIn(answer.status, (200, 201, 204, 400, 404, 409, 410), answer)
                     else:
@@ -128,23 +158,35 @@ class Routes(unittest.TestCase):
         WEB.root.queue("out.q").enqueue("hidden")
         WEB.root.kv_put("out.k", "hidden")
         for method, path, body in (
-                ("POST", "/queues/out.q", "x"), ("POST", "/queues/out.q/take", None),
-                ("GET", "/queues/out.q?peek", None), ("GET", "/kv/out.k", None),
-                ("GET", f"/kv/out.k?node={WEB.cluster.addresses[0]}", None),
-                ("GET", "/watch?key=out.k", None), ("GET", "/watch?queue=out.q", None),
-                ("GET", "/watch?key=out.k&after=1", None), ("GET", "/watch?prefix=out.", None),
-                ("POST", "/queues/out.q?lines", "a\nb\n"),
-                ("POST", "/queues/out.q?group=g", "x"), ("GET", "/queues/out.q/jobs/1", None),
-                ("PUT", "/queues/in.q/topics/out.t", None),
-                ("PUT", "/queues/out.q/topics/in.t", None),
-                ("PUT", "/queues/out.q/schedules/s?every=1", "x"),
-                ("POST", "/queues/out.q/schedules/s/run", None),
-                ("POST", "/execute", '[{"delete": "out.k"}]')):
+            ("POST", "/queues/out.q", "x"),
+            ("POST", "/queues/out.q/take", None),
+            ("GET", "/queues/out.q?peek", None),
+            ("GET", "/kv/out.k", None),
+            ("GET", f"/kv/out.k?node={WEB.cluster.addresses[0]}", None),
+            ("GET", "/watch?key=out.k", None),
+            ("GET", "/watch?queue=out.q", None),
+            ("GET", "/watch?key=out.k&after=1", None),
+            ("GET", "/watch?prefix=out.", None),
+            ("POST", "/queues/out.q?lines", "a\nb\n"),
+            ("POST", "/queues/out.q?group=g", "x"),
+            ("GET", "/queues/out.q/jobs/1", None),
+            ("PUT", "/queues/in.q/topics/out.t", None),
+            ("PUT", "/queues/out.q/topics/in.t", None),
+            ("PUT", "/queues/out.q/schedules/s?every=1", "x"),
+            ("POST", "/queues/out.q/schedules/s/run", None),
+            ("POST", "/execute", '[{"delete": "out.k"}]'),
+        ):
             self.assertEqual(WEB.ask(token, method, path, body).status, 403, path)
         WEB.root.queue("out.q").subscribe("out.t")
         WEB.root.queue("out.q").schedule("s", "hidden", cron="0 0 29 2 *")
-        for path in ("/queues", "/kv/", "/subscriptions", "/subscriptions?topic=out.t",
-                     "/schedules", "/schedules?queue=out.q"):
+        for path in (
+            "/queues",
+            "/kv/",
+            "/subscriptions",
+            "/subscriptions?topic=out.t",
+            "/schedules",
+            "/schedules?queue=out.q",
+        ):
             self.assertEqual(WEB.ask(token, "GET", path)[:2], (200, b""))
         with WEB.send(token, "GET", "/watch?prefix=").getresponse() as stream:
             WEB.root.kv_put("out.k", "still hidden")
@@ -153,8 +195,10 @@ class Routes(unittest.TestCase):
 
     def test_a_token_with_a_prefix_lists_its_own_subscriptions_and_schedules(self):
         token = WEB.token("listing", "write", "mine.")
-        for path, body, listing in (("topics/mine.t", None, "/subscriptions"),
-                                    ("schedules/s?cron=0+0+29+2+*", "x", "/schedules")):
+        for path, body, listing in (
+            ("topics/mine.t", None, "/subscriptions"),
+            ("schedules/s?cron=0+0+29+2+*", "x", "/schedules"),
+        ):
             self.assertEqual(WEB.ask(token, "PUT", f"/queues/mine.q/{path}", body).status, 201)
             for query in ("", "?queue=mine.q"):
                 answer = WEB.ask(token, "GET", listing + query, accept="application/json")
@@ -186,8 +230,11 @@ class Routes(unittest.TestCase):
     def test_a_read_token_lists_messages_but_changes_none(self):
         token, queue = WEB.token("looking", "read", "look."), WEB.root.queue("look.q")
         number = queue.enqueue("seen", delay_s=3600)
-        for method, path in (("POST", f"cancel?ids={number}"), ("POST", f"promote?ids={number}"),
-                             ("DELETE", f"messages/{number}")):
+        for method, path in (
+            ("POST", f"cancel?ids={number}"),
+            ("POST", f"promote?ids={number}"),
+            ("DELETE", f"messages/{number}"),
+        ):
             self.assertEqual(WEB.ask(token, method, f"/queues/look.q/{path}").status, 403)
         (found,) = WEB.ask(token, "GET", "/queues/look.q/messages?find=see").json["messages"]
         self.assertEqual((found["id"], found["state"]), (number, "delayed"))
@@ -205,8 +252,13 @@ class Routes(unittest.TestCase):
             self.assertNotIn(b"hidden", answer.body)
             return answer
 
-        for path in ("apart.q/messages", "apart.q/messages?find=hid", "apart.q/messages?state=dead",
-                     "single.q/messages?state=dead", "single.q/messages?state=dead&find=hid"):
+        for path in (
+            "apart.q/messages",
+            "apart.q/messages?find=hid",
+            "apart.q/messages?state=dead",
+            "single.q/messages?state=dead",
+            "single.q/messages?state=dead&find=hid",
+        ):
             self.assertEqual(ask("GET", f"/queues/{path}").status, 403, path)
         page = ask("GET", "/queues/single.q/messages?find=hid").json
         self.assertEqual((page["messages"], page["counts"]["dead"]), ([], None))
@@ -222,13 +274,16 @@ class Routes(unittest.TestCase):
                         self.assertEqual(answer.json["outcomes"][0]["outcome"], "unknown")
                     step = f'[{{"{verb}": "{name}", "ids": [{number}]}}]'
                     self.assertEqual(ask("POST", "/execute", step).status, failed)
-        self.assertEqual([(each.id, each.state) for each in foreign.inspect(state="all")[1]],
-                         [(dead, "ready"), (other, "delayed")])
+        self.assertEqual(
+            [(each.id, each.state) for each in foreign.inspect(state="all")[1]],
+            [(dead, "ready"), (other, "delayed")],
+        )
 
     def test_1000_of_the_longest_ids_fit_in_a_request(self):
         ids = range(2**64 - 1000, 2**64)
-        answer = WEB.ask(WEB.token("many"), "POST",
-                         f"/queues/many/cancel?ids={'%2C'.join(map(str, ids))}")
+        answer = WEB.ask(
+            WEB.token("many"), "POST", f"/queues/many/cancel?ids={'%2C'.join(map(str, ids))}"
+        )
         self.assertEqual([each["id"] for each in answer.json["outcomes"]], list(ids))
 
     def test_two_tokens_with_one_key_never_see_each_others_reply(self):
@@ -240,40 +295,73 @@ class Routes(unittest.TestCase):
         queue.enqueue_batch(["a", "b", "c"])
         got = [wait.getresponse().read() for wait in waits]
         self.assertEqual(sorted(got), [b"a", b"b"])
-        self.assertEqual([WEB.ask(token, *take, idempotency_key="k").body
-                          for token in (one, other)], got)
+        self.assertEqual(
+            [WEB.ask(token, *take, idempotency_key="k").body for token in (one, other)], got
+        )
         self.assertEqual(WEB.ask(WEB.token("third"), *take, idempotency_key="k").body, b"c")
 
     def test_the_token_is_checked_before_the_body(self):
         token = WEB.token("large")
-        for given, status in ((None, 401), (mistyped(token), 401), (WEB.tokens[0], 403),
-                              (token, 100)):
-            connection = WEB.send(given, "POST", "/queues/large", content_length="1000000",
-                                  expect="100-continue")
+        for given, status in (
+            (None, 401),
+            (mistyped(token), 401),
+            (WEB.tokens[0], 403),
+            (token, 100),
+        ):
+            connection = WEB.send(
+                given, "POST", "/queues/large", content_length="1000000", expect="100-continue"
+            )
             self.assertIn(b"HTTP/1.1 %d " % status, connection.sock.recv(1000))
 
     def test_a_preflight_needs_no_token_and_a_refusal_is_readable(self):
         origin = "http://localhost:3000"
-        answer = WEB.ask(None, "OPTIONS", "/kv/a", origin=origin,
-                         access_control_request_method="GET",
-                         access_control_request_headers="authorization")
+        answer = WEB.ask(
+            None,
+            "OPTIONS",
+            "/kv/a",
+            origin=origin,
+            access_control_request_method="GET",
+            access_control_request_headers="authorization",
+        )
         self.assertEqual(answer.headers["Access-Control-Allow-Headers"], "authorization")
         answer = WEB.ask(mistyped(WEB.tokens[0]), "GET", "/kv/a", origin=origin)
-        self.assertEqual((answer.status, answer.headers["Access-Control-Allow-Origin"]),
-                         (401, origin))
+        self.assertEqual(
+            (answer.status, answer.headers["Access-Control-Allow-Origin"]), (401, origin)
+        )
 
     def test_openapi_has_the_schemes(self):
         found = WEB.ask(WEB.tokens[0], "GET", "/openapi.json").json
         self.assertEqual(set(found["components"]["securitySchemes"]), {"bearer", "basic"})
-        self.assertEqual([path for path, methods in found["paths"].items()
-                          for each in methods.values() if not each["security"]], ["/healthz"])
+        self.assertEqual(
+            [
+                path
+                for path, methods in found["paths"].items()
+                for each in methods.values()
+                if not each["security"]
+            ],
+            ["/healthz"],
+        )
 
     @unittest.skipUnless(shutil.which("curl"), "the program curl is missing")
     def test_curl(self):
         def curl(path, *words):
-            return subprocess.run(["curl", "-sS", "--noproxy", "*", "--cacert", WEB.certificate,
-                                   *words, WEB.url + path], capture_output=True, check=True,
-                                  text=True, timeout=LIMIT_S).stdout
+            return subprocess.run(
+                [
+                    "curl",
+                    "-sS",
+                    "--noproxy",
+                    "*",
+                    "--cacert",
+                    WEB.certificate,
+                    *words,
+                    WEB.url + path,
+                ],
+                capture_output=True,
+                check=True,
+                text=True,
+                timeout=LIMIT_S,
+            ).stdout
+
         token = WEB.token("curl")
         curl("/queues/curl", "-H", f"Authorization: Bearer {token}", "-d", "hello")
         self.assertEqual(curl("/queues/curl/take", "-u", f"me:{token}", "-X", "POST"), "hello")
@@ -282,8 +370,10 @@ class Routes(unittest.TestCase):
         self.assertIn("a token is required", curl("/status"))
 
     def streams(self, token):
-        found = [WEB.send(token, "GET", path).getresponse()
-                 for path in ("/watch?prefix=a", "/page/stream")]
+        found = [
+            WEB.send(token, "GET", path).getresponse()
+            for path in ("/watch?prefix=a", "/page/stream")
+        ]
         self.assertEqual([stream.status for stream in found], [200, 200])
         return found
 
@@ -297,17 +387,20 @@ class Routes(unittest.TestCase):
     def test_revoking_ends_streams_and_waits(self):
         token, queue = WEB.token("revoked"), WEB.root.queue("waited")
         streams = self.streams(token)
-        waits = [WEB.send(token, "GET", "/kv/never?wait=600"),
-                 WEB.send(token, "POST", "/queues/waited/take?wait=600"),
-                 WEB.send(token, "POST", "/queues/waited/take?wait=600", idempotency_key="k")]
+        waits = [
+            WEB.send(token, "GET", "/kv/never?wait=600"),
+            WEB.send(token, "POST", "/queues/waited/take?wait=600"),
+            WEB.send(token, "POST", "/queues/waited/take?wait=600", idempotency_key="k"),
+        ]
         wait_until(lambda: queue.describe().waiting == 2, LIMIT_S, "both wait")
         WEB.root.revoke_token("revoked")
         began = time.monotonic()
         for wait in waits:
             self.assertIn(wait.getresponse().status, (401, 503, 504))
         self.assert_ended(token, streams)
-        timelimits.at_most("HTTP streams and waits after revoke", time.monotonic() - began, ENDED_S,
-                           "s")
+        timelimits.at_most(
+            "HTTP streams and waits after revoke", time.monotonic() - began, ENDED_S, "s"
+        )
         queue.enqueue("afterwards")
         self.assertEqual(queue.dequeue().text, "afterwards")
 
@@ -336,8 +429,10 @@ class Bounds(unittest.IsolatedAsyncioTestCase):
         found = await self.callers(WEB.cluster.endpoint)
         token = WEB.token("alone", "write", "alone.")
         service = (await found.check(token)).service
-        self.assertEqual(service.client.endpoint, Endpoint(
-            tuple(WEB.cluster.addresses), credentials=(Credential(secret().pin, token),)))
+        self.assertEqual(
+            service.client.endpoint,
+            Endpoint(tuple(WEB.cluster.addresses), credentials=(Credential(secret().pin, token),)),
+        )
         self.assertEqual(service.client.endpoint.secret_key, b"")
         for part in dataclasses.fields(service):
             if part.name not in ("requests", "page", "store", "shares"):
@@ -364,6 +459,7 @@ class Bounds(unittest.IsolatedAsyncioTestCase):
             tried.append(watch)
             await go.wait()
             await settle(watch)
+
         with mock.patch.object(tokenwatch.TokenWatch, "settle", held):
             checks = asyncio.gather(*(found.check(f"x.{number % 12:048x}") for number in range(24)))
             await self.until(lambda: tried)
@@ -396,8 +492,9 @@ class Bounds(unittest.IsolatedAsyncioTestCase):
         found = await self.callers(WEB.cluster.endpoint.at([f"127.0.0.1:{free_ports(1)[0]}"]))
         await self.assert_unavailable(found, WEB.tokens[0], "no node is reachable")
         with self.assertLogs("raftnet.web.auth.callers"):
-            found = await self.callers(dataclasses.replace(
-                WEB.cluster.endpoint, credentials=(secret("new").credential(),)))
+            found = await self.callers(
+                dataclasses.replace(WEB.cluster.endpoint, credentials=(secret("new").credential(),))
+            )
             await self.assert_unavailable(found, WEB.tokens[0], "do not use the same secret")
             await self.until(lambda: "a different secret" in found.own_fault)
 
@@ -429,16 +526,22 @@ class OwnToken(unittest.TestCase):
             node.kill()
             node.set_secret(secret_file(), insecure=True)
             web.cluster.start()
-            wait_until(lambda: b"without TLS" in web.ask(token, "GET", "/status").body, LIMIT_S,
-                       "/status tells")
+            wait_until(
+                lambda: b"without TLS" in web.ask(token, "GET", "/status").body,
+                LIMIT_S,
+                "/status tells",
+            )
             self.assertEqual(web.ask(None, "GET", "/healthz").status, 200)
 
     def test_without_a_quorum_and_with_its_own_token_revoked(self):
         with Secured(2) as web:
             token = web.token("caller")
             web.root.revoke_token("web")
-            wait_until(lambda: b"refuses the token" in web.ask(None, "GET", "/healthz").body,
-                       LIMIT_S, "/healthz tells")
+            wait_until(
+                lambda: b"refuses the token" in web.ask(None, "GET", "/healthz").body,
+                LIMIT_S,
+                "/healthz tells",
+            )
             self.assertEqual(web.ask(None, "GET", "/healthz").status, 503)
             self.assertEqual(web.ask(token, "PUT", "/kv/a", "b").status, 200)
             self.assertEqual(len(web.log().splitlines()[1:]), 1, web.log())

@@ -19,8 +19,11 @@ HOST = "127.0.0.1"
 
 async def echo(request: Request) -> Response:
     """Says what it was asked."""
-    return Response(200, b"%s %s?%s " % (request.method.encode(), request.path.encode(),
-                                         request.query.encode()) + request.body)
+    return Response(
+        200,
+        b"%s %s?%s " % (request.method.encode(), request.path.encode(), request.query.encode())
+        + request.body,
+    )
 
 
 def begin_echo(_: Request) -> Work:
@@ -61,8 +64,9 @@ class Peer:
 
 
 @contextlib.asynccontextmanager
-async def serving(begin: Callable[[Request], Work] = begin_echo, limits: Limits | None = None,
-                  wrap=None) -> AsyncIterator["Served"]:
+async def serving(
+    begin: Callable[[Request], Work] = begin_echo, limits: Limits | None = None, wrap=None
+) -> AsyncIterator["Served"]:
     """A server that is closed at the end of the block."""
     async with asyncio.timeout(LIMIT_S):
         served = Served(HttpServer(begin, limits, wrap))
@@ -109,7 +113,7 @@ class Pipe(asyncio.Transport):
     def feed(self, data: bytes) -> None:
         """The client sends that."""
         if not self.ended:
-            self.connection.get_buffer(-1)[:len(data)] = data
+            self.connection.get_buffer(-1)[: len(data)] = data
             self.connection.buffer_updated(len(data))
 
     def write(self, data: bytes) -> None:

@@ -30,7 +30,8 @@ class Exchanges(unittest.IsolatedAsyncioTestCase):
             peer = await served.connect()
             for number in range(3):
                 status, headers, body = await peer.ask(
-                    POST % b"/x?y" + b"Content-Length: 1\r\n\r\n%d" % number)
+                    POST % b"/x?y" + b"Content-Length: 1\r\n\r\n%d" % number
+                )
                 self.assertEqual((status, body), (200, b"POST /x?y %d" % number))
                 self.assertNotIn("connection", headers)
                 self.assertRegex(headers["date"], r"^\w{3}, \d\d \w{3} \d{4} \d\d:\d\d:\d\d GMT$")
@@ -53,6 +54,7 @@ class Exchanges(unittest.IsolatedAsyncioTestCase):
     async def test_answers_without_a_body(self):
         async def answer(request: Request) -> Response:
             return Response(int(request.path[1:]), b"body")
+
         async with serving(lambda _: Work(answer)) as served:
             peer = await served.connect()
             self.assertEqual((await peer.ask(GET % b"/200"))[2], b"body")
@@ -66,12 +68,14 @@ class Exchanges(unittest.IsolatedAsyncioTestCase):
         large = bytes(range(256)) * 2000
         async with serving() as served:
             peer = await served.connect()
-            _, _, body = await peer.ask(POST % b"/" + b"Content-Length: %d\r\n\r\n" % len(large)
-                                        + large)
+            _, _, body = await peer.ask(
+                POST % b"/" + b"Content-Length: %d\r\n\r\n" % len(large) + large
+            )
             self.assertEqual(body, b"POST /? " + large)
             _, _, body = await peer.ask(
                 POST % b"/" + b"Transfer-Encoding: chunked\r\n\r\n5;x=y\r\nhello\r\n0A\r\n, my worl"
-                b"d\r\n0\r\nTrailer: 1\r\n\r\n")
+                b"d\r\n0\r\nTrailer: 1\r\n\r\n"
+            )
             self.assertEqual(body, b"POST /? hello, my world")
             self.assertEqual((await peer.ask(GET % b"/"))[0], 200)
 
@@ -80,6 +84,7 @@ class Exchanges(unittest.IsolatedAsyncioTestCase):
             if request.path == "/no":
                 raise Problem(404, "nothing there")
             return Work(echo, 10)
+
         expecting = POST + b"Expect: 100-continue\r\nContent-Length: %d\r\n\r\n"
         async with serving(begin) as served:
             peer = await served.connect()
@@ -92,13 +97,16 @@ class Exchanges(unittest.IsolatedAsyncioTestCase):
 
     async def test_refused_by_its_head(self):
         """The connection goes on where the body is small."""
+
         def begin(_: Request) -> Work:
             raise Problem(404, "nothing there", {"X-A": "b"}, code="NOTHING")
+
         async with serving(begin) as served:
             peer = await served.connect()
             for _ in range(2):
                 status, headers, body = await peer.ask(
-                    POST % b"/" + b"Content-Length: 3\r\n\r\nabc")
+                    POST % b"/" + b"Content-Length: 3\r\n\r\nabc"
+                )
                 self.assertEqual((status, headers["x-a"]), (404, "b"))
                 self.assertIn(b'"code": "NOTHING"', body)
             peer.writer.write(POST % b"/" + b"Transfer-Encoding: chunked\r\n\r\n")
@@ -111,6 +119,7 @@ class Exchanges(unittest.IsolatedAsyncioTestCase):
 
         async def answer(_: Request) -> Response:
             return Response(200, pieces())
+
         async with serving(lambda _: Work(answer)) as served:
             peer = await served.connect()
             self.assertEqual((await peer.ask(GET % b"/"))[2], b"one" + b"two" * 100)
@@ -140,6 +149,7 @@ class Faults(unittest.IsolatedAsyncioTestCase):
     async def ask_broken(self, answer: object) -> tuple[int, list[str]]:
         async def call(request: Request) -> Response:
             return await answer(request) if request.path == "/broken" else await echo(request)
+
         async with serving(lambda _: Work(call)) as served:
             with self.assertLogs("raftnet.web.http", "ERROR") as logs:
                 status, _, body = await served.ask(GET % b"/broken")
@@ -150,6 +160,7 @@ class Faults(unittest.IsolatedAsyncioTestCase):
     async def test_an_exception(self):
         async def answer(_: Request) -> Response:
             raise KeyError("something")
+
         status, lines = await self.ask_broken(answer)
         self.assertEqual((status, len(lines)), (500, 1))
         self.assertIn("Traceback", lines[0])
@@ -162,6 +173,7 @@ class Faults(unittest.IsolatedAsyncioTestCase):
 
         async def answer(_: Request) -> Response:
             return Response(200, b"", {"X-Queue": "a\r\nSet-Cookie: b"}, tell)
+
         self.assertEqual((await self.ask_broken(answer))[0], 500)
         self.assertEqual(told, [False])
 
@@ -174,17 +186,20 @@ class Faults(unittest.IsolatedAsyncioTestCase):
 
         async def answer(_: Request) -> Response:
             return Response(200, pieces())
+
         async with serving(lambda _: Work(answer)) as served:
-            for lines in (1, None):                 # a fault of ours has a traceback
+            for lines in (1, None):  # a fault of ours has a traceback
                 peer = await served.connect()
                 peer.writer.write(GET % b"/")
                 with self.assertLogs("raftnet.web.http", "WARNING") as logs:
                     self.assertTrue((await peer.rest()).endswith(b"\r\n3\r\none\r\n"))
                 self.assertEqual(len(logs.output[0].splitlines()) == lines, lines == 1)
             peer = await served.connect()
-            peer.writer.write(b"GET / HTTP/1.0\r\n\r\n")        # its end says that it is whole
-            with (self.assertLogs("raftnet.web.http", "ERROR"),
-                  self.assertRaises(ConnectionResetError)):
+            peer.writer.write(b"GET / HTTP/1.0\r\n\r\n")  # its end says that it is whole
+            with (
+                self.assertLogs("raftnet.web.http", "ERROR"),
+                self.assertRaises(ConnectionResetError),
+            ):
                 await peer.rest()
 
 
@@ -227,6 +242,7 @@ class Told(unittest.IsolatedAsyncioTestCase):
 
         async def answer(request: Request) -> Response:
             return Response(200, request.path.encode(), {}, tell if request.path == "/1" else None)
+
         async with serving(lambda _: Work(answer)) as served:
             peer = await served.connect()
             self.assertEqual((await peer.ask(GET % b"/1" + GET % b"/2"))[2], b"/1")
@@ -249,16 +265,18 @@ class Told(unittest.IsolatedAsyncioTestCase):
                     await self.cancelled.wait()
                     self.assertTrue(self.told.empty())
                 else:
-                    await served.ask(GET % b"/known")       # the server has seen the end by now
+                    await served.ask(GET % b"/known")  # the server has seen the end by now
                     self.go.set()
                     self.assertFalse(await self.told.get())
 
     async def test_it_hangs_up_just_before_the_answer_is_written(self):
         """Which the server can only see afterwards."""
         with socket.socket() as sock:
+
             async def answer(_: Request) -> Response:
                 sock.close()
                 return Response(200, b"message", {}, self.told.put)
+
             async with serving(lambda _: Work(answer, 0, True)) as served:
                 sock.connect((HOST, served.port))
                 sock.sendall(GET % b"/")
@@ -270,12 +288,15 @@ class Told(unittest.IsolatedAsyncioTestCase):
         write = Outgoing.write
         for size, arrives in ((100_000, True), (10, False)):
             with socket.socket() as sock:
-                def write_and_read(*arguments: Any, sock: socket.socket = sock,
-                                   size: int = size) -> bool:
+
+                def write_and_read(
+                    *arguments: Any, sock: socket.socket = sock, size: int = size
+                ) -> bool:
                     keeps = write(*arguments)
                     sock.recv(size)
                     sock.close()
                     return keeps
+
                 async with serving(lambda _: Work(self.wait, 0, True)) as served:
                     sock.connect((HOST, served.port))
                     sock.sendall(GET % b"/")
@@ -291,7 +312,7 @@ class Told(unittest.IsolatedAsyncioTestCase):
                 peer = await served.connect()
                 peer.writer.write(GET % b"/")
                 peer.writer.write_eof()
-                await served.ask(GET % b"/known")       # the server has seen the end by now
+                await served.ask(GET % b"/known")  # the server has seen the end by now
                 self.go.set()
                 answer = await peer.rest()
                 self.assertIn(b"nc without -N", answer)
@@ -311,6 +332,7 @@ class Told(unittest.IsolatedAsyncioTestCase):
 
         async def answer(_: Request) -> Response:
             return Response(200, pieces(), {}, self.told.put)
+
         async with serving(lambda _: Work(answer, 0, True)) as served:
             peer = await served.connect()
             peer.writer.write(GET % b"/")
@@ -348,9 +370,11 @@ class Stopping(unittest.IsolatedAsyncioTestCase):
 
         def begin(head: Request) -> Work:
             return Work(answer, 0, head.path == "/wait")
+
         async with serving(begin, Limits(stop_s=0.05)) as served:
             wait, short, long, idle = await self.stop(
-                served, GET % b"/wait", GET % b"/short", GET % b"/long", b"")
+                served, GET % b"/wait", GET % b"/short", GET % b"/long", b""
+            )
             self.assertIn(b" 503 ", wait)
             self.assertIn(b"Retry-After", wait)
             self.assertTrue(short.endswith(b"done"))

@@ -10,11 +10,20 @@ from raftnet.web.http.room import Room
 from tests.web.http.serving import Pipe, echo
 
 LIMITS = Limits(head_bytes_max=300, headers_max=6, small_body_bytes=20)
-PASSES = 3                  # of the event loop, for each request
+PASSES = 3  # of the event loop, for each request
 STREAMS = 14
 _ENDS = (b"\r\n", b"\n")
-_ODD_LINES = (b"Content-Length: x", b"Transfer-Encoding: chunked", b"X : y", b"X: \0", b"X: a\rb",
-              b"Connection: close", b"Expect: 100-continue", b"Host: b", b"X: " + b"y" * 300)
+_ODD_LINES = (
+    b"Content-Length: x",
+    b"Transfer-Encoding: chunked",
+    b"X : y",
+    b"X: \0",
+    b"X: a\rb",
+    b"Connection: close",
+    b"Expect: 100-continue",
+    b"Host: b",
+    b"X: " + b"y" * 300,
+)
 
 
 def begin(head: Request) -> Work:
@@ -28,7 +37,7 @@ def make_request(chance: random.Random) -> bytes:
     """Most are all right."""
     end = chance.choice(_ENDS) if chance.random() < 0.1 else _ENDS[0]
     path = chance.choice((b"/", b"/a?b", b"/none", b"/%25"))
-    lines = [b"Host: a", b"Accept: */*"][:chance.choice((1, 2, 2))]
+    lines = [b"Host: a", b"Accept: */*"][: chance.choice((1, 2, 2))]
     if chance.random() < 0.15:
         lines.append(chance.choice(_ODD_LINES))
     body = chance.randbytes(chance.choice((0, 1, 19, 21, 100, 101)))
@@ -38,13 +47,20 @@ def make_request(chance: random.Random) -> bytes:
     elif kind == 2:
         lines.append(b"Transfer-Encoding: chunked")
         middle = chance.randint(0, len(body))
-        body = b"".join([b"%x%b\r\n%b\r\n" % (len(part), chance.choice((b"", b";a=b", b" ")), part)
-                         for part in (body[:middle], body[middle:]) if part])
+        body = b"".join(
+            [
+                b"%x%b\r\n%b\r\n" % (len(part), chance.choice((b"", b";a=b", b" ")), part)
+                for part in (body[:middle], body[middle:])
+                if part
+            ]
+        )
         body += chance.choice((b"0\r\n\r\n", b"0\r\nX: y\r\n\r\n", b"0\r\n\r\n", b"00\r\n\n"))
     else:
         body = b""
-    return end.join([b"%b %b HTTP/1.1" % (chance.choice((b"GET", b"POST")), path), *lines, b"", b""]
-                    ) + body
+    return (
+        end.join([b"%b %b HTTP/1.1" % (chance.choice((b"GET", b"POST")), path), *lines, b"", b""])
+        + body
+    )
 
 
 class Cuts(unittest.TestCase):
@@ -65,7 +81,7 @@ class Cuts(unittest.TestCase):
 
     async def cut(self) -> None:
         """All of them."""
-        chance, self.room = random.Random(22), Room(LIMITS)     # with one time for all answers
+        chance, self.room = random.Random(22), Room(LIMITS)  # with one time for all answers
         ends = 0
         for _ in range(STREAMS):
             requests = [make_request(chance) for _ in range(2)]
@@ -76,7 +92,7 @@ class Cuts(unittest.TestCase):
             for place in range(1, len(data)):
                 found = await self.answers([data[:place], data[place:]], len(requests))
                 self.assertEqual(found, whole, (place, data))
-            single = [data[place:place + 1] for place in range(len(data))]
+            single = [data[place : place + 1] for place in range(len(data))]
             self.assertEqual(await self.answers(single, 1), whole, data)
         self.assertTrue(0 < ends < STREAMS, ends)
 

@@ -13,7 +13,7 @@ from tests.web.http.serving import HOST, Pipe, begin_echo, serving
 GET = b"GET %s HTTP/1.1\r\nHost: a\r\n\r\n"
 POST = b"POST / HTTP/1.1\r\nHost: a\r\nContent-Length: %d\r\n\r\n"
 SOON_S = 0.02
-LARGE = 500_000 if hasattr(socket, "TCP_NOTSENT_LOWAT") else 10_000_000   # more than sockets hold
+LARGE = 500_000 if hasattr(socket, "TCP_NOTSENT_LOWAT") else 10_000_000  # more than sockets hold
 
 
 def connect(port: int) -> socket.socket:
@@ -38,9 +38,11 @@ class Sizes(unittest.IsolatedAsyncioTestCase):
             self.assertIn(b"for this request is 1000 bytes", answer)
             status, _, body = await served.ask(
                 b"POST / HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n3e8\r\n"
-                + bytes(1000) + b"\r\n1\r\n")
+                + bytes(1000)
+                + b"\r\n1\r\n"
+            )
             self.assertEqual(status, 413)
-            self.assertNotIn(b'"limit"', body)      # which is a name, and has none here
+            self.assertNotIn(b'"limit"', body)  # which is a name, and has none here
 
     async def test_all_bodies_together(self):
         limits = Limits(small_body_bytes=10, bodies_bytes_max=100)
@@ -62,14 +64,15 @@ class Sizes(unittest.IsolatedAsyncioTestCase):
         async def answer(_: Request) -> Response:
             await release.wait()
             return Response()
+
         async with serving(lambda _: Work(answer), limits) as served:
             idle, busy, third = [await served.connect() for _ in range(3)]
-            self.assertEqual(await idle.rest(), b"")        # it gave way
+            self.assertEqual(await idle.rest(), b"")  # it gave way
             for peer in (busy, third):
                 peer.writer.write(GET % b"/")
             fourth = await served.connect()
             self.assertIn(b"all 2 connection slots are busy", await fourth.rest())
-            fifth = await served.connect()                  # the fourth has not closed its side
+            fifth = await served.connect()  # the fourth has not closed its side
             self.assertEqual(await fifth.rest(), b"")
             release.set()
             self.assertEqual((await busy.read_answer())[0], 200)
@@ -81,8 +84,10 @@ class Times(unittest.IsolatedAsyncioTestCase):
     async def test_what_dribbles_in(self):
         limits = Limits(head_s=SOON_S, body_s=SOON_S, look_s=SOON_S / 4)
         async with serving(limits=limits) as served:
-            for data, words in ((b"GET / HTTP/1.1\r\n", b"rest of the headers"),
-                                (POST % 2 + b"x", b"rest of the body")):
+            for data, words in (
+                (b"GET / HTTP/1.1\r\n", b"rest of the headers"),
+                (POST % 2 + b"x", b"rest of the body"),
+            ):
                 peer = await served.connect()
                 peer.writer.write(data)
                 answer = await peer.rest()
@@ -91,7 +96,7 @@ class Times(unittest.IsolatedAsyncioTestCase):
 
     async def test_idle(self):
         async with serving(limits=Limits(idle_s=SOON_S, look_s=SOON_S / 4)) as served:
-            with mock.patch.object(served.server._room, "look"):     # its clock stands still
+            with mock.patch.object(served.server._room, "look"):  # its clock stands still
                 peer = await served.connect()
                 self.assertEqual((await peer.ask(GET % b"/"))[0], 200)
             self.assertEqual(await peer.rest(), b"")
@@ -103,6 +108,7 @@ class Times(unittest.IsolatedAsyncioTestCase):
         async def answer(_: Request) -> Response:
             answered.append(1)
             return Response(200, bytes(LARGE), {}, told.put)
+
         limits = Limits(unread_s=SOON_S, look_s=SOON_S / 4)
         async with serving(lambda _: Work(answer), limits) as served:
             with connect(served.port) as sock:
@@ -117,7 +123,9 @@ class Times(unittest.IsolatedAsyncioTestCase):
         async def answer(request: Request) -> Response:
             async def tell(arrived: bool) -> None:
                 await told.put((request.path, arrived))
+
             return Response(200, bytes(LARGE), {}, tell)
+
         async with serving(lambda _: Work(answer), Limits(unread_bytes_max=LARGE + 100)) as served:
             with connect(served.port) as first, connect(served.port) as second:
                 first.sendall(GET % b"/1")
@@ -132,6 +140,7 @@ class Times(unittest.IsolatedAsyncioTestCase):
         async def answer(_: Request) -> Response:
             await release.wait()
             return Response(200, b"x")
+
         limits = Limits(ahead_bytes_max=1000)
         pipe = Pipe(lambda _: Work(answer), Room(limits))
         pipe.feed(GET % b"/first")

@@ -22,14 +22,26 @@ from typing import Any, Self
 
 PROGRAM = shutil.which("chromium")
 MISSING = "this machine has no chromium (apt-get install chromium)"
-_WAIT_S = 60.0              # only a guard against hanging
+_WAIT_S = 60.0  # only a guard against hanging
 _KEYS = {"Enter": 13, "Escape": 27, "ArrowDown": 40, "ArrowUp": 38, "Tab": 9, "/": 191}
 _FLAGS = (
-    "--headless=new", "--remote-debugging-pipe", "--disable-gpu", "--no-first-run", "--mute-audio",
-    "--disable-dev-shm-usage", "--disable-background-networking", "--disable-component-update",
-    "--disable-sync", "--disable-extensions", "--disable-default-apps", "--no-pings",
-    "--password-store=basic", "--hide-scrollbars", "--no-proxy-server",
-    "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1")
+    "--headless=new",
+    "--remote-debugging-pipe",
+    "--disable-gpu",
+    "--no-first-run",
+    "--mute-audio",
+    "--disable-dev-shm-usage",
+    "--disable-background-networking",
+    "--disable-component-update",
+    "--disable-sync",
+    "--disable-extensions",
+    "--disable-default-apps",
+    "--no-pings",
+    "--password-store=basic",
+    "--hide-scrollbars",
+    "--no-proxy-server",
+    "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
+)
 
 
 class Browser:
@@ -43,14 +55,27 @@ class Browser:
         self._profile = tempfile.mkdtemp(prefix="raftnet-browser-")
         theirs_in, self._out = os.pipe()
         self._in, theirs_out = os.pipe()
-        sandbox = ["--no-sandbox"] if os.geteuid() == 0 else []     # root may not have one
+        sandbox = ["--no-sandbox"] if os.geteuid() == 0 else []  # root may not have one
         # It talks at descriptors 3 and 4. dash cannot duplicate a descriptor above 9 with <&.
         script = f'exec "$0" "$@" 3</dev/fd/{theirs_in} 4>/dev/fd/{theirs_out}'
         self._process = subprocess.Popen(
-            ["/bin/sh", "-c", script, PROGRAM, *_FLAGS,
-             *self._flags, *sandbox, f"--user-data-dir={self._profile}", "about:blank"],
-            stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL,
-            pass_fds=(theirs_in, theirs_out), start_new_session=True)
+            [
+                "/bin/sh",
+                "-c",
+                script,
+                PROGRAM,
+                *_FLAGS,
+                *self._flags,
+                *sandbox,
+                f"--user-data-dir={self._profile}",
+                "about:blank",
+            ],
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.DEVNULL,
+            pass_fds=(theirs_in, theirs_out),
+            start_new_session=True,
+        )
         os.close(theirs_in)
         os.close(theirs_out)
         self._buffer = bytearray()
@@ -64,7 +89,7 @@ class Browser:
             self.call("Browser.close")
             self._process.wait(_WAIT_S)
         except (AssertionError, OSError, subprocess.TimeoutExpired):
-            os.killpg(self._process.pid, 9)     # a session of its own, made above
+            os.killpg(self._process.pid, 9)  # a session of its own, made above
             self._process.wait()
         os.close(self._in)
         os.close(self._out)
@@ -79,7 +104,7 @@ class Browser:
             message["sessionId"] = session
         data = json.dumps(message).encode() + b"\0"
         while data:
-            data = data[os.write(self._out, data):]
+            data = data[os.write(self._out, data) :]
         return number
 
     def call(self, method: str, session: str = "", **parameters) -> Any:
@@ -109,8 +134,9 @@ class Browser:
             elif message.get("sessionId") in self.pages:
                 self.pages[message["sessionId"]].note(message["method"], message["params"])
 
-    def open(self, url: str = "about:blank", width: int = 1440, height: int = 900,
-             window: bool = False) -> "Page":
+    def open(
+        self, url: str = "about:blank", width: int = 1440, height: int = 900, window: bool = False
+    ) -> "Page":
         """A new tab, which hides the others; or a window, which does not."""
         target = self.call("Target.createTarget", url="about:blank", newWindow=window)["targetId"]
         session = self.call("Target.attachToTarget", targetId=target, flatten=True)["sessionId"]
@@ -131,8 +157,8 @@ class Page:
         self._session = session
         self._target = target
         self.errors: list[str] = []
-        self.paused: list[tuple[str, dict]] = []            # events of the Fetch domain
-        self.requests: deque[str] = deque(maxlen=10_000)    # method and address
+        self.paused: list[tuple[str, dict]] = []  # events of the Fetch domain
+        self.requests: deque[str] = deque(maxlen=10_000)  # method and address
 
     def call(self, method: str, **parameters) -> Any:
         """What the browser answers for this tab."""
@@ -146,8 +172,9 @@ class Page:
         elif method == "Log.entryAdded" and told["entry"]["level"] == "error":
             self.errors.append(f"{told['entry']['text']} {told['entry'].get('url', '')}")
         elif method == "Runtime.consoleAPICalled" and told["type"] in ("error", "assert"):
-            self.errors.append(" ".join(str(each.get("value", each.get("description")))
-                                        for each in told["args"]))
+            self.errors.append(
+                " ".join(str(each.get("value", each.get("description"))) for each in told["args"])
+            )
         elif method.startswith("Fetch."):
             self.paused.append((method, told))
         elif method == "Network.requestWillBeSent":
@@ -169,9 +196,19 @@ class Page:
         self._browser.send("Page.navigate", self._session, url=url)
         deadline = time.monotonic() + _WAIT_S
         for method, answer, more in (
-                ("Fetch.requestPaused", "Fetch.continueRequest", {}),
-                ("Fetch.authRequired", "Fetch.continueWithAuth", {"authChallengeResponse": {
-                    "response": "ProvideCredentials", "username": "me", "password": password}})):
+            ("Fetch.requestPaused", "Fetch.continueRequest", {}),
+            (
+                "Fetch.authRequired",
+                "Fetch.continueWithAuth",
+                {
+                    "authChallengeResponse": {
+                        "response": "ProvideCredentials",
+                        "username": "me",
+                        "password": password,
+                    }
+                },
+            ),
+        ):
             while not self.paused:
                 assert time.monotonic() < deadline, f"no {method}"
                 self._browser.read(0.02)
@@ -182,16 +219,30 @@ class Page:
 
     def resize(self, width: int, height: int, scheme: str = "light", calm: bool = False) -> None:
         """The window, and what its user prefers."""
-        self.call("Emulation.setDeviceMetricsOverride", width=width, height=height,
-                  deviceScaleFactor=1, mobile=width < 600)
-        self.call("Emulation.setEmulatedMedia", features=[
-            {"name": "prefers-color-scheme", "value": scheme},
-            {"name": "prefers-reduced-motion", "value": "reduce" if calm else "no-preference"}])
+        self.call(
+            "Emulation.setDeviceMetricsOverride",
+            width=width,
+            height=height,
+            deviceScaleFactor=1,
+            mobile=width < 600,
+        )
+        self.call(
+            "Emulation.setEmulatedMedia",
+            features=[
+                {"name": "prefers-color-scheme", "value": scheme},
+                {"name": "prefers-reduced-motion", "value": "reduce" if calm else "no-preference"},
+            ],
+        )
 
     def run(self, script: str) -> Any:
         """The value of an expression; a promise is waited for."""
-        found = self.call("Runtime.evaluate", expression=script, awaitPromise=True,
-                          returnByValue=True, userGesture=True)
+        found = self.call(
+            "Runtime.evaluate",
+            expression=script,
+            awaitPromise=True,
+            returnByValue=True,
+            userGesture=True,
+        )
         if "exceptionDetails" in found:
             details = found["exceptionDetails"]
             raise AssertionError(details.get("exception", {}).get("description", details["text"]))
@@ -205,11 +256,13 @@ class Page:
                 if found := self.run(script):
                     return found
             except AssertionError as error:
-                if "Inspected target navigated" not in str(error):      # the next page is loading
+                if "Inspected target navigated" not in str(error):  # the next page is loading
                     raise
             if time.monotonic() > deadline:
-                raise AssertionError(f"not within {wait_s:g} s: {script}\nerrors: {self.errors}\n"
-                                     f"the page shows:\n{self.text}")
+                raise AssertionError(
+                    f"not within {wait_s:g} s: {script}\nerrors: {self.errors}\n"
+                    f"the page shows:\n{self.text}"
+                )
             self._browser.read(0.02)
 
     @property
@@ -228,9 +281,11 @@ class Page:
         if not selector.startswith("text="):
             return f"document.querySelector({json.dumps(selector)})"
         text = json.dumps(selector.removeprefix("text="))
-        return ("[...document.querySelectorAll('button, a, summary, label')].find("
-                "each => each.checkVisibility() && !each.disabled && "
-                f"each.innerText.trim() === {text})")
+        return (
+            "[...document.querySelectorAll('button, a, summary, label')].find("
+            "each => each.checkVisibility() && !each.disabled && "
+            f"each.innerText.trim() === {text})"
+        )
 
     def click(self, selector: str) -> None:
         """Click an element once it is enabled and a mouse would hit it in its middle.
@@ -249,25 +304,39 @@ class Page:
 
     def type(self, selector: str, text: str) -> None:
         """Into a field, in the place of what is there."""
-        self.wait("(each => { each?.focus(); each?.select(); return each && each === document."
-                  f"activeElement; }})({self._find(selector)})")
+        self.wait(
+            "(each => { each?.focus(); each?.select(); return each && each === document."
+            f"activeElement; }})({self._find(selector)})"
+        )
         self.call("Input.insertText", text=text)
 
     def press(self, key: str) -> None:
         """A key, where the focus is."""
         text = {"Enter": "\r"}.get(key, key if len(key) == 1 else "")
         for kind in ("keyDown", "keyUp"):
-            self.call("Input.dispatchKeyEvent", type=kind, key=key, text=text if kind == "keyDown"
-                      else "", windowsVirtualKeyCode=_KEYS.get(key, ord(key[0].upper())))
+            self.call(
+                "Input.dispatchKeyEvent",
+                type=kind,
+                key=key,
+                text=text if kind == "keyDown" else "",
+                windowsVirtualKeyCode=_KEYS.get(key, ord(key[0].upper())),
+            )
 
     def picture(self, path: str, whole: bool = False) -> None:
         """What it looks like, as a PNG file; `whole`: all of it, not the window alone."""
         options = {}
         if whole:
             size = self.call("Page.getLayoutMetrics")["cssContentSize"]
-            options = {"captureBeyondViewport": True, "clip": {
-                "x": 0, "y": 0, "width": size["width"], "height": min(size["height"], 6000),
-                "scale": 1}}
+            options = {
+                "captureBeyondViewport": True,
+                "clip": {
+                    "x": 0,
+                    "y": 0,
+                    "width": size["width"],
+                    "height": min(size["height"], 6000),
+                    "scale": 1,
+                },
+            }
         found = self.call("Page.captureScreenshot", format="png", **options)
         with open(path, "wb") as file:
             file.write(base64.b64decode(found["data"]))

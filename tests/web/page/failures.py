@@ -8,8 +8,9 @@ def bury(client, name, reasons):
     queue = client.queue(name)
     ids = list(queue.enqueue_batch([f'{{"order": {number}}}' for number in range(len(reasons))]))
     receipts = defaultdict(list)
-    for message, reason in zip(queue.lease(3_600, len(ids), consumer="worker-1"), reasons,
-                               strict=True):
+    for message, reason in zip(
+        queue.lease(3_600, len(ids), consumer="worker-1"), reasons, strict=True
+    ):
         receipts[reason].append(message.receipt)
     for reason, some in receipts.items():
         client.reject(some, reason)

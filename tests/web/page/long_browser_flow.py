@@ -28,9 +28,12 @@ class FlowTest(unittest.TestCase):
 
     def figures(self, selector):
         """Return the texts of a description list, by their titles."""
-        return dict(self.page.run(
-            f"[...document.querySelectorAll('{selector} div')].map(each => "
-            "[each.firstChild.innerText, each.lastChild.innerText])"))
+        return dict(
+            self.page.run(
+                f"[...document.querySelectorAll('{selector} div')].map(each => "
+                "[each.firstChild.innerText, each.lastChild.innerText])"
+            )
+        )
 
     def test_totals_by_state(self):
         mail, calls = self.client.queue("mail"), self.client.queue("calls")
@@ -62,8 +65,11 @@ class FlowTest(unittest.TestCase):
 
     def counters(self):
         sums = self.client.statistics(queues=1).all_queues
-        return {"enqueued": sums["enqueued"], "finished": sums["acknowledged"],
-                "failed": sums["returned"]}
+        return {
+            "enqueued": sums["enqueued"],
+            "finished": sums["acknowledged"],
+            "failed": sums["returned"],
+        }
 
     def chart_totals(self):
         text = self.page.wait("document.querySelector('.period b')?.innerText").replace(",", "")
@@ -74,8 +80,11 @@ class FlowTest(unittest.TestCase):
         marks = self.client.queue("marks")
         marks.enqueue("mark", delay_s=3_600)
         delayed = str(marks.describe().delayed)
-        wait_until(lambda: self.figures(".flow dl").get("delayed") == delayed, WAIT_S,
-                   "the Overview shows the mark")
+        wait_until(
+            lambda: self.figures(".flow dl").get("delayed") == delayed,
+            WAIT_S,
+            "the Overview shows the mark",
+        )
 
     def work_and_compare(self, expected):
         """Run jobs, add the change of the counters to `expected`, and compare the chart with it."""

@@ -33,8 +33,10 @@ class HeadlineTest(unittest.TestCase):
         page.sees('("<b>KeyError</b>")')
         page.sees("The cluster itself is healthy.")
         self.assertEqual(self.colour("h1 a"), AMBER)
-        self.assertEqual(page.run("document.querySelector('h1 a').hash"),
-                         "#/queues/%3Cimg%20src%3Dx%3E%2F%C3%A9/dead")
+        self.assertEqual(
+            page.run("document.querySelector('h1 a').hash"),
+            "#/queues/%3Cimg%20src%3Dx%3E%2F%C3%A9/dead",
+        )
         client.queue(f"{NAME}.dead").redrive()
         page.wait(f"{HEADLINE} === 'All is well.'")
         self.assertEqual(page.errors, [])

@@ -13,10 +13,14 @@ from tests.web.page.failures import bury, ids_in
 from tests.web.page.whole import Whole
 
 MARKUP = "<img src=x onerror=alert(1)><b>x</b>"
-ROWS = ("[...document.querySelectorAll('.rows:not([inert]) .row:not(.gone)')]"
-        ".map(each => +each.id.slice(8))")
-REASONS = ("[...document.querySelectorAll('.reasons button')]"
-           ".map(each => [each.firstChild.title, each.lastChild.innerText])")
+ROWS = (
+    "[...document.querySelectorAll('.rows:not([inert]) .row:not(.gone)')]"
+    ".map(each => +each.id.slice(8))"
+)
+REASONS = (
+    "[...document.querySelectorAll('.reasons button')]"
+    ".map(each => [each.firstChild.title, each.lastChild.innerText])"
+)
 
 
 @unittest.skipIf(PROGRAM is None, MISSING)
@@ -45,23 +49,28 @@ class TabsTest(unittest.TestCase):
         self.page.click(f".reasons button:has([title={json.dumps(reason, ensure_ascii=False)}])")
 
     def point_at(self, selector):
-        x, y = self.page.run(f"(box => [box.x + 5, box.y + 5])(document.querySelector("
-                             f"{json.dumps(selector)}).getBoundingClientRect())")
+        x, y = self.page.run(
+            f"(box => [box.x + 5, box.y + 5])(document.querySelector("
+            f"{json.dumps(selector)}).getBoundingClientRect())"
+        )
         self.page.call("Input.dispatchMouseEvent", type="mouseMoved", x=x, y=y)
         return f"document.elementFromPoint({x}, {y}).closest('.row')?.id"
 
     def test_tasks_have_their_names_and_a_waiting_one_has_not_failed(self):
         queue = self.client.queue("tasks")
         waiting, running = queue.enqueue_batch(
-            [json.dumps({"task": name}) for name in (MARKUP, "resize")])
+            [json.dumps({"task": name}) for name in (MARKUP, "resize")]
+        )
         queue.lease(60)[0].nack(0, "Timeout")
         self.client.release(queue.lease(60), 3_600)
         queue.lease(3_600)
         page = self.open("tasks/delayed")
         self.shows(ROWS, [waiting])
-        self.shows("['.tab-retrying', '.tab-waiting[aria-current]', '.row .id b']"
-                   ".map(each => document.querySelector(each).textContent)",
-                   ["Retrying 0", "Waiting 1", f"#{waiting} {MARKUP}"])
+        self.shows(
+            "['.tab-retrying', '.tab-waiting[aria-current]', '.row .id b']"
+            ".map(each => document.querySelector(each).textContent)",
+            ["Retrying 0", "Waiting 1", f"#{waiting} {MARKUP}"],
+        )
         page.sees("waiting, due in")
         self.assertNotIn("Timeout", page.text)
         page.click("text=History")
@@ -85,8 +94,10 @@ class TabsTest(unittest.TestCase):
         (leased,) = queue.lease(3_600)
         self.addCleanup(leased.ack)
         page.run("location.hash = '#/workers'")
-        self.shows("document.querySelector('.held a[href*=celery] ~ .body')?.textContent",
-                   call.removeprefix("shop.add"))
+        self.shows(
+            "document.querySelector('.held a[href*=celery] ~ .body')?.textContent",
+            call.removeprefix("shop.add"),
+        )
         page.run("location.hash = '#/tasks'")
         page.type("input[type=search]", TASK_ID)
         self.shows("document.querySelector('.matches code')?.textContent", call)
@@ -114,16 +125,24 @@ class TabsTest(unittest.TestCase):
         wanted = ids[17::500]
         page = self.open("orders.dead")
         page.wait("location.hash === '#/queues/orders/dead'")
-        self.shows(REASONS, [["All reasons", "5,000"], ["TimeoutError: timed out", "2,994"],
-                             ["HTTP 503", "1,497"], ["The consumer rejected the message.", "499"],
-                             ["KeyError: … (jobs.py:12)", "10"]])
+        self.shows(
+            REASONS,
+            [
+                ["All reasons", "5,000"],
+                ["TimeoutError: timed out", "2,994"],
+                ["HTTP 503", "1,497"],
+                ["The consumer rejected the message.", "499"],
+                ["KeyError: … (jobs.py:12)", "10"],
+            ],
+        )
         self.choose("KeyError: … (jobs.py:12)")
         self.shows(ROWS, wanted)
         for number, each in enumerate(wanted):
             page.click(f"#message-{each} .history-button")
             self.assertRegex(
                 page.wait(f"document.querySelector('#message-{each} .history')?.innerText"),
-                rf"attempt 1 · consumer worker-1 · held for \d+ m?s\s+KeyError: 'field{number}'")
+                rf"attempt 1 · consumer worker-1 · held for \d+ m?s\s+KeyError: 'field{number}'",
+            )
         page.click("text=Retry all 10")
         page.click("text=Retry 10")
         page.sees("Retried 10 dead letters.")
@@ -134,16 +153,22 @@ class TabsTest(unittest.TestCase):
         page.click("text=Delete all 1,497")
         page.sees('Selected: all with the reason "HTTP 503".')
         self.assertTrue(page.run("document.querySelector('dialog .danger').disabled"))
-        late = bury(self.client, "late", ["x"])     # fails in `orders` while the dialog is open
+        late = bury(self.client, "late", ["x"])  # fails in `orders` while the dialog is open
         self.client.queue("orders").purge()
         self.client.queue("late.dead").redrive("orders")
         self.client.queue("orders").lease(60)[0].reject("HTTP 503")
         page.type("dialog input", "orders")
         page.press("Enter")
         page.sees("Deleted 1,497 dead letters.")
-        self.assertEqual(sorted(ids_in(self.client, "orders.dead")), [
-            each for each, reason in zip(ids, reasons)
-            if reason in ("", "TimeoutError: timed out")] + late)
+        self.assertEqual(
+            sorted(ids_in(self.client, "orders.dead")),
+            [
+                each
+                for each, reason in zip(ids, reasons)
+                if reason in ("", "TimeoutError: timed out")
+            ]
+            + late,
+        )
 
     def test_a_dead_letter_that_fails_again_during_the_question_is_kept(self):
         ids = bury(self.client, "again", ["HTTP 503"] * 3 + ["other"])
@@ -168,14 +193,19 @@ class TabsTest(unittest.TestCase):
         self.assertIn(f"exports/stop/{id}", self.client.kv)
 
     def test_one_of_1000_scheduled_messages_is_cancelled_and_another_runs_now(self):
-        ids = list(self.client.queue("reports").enqueue_batch(
-            [f"report for customer-{number:03}" for number in range(1_000)], delay_s=3_600))
+        ids = list(
+            self.client.queue("reports").enqueue_batch(
+                [f"report for customer-{number:03}" for number in range(1_000)], delay_s=3_600
+            )
+        )
         page = self.open("reports")
         page.sees("No messages are ready.")
         page.click("text=Scheduled 1,000")
         self.shows(ROWS, ids[:25])
-        self.assertEqual(page.run("[location.hash, document.activeElement.innerText]"),
-                         ["#/queues/reports/scheduled", "Scheduled 1,000"])
+        self.assertEqual(
+            page.run("[location.hash, document.activeElement.innerText]"),
+            ["#/queues/reports/scheduled", "Scheduled 1,000"],
+        )
         page.press("/")
         page.call("Input.insertText", text="CUSTOMER-777")
         self.shows(ROWS, [ids[777]])
@@ -199,8 +229,10 @@ class TabsTest(unittest.TestCase):
         page.call("Network.setBlockedURLs", urls=["*/redrive*"])
         page.click("text=Retry 2")
         page.sees("No response.")
-        self.assertEqual(page.wait("document.querySelector('.tools .actions button:enabled')"
-                                   "?.innerText"), "Retry all 2")
+        self.assertEqual(
+            page.wait("document.querySelector('.tools .actions button:enabled')?.innerText"),
+            "Retry all 2",
+        )
         page.errors.clear()
 
     def test_paging_to_the_end_and_back(self):
@@ -209,11 +241,15 @@ class TabsTest(unittest.TestCase):
         for label, first in (("", 0), ("Next", 25), ("Next", 50), ("Previous", 25)):
             if label:
                 page.click(f"text={label}")
-            self.shows(ROWS, ids[first:first + 25])
+            self.shows(ROWS, ids[first : first + 25])
             page.sees(f"{first + 1} to {min(first + 25, 60)} of 60")
-            self.assertEqual(page.run("[...document.querySelectorAll('.pager > button')].map("
-                                      "each => each.ariaDisabled === 'true')"),
-                             [first == 0, first == 50])
+            self.assertEqual(
+                page.run(
+                    "[...document.querySelectorAll('.pager > button')].map("
+                    "each => each.ariaDisabled === 'true')"
+                ),
+                [first == 0, first == 50],
+            )
 
     def test_dead_letters_that_are_not_ready_are_mentioned(self):
         bury(self.client, "held", ["x"] * 3)
@@ -230,7 +266,7 @@ class TabsTest(unittest.TestCase):
         page.type("#search", "needle")
         self.shows(ROWS, [needle])
         page.sees("Searched at ")
-        page.sees("The history of finished jobs is off")        # that search begins later
+        page.sees("The history of finished jobs is off")  # that search begins later
         queue.enqueue("hay")
         page.sees("Ready 120,002")
         searches = [each for each in page.requests if "find=needle" in each]
@@ -260,7 +296,7 @@ class TabsTest(unittest.TestCase):
         self.shows(ROWS, ids[1:])
         under = self.point_at(f"#message-{ids[1]} .danger")
         queue.enqueue("urgent", priority=7)
-        queue.configure(max_leased=9)       # adds a line above the tabs
+        queue.configure(max_leased=9)  # adds a line above the tabs
         page.sees("Limits: max-leased 9.")
         page.sees("Updates are paused")
         self.assertEqual(page.run(under), f"message-{ids[1]}")
@@ -287,23 +323,36 @@ class TabsTest(unittest.TestCase):
         page.click("text=Retry all 1")
         page.click("text=Retry 1")
         page.sees("Retried 1 dead letter.")
-        self.assertEqual((ids_in(self.client, "mine"), ids_in(self.client, "failed")),
-                         ([mine], theirs))
+        self.assertEqual(
+            (ids_in(self.client, "mine"), ids_in(self.client, "failed")), ([mine], theirs)
+        )
 
     def test_a_dead_letter_leads_to_its_traceback_in_one_click(self):
         queue = self.client.queue("traced")
         queue.configure(delivery_limit=1)
         first, second = queue.enqueue_batch([f"fail {MARKUP}\x1b[31m\u202e", "fail other"])
-        pool = launch.start(self, self.whole.cluster.addresses, "work", "-q", "traced", "--burst",
-                            "--processes", "1", "tests.workers.jobs:fail_with_body")
+        pool = launch.start(
+            self,
+            self.whole.cluster.addresses,
+            "work",
+            "-q",
+            "traced",
+            "--burst",
+            "--processes",
+            "1",
+            "tests.workers.jobs:fail_with_body",
+        )
         self.assertEqual(pool.wait(60), 0)
         untraced, rejected = bury(self.client, "traced", ["KeyError: 'to' (a.py:1)", "no user"])
         page = self.open("traced/dead")
         self.shows(ROWS, [first, second, untraced, rejected])
         page.click(f"#message-{second} .traceback-button")
         text = page.wait(f"document.querySelector('#message-{second} .traceback')?.innerText")
-        self.assertRegex(text, r"^Example traceback for ValueError \(tests/workers/jobs.py:\d+\)"
-                         r"\. It may be from another message.*\n+Traceback .*\n  File .*, in fail_")
+        self.assertRegex(
+            text,
+            r"^Example traceback for ValueError \(tests/workers/jobs.py:\d+\)"
+            r"\. It may be from another message.*\n+Traceback .*\n  File .*, in fail_",
+        )
         self.assertTrue(text.endswith(f"ValueError: fail {MARKUP}\\x1b[31m\\u202e"), text)
         page.resize(360, 740)
         self.shows("document.documentElement.scrollWidth", 360)
@@ -311,8 +360,9 @@ class TabsTest(unittest.TestCase):
         self.shows("document.querySelector('.traceback')", None)
         page.click(f"#message-{untraced} .traceback-button")
         page.sees("No traceback was found for this failure.")
-        self.assertIsNone(page.run(f"document.querySelector('#message-{rejected} "
-                                   ".traceback-button')"))
+        self.assertIsNone(
+            page.run(f"document.querySelector('#message-{rejected} .traceback-button')")
+        )
 
     def test_read_only_mode_has_no_actions(self):
         with Whole(1, "--read-only") as whole:
@@ -321,8 +371,12 @@ class TabsTest(unittest.TestCase):
             self.shows(ROWS, ids)
             page.click("text=History")
             page.sees("held for")
-            self.assertEqual(page.run("[...document.querySelectorAll('.actions button')].map("
-                                      "each => each.disabled)"), [True] * 4)
+            self.assertEqual(
+                page.run(
+                    "[...document.querySelectorAll('.actions button')].map(each => each.disabled)"
+                ),
+                [True] * 4,
+            )
             page.go("about:blank")
 
 

@@ -65,13 +65,22 @@ class QueuesTest(unittest.TestCase):
     def marked(self):
         """Check that the readout is inside its plot and has the values of its time; return that."""
         text = self.page.wait(f"{READOUT}.checkVisibility() && {READOUT}.innerText")
-        minute, second, ready, running = map(int, re.search(
-            r":(\d\d):(\d\d)\nready (\d+)\nrunning (\d+)$", text.replace(",", "")).groups())
+        minute, second, ready, running = map(
+            int,
+            re.search(
+                r":(\d\d):(\d\d)\nready (\d+)\nrunning (\d+)$", text.replace(",", "")
+            ).groups(),
+        )
         self.assertEqual((ready, running), (60 * minute + second, second))
-        inner, outer = self.page.run(f"[{READOUT}, {READOUT}.parentNode].map("
-                                     "each => each.getBoundingClientRect().toJSON())")
-        self.assertTrue(outer["left"] < inner["left"] and inner["right"] < outer["right"]
-                        and inner["bottom"] < outer["bottom"], (inner, outer))
+        inner, outer = self.page.run(
+            f"[{READOUT}, {READOUT}.parentNode].map(each => each.getBoundingClientRect().toJSON())"
+        )
+        self.assertTrue(
+            outer["left"] < inner["left"]
+            and inner["right"] < outer["right"]
+            and inner["bottom"] < outer["bottom"],
+            (inner, outer),
+        )
         return int(self.page.run(f"{READOUT}.parentNode.ariaValueNow"))
 
     def test_consumers_age_and_totals(self):
@@ -90,9 +99,13 @@ class QueuesTest(unittest.TestCase):
             finally:
                 self.client.queue("quiet").enqueue("stop")
         self.shows(self.cell("forgotten", ".pool-none"), "^none$")
-        for column, pattern in ((".waiting", "^busy$"), (".oldest_ready_ms", r"^\d+ s$"),
-                                (".acknowledged", "^3\n0/s$"), (".returned", "^1\n0/s$"),
-                                (".dead_letters a[href$=dead]", "^1$")):
+        for column, pattern in (
+            (".waiting", "^busy$"),
+            (".oldest_ready_ms", r"^\d+ s$"),
+            (".acknowledged", "^3\n0/s$"),
+            (".returned", "^1\n0/s$"),
+            (".dead_letters a[href$=dead]", "^1$"),
+        ):
             self.shows(self.cell("mail", column), pattern)
         self.assertNotIn("mail.dead", page.text)
         page.sees("Totals are since the cluster was created")
@@ -101,8 +114,11 @@ class QueuesTest(unittest.TestCase):
         page.resize(390, 800)
         self.assertEqual(page.run("document.documentElement.scrollWidth"), 390)
         page.click(".queues .leased a[href='#/queues/mail/running']")
-        self.shows("document.querySelector('.figures')", r"^ready\n4\noldest ready\n\d+ s\n"
-                   r"consumers\nbusy\n[^]*acknowledged, .*\n3\nfailed, .*\n1$")
+        self.shows(
+            "document.querySelector('.figures')",
+            r"^ready\n4\noldest ready\n\d+ s\n"
+            r"consumers\nbusy\n[^]*acknowledged, .*\n3\nfailed, .*\n1$",
+        )
 
     def test_a_pause_survives_the_settings_form(self):
         queue, page = self.client.queue("held"), self.page
@@ -113,8 +129,9 @@ class QueuesTest(unittest.TestCase):
         page.click("text=Pause")
         page.sees("This queue is paused")
         self.assertNotIn("limit is holding back", page.text)
-        page.run("document.querySelector('.pause').dispatchEvent("
-                 "new MouseEvent('click', {detail: 2}))")
+        page.run(
+            "document.querySelector('.pause').dispatchEvent(new MouseEvent('click', {detail: 2}))"
+        )
         page.click("text=Save settings")
         page.sees("The settings were saved.")
         settings = queue.describe().settings
@@ -149,10 +166,17 @@ class QueuesTest(unittest.TestCase):
         page.sees("101 schedules")
         page.click("text=Next")
         page.sees("101 to 101")
-        self.shows("document.querySelector('.schedules tbody')",
-                   r"^<img[^]*to <img[^]*0 0 29 2 \* UTC\s+29 Feb[^]*none yet")
-        self.assertEqual(page.run("[document.documentElement, document.querySelector('#bar nav')]"
-                                  ".map(each => each.scrollWidth - each.clientWidth)"), [0, 0])
+        self.shows(
+            "document.querySelector('.schedules tbody')",
+            r"^<img[^]*to <img[^]*0 0 29 2 \* UTC\s+29 Feb[^]*none yet",
+        )
+        self.assertEqual(
+            page.run(
+                "[document.documentElement, document.querySelector('#bar nav')]"
+                ".map(each => each.scrollWidth - each.clientWidth)"
+            ),
+            [0, 0],
+        )
         page.type("#search", "TO <")
         page.sees("1 schedule\n")
         for answer in ("Cancel", "Enqueue"):
@@ -170,7 +194,7 @@ class QueuesTest(unittest.TestCase):
         self.point_at(area, 0.75)
         self.assertEqual(self.marked(), 67)
         state = "document.querySelector('.state').innerText"
-        page.wait(f"{state} !== {json.dumps(page.run(state))}")         # a redraw
+        page.wait(f"{state} !== {json.dumps(page.run(state))}")  # a redraw
         self.assertEqual(self.marked(), 67)
         self.point_at(area, -0.02)
         page.wait(f"!{READOUT}.checkVisibility()")
@@ -195,8 +219,9 @@ class QueuesTest(unittest.TestCase):
         self.point_at(spark, 0.5)
         self.page.wait(f"{spark}.dataset.readout")
         text = self.page.run(f"getComputedStyle({spark}, '::after').content")
-        minute, second, ready = map(int, re.search(r":(\d\d):(\d\d) ready (\d+)",
-                                                   text.replace(",", "")).groups())
+        minute, second, ready = map(
+            int, re.search(r":(\d\d):(\d\d) ready (\d+)", text.replace(",", "")).groups()
+        )
         self.assertEqual(ready, 60 * minute + second)
         throughput = self.cell("plotted", ".out_line .spark")
         self.point_at(throughput, 0.5)

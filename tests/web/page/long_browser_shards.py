@@ -47,8 +47,9 @@ class ShardsTest(unittest.TestCase):
         page.click("text=Enqueue now")
         page.click("text=Enqueue")
         page.sees("Enqueued message")
-        self.assertEqual([each.text for each in whole.client.queue("on the first").peek(9)],
-                         ["job", "timed"])
+        self.assertEqual(
+            [each.text for each in whole.client.queue("on the first").peek(9)], ["job", "timed"]
+        )
 
 
 if __name__ == "__main__":

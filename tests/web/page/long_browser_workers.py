@@ -49,9 +49,22 @@ class FormsTest(unittest.TestCase):
         folder = self.enterContext(tempfile.TemporaryDirectory())
         with open(os.path.join(folder, "tasks.py"), "w", encoding="utf-8") as file:
             file.write("import time\ndef run(message): time.sleep(600)\n")
-        pool = launch.start(self, self.whole.cluster.addresses, "work", "tasks:run", "-q", "mail",
-                            "-q", "sms", "--processes", "1", "--grace", "0.1", cwd=folder,
-                            stderr=subprocess.DEVNULL)
+        pool = launch.start(
+            self,
+            self.whole.cluster.addresses,
+            "work",
+            "tasks:run",
+            "-q",
+            "mail",
+            "-q",
+            "sms",
+            "--processes",
+            "1",
+            "--grace",
+            "0.1",
+            cwd=folder,
+            stderr=subprocess.DEVNULL,
+        )
         self.addCleanup(pool.wait)
         self.addCleanup(pool.terminate)
         return pool
@@ -67,10 +80,16 @@ class FormsTest(unittest.TestCase):
         page.wait(rf"/:{pool.pid}\s+Busy[^]*#{number}\s[^]*attempt 1/.test({ROW})")
         self.assertIn(MARKUP, page.run(ROW))
         self.assertNotIn("long-running", page.text)
-        self.assertEqual(page.run("document.querySelector('.held a').hash"),
-                         "#/queues/mail/running")
-        self.assertEqual(page.run("[document.documentElement, document.querySelector('#bar nav')]"
-                                  ".map(each => each.scrollWidth - each.clientWidth)"), [0, 0])
+        self.assertEqual(
+            page.run("document.querySelector('.held a').hash"), "#/queues/mail/running"
+        )
+        self.assertEqual(
+            page.run(
+                "[document.documentElement, document.querySelector('#bar nav')]"
+                ".map(each => each.scrollWidth - each.clientWidth)"
+            ),
+            [0, 0],
+        )
         page.run("""{
             const real = Response.prototype.json;
             Response.prototype.json = async function () {
@@ -87,13 +106,16 @@ class FormsTest(unittest.TestCase):
     def test_going_back_to_a_tab_keeps_the_focus_and_the_position(self):
         page = self.open("queues/tabbed/ready", 390)
         page.wait("document.querySelector('.tabs')")
-        page.run("scrollTo(0, 100); document.querySelector('.tab-running').click(); "
-                 "document.querySelector('.tab-running').focus({preventScroll: true})")
+        page.run(
+            "scrollTo(0, 100); document.querySelector('.tab-running').click(); "
+            "document.querySelector('.tab-running').focus({preventScroll: true})"
+        )
         page.wait("document.querySelector('.tab-running[aria-current]')")
         page.run("history.back()")
         page.wait("document.querySelector('.tab-ready[aria-current]')")
-        self.assertEqual(page.run("[scrollY, document.activeElement.className]"),
-                         [100, "tab-running"])
+        self.assertEqual(
+            page.run("[scrollY, document.activeElement.className]"), [100, "tab-running"]
+        )
 
     def field(self, option):
         return f"document.querySelector('#setting-{option}').value"
@@ -116,14 +138,19 @@ class FormsTest(unittest.TestCase):
         page.sees(f"Not saved: ttl: '{MARKUP}' is not a duration")
         self.assertEqual(page.run(self.field("ttl")), MARKUP)
         page.type("#setting-ttl", "90s")
-        page.run("(each => { each.value = 'drop'; each.dispatchEvent(new Event('input')); })"
-                 "(document.querySelector('#setting-expired'))")
+        page.run(
+            "(each => { each.value = 'drop'; each.dispatchEvent(new Event('input')); })"
+            "(document.querySelector('#setting-expired'))"
+        )
         self.save()
-        self.assertEqual(json.loads(page.run("bodies.at(-1)")),
-                         {"ttl": "90s", "delivery-limit": 0, "expired": "drop"})
+        self.assertEqual(
+            json.loads(page.run("bodies.at(-1)")),
+            {"ttl": "90s", "delivery-limit": 0, "expired": "drop"},
+        )
         settings = queue.describe().settings
-        self.assertEqual([settings[name] for name in ("ttl", "delivery_limit", "expired")],
-                         [90, 0, "drop"])
+        self.assertEqual(
+            [settings[name] for name in ("ttl", "delivery_limit", "expired")], [90, 0, "drop"]
+        )
         page.wait(f"{self.field('ttl')} === '1m30s'")
         self.assertNotIn("Not saved", page.text)
 
@@ -143,40 +170,60 @@ class FormsTest(unittest.TestCase):
 
     def test_shown_settings_can_be_typed_in_again(self):
         odd = self.client.queue("odd")
-        odd.configure(dead_letter=f" {MARKUP}", delivery_limit=0, ttl=90_061.001, backoff=0,
-                      max_messages=2**63 + 1, max_bytes=2**30 + 1, dedup_window=0, rate="7/d",
-                      backoff_max="30d", group_limit=0, max_leased=7)
+        odd.configure(
+            dead_letter=f" {MARKUP}",
+            delivery_limit=0,
+            ttl=90_061.001,
+            backoff=0,
+            max_messages=2**63 + 1,
+            max_bytes=2**30 + 1,
+            dedup_window=0,
+            rate="7/d",
+            backoff_max="30d",
+            group_limit=0,
+            max_leased=7,
+        )
         page = self.open("queues/odd")
         for source, target in (("odd", "copy"), ("plain", "odd")):
             page.run(f"location.hash = '#/queues/{source}'")
-            page.wait(f"document.querySelector('h1')?.innerText === '{source}' && "
-                      "document.querySelector('.settings')")
-            values = page.run("[...document.querySelectorAll('.settings input')]"
-                              ".map(each => [each.id, each.value])")
+            page.wait(
+                f"document.querySelector('h1')?.innerText === '{source}' && "
+                "document.querySelector('.settings')"
+            )
+            values = page.run(
+                "[...document.querySelectorAll('.settings input')]"
+                ".map(each => [each.id, each.value])"
+            )
             page.run(f"location.hash = '#/queues/{target}'")
             page.wait(f"document.querySelector('h1')?.innerText === '{target}'")
             page.click("text=Settings")
             for name, value in values:
                 page.type(f"#{name}", value)
             self.save()
-            self.assertEqual(self.client.queue(target).describe().settings,
-                             self.client.queue(source).describe().settings)
+            self.assertEqual(
+                self.client.queue(target).describe().settings,
+                self.client.queue(source).describe().settings,
+            )
 
     def test_settings_are_disabled_if_the_user_cannot_act(self):
         page = self.open("queues/locked")
         page.sees("Settings")
-        self.assertEqual(page.run("""Promise.all([import('./page/dom.js'),
+        self.assertEqual(
+            page.run("""Promise.all([import('./page/dom.js'),
             import('./page/settings.js'), fetch('page/queues/locked').then(each => each.json()),
         ]).then(([{draw}, {settings}, found]) => [true, false].map(canAct => {
             const box = document.createElement('div');
             draw(box, settings(found, canAct, () => {}));
             return box.querySelectorAll('input:enabled, select:enabled').length;
-        }))"""), [13, 0])
+        }))"""),
+            [13, 0],
+        )
 
     def test_a_search_of_keys_continues_and_survives_the_editor(self):
         for start in range(0, 21_000, 1_000):
-            self.client.execute([{"put": f"a/{number}", "value": ""}
-                                 for number in range(start, start + 1_000)])
+            self.client.execute(
+                [{"put": f"a/{number}", "value": ""} for number in range(start, start + 1_000)]
+            )
         self.client.kv_put(f"z/deep/Needle{MARKUP}", "sharp")
         page = self.open("keys")
         page.sees("a/")

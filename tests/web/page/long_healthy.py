@@ -25,10 +25,23 @@ from tools.processes import ROOT, LocalCluster
 def start_work(stack, cluster):
     """Start the workers, and fill the queues."""
     project = stack.enter_context(Project(url_of(cluster)))
-    project.start_worker("--task-events")       # which nobody reads, so they expire
-    pool = stack.enter_context(subprocess.Popen(
-        launch.command(cluster.addresses, "work", "tests.oncall.shop:app", "--processes", 1,
-                       "--history", "1h", "--quiet"), cwd=ROOT, stdin=subprocess.DEVNULL))
+    project.start_worker("--task-events")  # which nobody reads, so they expire
+    pool = stack.enter_context(
+        subprocess.Popen(
+            launch.command(
+                cluster.addresses,
+                "work",
+                "tests.oncall.shop:app",
+                "--processes",
+                1,
+                "--history",
+                "1h",
+                "--quiet",
+            ),
+            cwd=ROOT,
+            stdin=subprocess.DEVNULL,
+        )
+    )
     stack.callback(pool.kill)
     client = stack.enter_context(Client(cluster.addresses, LIMIT_S))
     shop.app.attach(client)

@@ -20,11 +20,11 @@ from tests.web.page.browser import MISSING, PROGRAM, Browser
 from tests.web.page.whole import Whole
 from tests.web.secured import Secured
 
-THERE_S = 1.0               # until the page is there
-SHOWN_S = 2.0               # until a new leader is shown
+THERE_S = 1.0  # until the page is there
+SHOWN_S = 2.0  # until a new leader is shown
 TRIES = 5
-LOOKED_S = 12.0             # the page asks more seldom when nothing happens
-LISTED_S = 0.5              # until a page of MANY queues is there
+LOOKED_S = 12.0  # the page asks more seldom when nothing happens
+LISTED_S = 0.5  # until a page of MANY queues is there
 MANY = 10_000
 MARKUP = "<img src=x onerror=alert(1)><b>x</b>"
 HEADLINE = "document.querySelector('.sentence h1')?.innerText"
@@ -53,8 +53,9 @@ class PageTest(unittest.TestCase):
 
     def tearDown(self):
         self.assertEqual(self.page.errors, [])
-        self.assertEqual(self.page.run("document.querySelectorAll('main img, main script').length"),
-                         0)
+        self.assertEqual(
+            self.page.run("document.querySelectorAll('main img, main script').length"), 0
+        )
 
     @timelimits.only_measured
     def test_it_is_there_in_a_second(self):
@@ -103,8 +104,10 @@ class PageTest(unittest.TestCase):
         queue.enqueue("plain")
         self.go("queues/grouped")
         page.sees("plain")
-        self.assertNotRegex(page.run("document.querySelector('main').innerText"),
-                            "behind|groups|Limits|Subscribers|Topics|Schedules")
+        self.assertNotRegex(
+            page.run("document.querySelector('main').innerText"),
+            "behind|groups|Limits|Subscribers|Topics|Schedules",
+        )
         queue.configure(max_leased=1)
         queue.enqueue_many(["1", "2", "3"], group=MARKUP)
         queue.lease(3_600)
@@ -137,8 +140,10 @@ class PageTest(unittest.TestCase):
             client.queue(name).enqueue("x")
             self.go("queues/" + quote(os.fsencode(name), ""))
             page.wait("document.querySelector('.figures dd')?.innerText === '1'")
-            page.run("[...document.querySelectorAll('button')].find("
-                     "each => each.innerText === 'Purge messages').click()")
+            page.run(
+                "[...document.querySelectorAll('button')].find("
+                "each => each.innerText === 'Purge messages').click()"
+            )
             shown = page.wait("document.querySelector('dialog .exact')?.innerText")
             self.assertEqual(shown, page.run("document.querySelector('h1').textContent"))
             page.type("dialog input", shown)
@@ -157,7 +162,8 @@ class PageTest(unittest.TestCase):
         self.assertEqual(self.whole.client.queue("twice").size().messages, 1)
 
     def test_what_comes_beside_it_leaves_a_field_alone(self):
-        self.assertTrue(self.page.run("""import('./page/dom.js').then(({draw, h}) => {
+        self.assertTrue(
+            self.page.run("""import('./page/dom.js').then(({draw, h}) => {
             const box = document.createElement('div'), find = () => box.querySelector('input');
             const form = () => h('form', {}, h('input', {}));
             draw(box, h('p', {}), form(), h('p', {key: 1}));
@@ -165,7 +171,8 @@ class PageTest(unittest.TestCase):
             draw(box, h('div', {}), h('p', {key: 1}), form(), 'text');
             return input === find() && box.innerHTML ===
                 '<div></div><p></p><form><input></form>text';
-        })"""))
+        })""")
+        )
 
     def test_a_queue_moves_and_is_found(self):
         client, page = self.whole.client, self.page
@@ -200,12 +207,18 @@ class PageTest(unittest.TestCase):
         page.type("textarea.value", "red")
         theirs = client.kv_put("settings/colour", MARKUP)
         page.wait(f"document.querySelector('.conflict')?.innerText.includes('{MARKUP}')")
-        self.assertTrue(page.run(
-            "[...document.querySelectorAll('button')].find(b => b.innerText === 'Save').disabled"))
+        self.assertTrue(
+            page.run(
+                "[...document.querySelectorAll('button')]"
+                ".find(b => b.innerText === 'Save').disabled"
+            )
+        )
         page.click("text=Keep mine")
         page.click("text=Save")
-        page.wait("[...document.querySelectorAll('.notice')].some(each => "
-                  f"Number(each.innerText.match(/^Saved: version (\\d+)/)?.[1]) > {theirs})")
+        page.wait(
+            "[...document.querySelectorAll('.notice')].some(each => "
+            f"Number(each.innerText.match(/^Saved: version (\\d+)/)?.[1]) > {theirs})"
+        )
         self.assertEqual(client.kv_get("settings/colour").text, "red")
         leader = self.whole.cluster.leader().address
         follower = next(address for address in self.whole.cluster.addresses if address != leader)
@@ -227,8 +240,10 @@ class PageTest(unittest.TestCase):
         client.kv_delete("motto")
         page.wait("document.querySelector('textarea.value').value === ''")
         page.click("text=Save")
-        page.wait("[...document.querySelectorAll('.notice')].some(each => "
-                  f"Number(each.innerText.match(/^Saved: version (\\d+)/)?.[1]) > {deleted})")
+        page.wait(
+            "[...document.querySelectorAll('.notice')].some(each => "
+            f"Number(each.innerText.match(/^Saved: version (\\d+)/)?.[1]) > {deleted})"
+        )
         self.assertEqual(client.kv_get("motto").text, "")
         page.errors = [error for error in page.errors if "status of 404" not in error]
 
@@ -238,8 +253,17 @@ class PageTest(unittest.TestCase):
         client.queue("looked.at").lease(600)
         client.kv_put("looked/at", "x")
         before = client.leader_status()
-        pages = [self.open(path, window=True) for path in (
-            "", "queues", "queues/looked.at", "cluster", "log", "keys/looked%2F/looked%2Fat")]
+        pages = [
+            self.open(path, window=True)
+            for path in (
+                "",
+                "queues",
+                "queues/looked.at",
+                "cluster",
+                "log",
+                "keys/looked%2F/looked%2Fat",
+            )
+        ]
         time.sleep(LOOKED_S)
         for page in pages:
             self.assertFalse(page.run("document.hidden"), "a hidden page asks nothing")
@@ -252,22 +276,24 @@ class PageTest(unittest.TestCase):
     def test_many_tabs(self):
         pages = [self.open("queues") for _ in range(8)]
         for page in pages:
-            page.call("Page.bringToFront")      # the others are hidden, and draw nothing
+            page.call("Page.bringToFront")  # the others are hidden, and draw nothing
             page.wait("document.querySelector('.state.live')")
             page.wait("document.querySelector('.total')")
 
     def test_another_leader(self):
         page, cluster = self.page, self.whole.cluster
         healthy = "/All is well|The cluster itself is healthy/.test(document.body.innerText)"
-        page.wait(healthy)          # earlier tests may have left a backlog
+        page.wait(healthy)  # earlier tests may have left a backlog
         old = cluster.leader()
         old.kill()
         began = time.monotonic()
         try:
-            page.wait(f"{HEADLINE} === '{old.address} is unreachable. "
-                      "The cluster is still serving.' && "
-                      "document.querySelector('.tile.leads') && "
-                      f"!document.querySelector('.tile.leads').innerText.includes('{old.address}')")
+            page.wait(
+                f"{HEADLINE} === '{old.address} is unreachable. "
+                "The cluster is still serving.' && "
+                "document.querySelector('.tile.leads') && "
+                f"!document.querySelector('.tile.leads').innerText.includes('{old.address}')"
+            )
             took = time.monotonic() - began
             page.sees(" became leader in term ")
         finally:
@@ -290,8 +316,9 @@ class PageTest(unittest.TestCase):
         self.assertTrue(page.run("document.documentElement.classList.contains('stale')"))
         self.assertTrue(page.run("document.querySelector('button.main').disabled"))
         whole.web.start()
-        page.wait("document.querySelector('.state.live') && "
-                  "document.querySelector('button.main:enabled')")
+        page.wait(
+            "document.querySelector('.state.live') && document.querySelector('button.main:enabled')"
+        )
         # What the browser itself says of connections that it did not get.
         page.errors = [error for error in page.errors if "ERR_" not in error]
 
@@ -306,8 +333,10 @@ class MembersTest(unittest.TestCase):
             term = whole.client.leader_status().term
             page.click("text=Make leader")
             page.sees("is now the leader.")
-            page.wait("[...document.body.innerText.matchAll(/became leader in term (\\d+)/g)].some("
-                      f"found => Number(found[1]) > {term})")
+            page.wait(
+                "[...document.body.innerText.matchAll(/became leader in term (\\d+)/g)].some("
+                f"found => Number(found[1]) > {term})"
+            )
             page.click("text=Take snapshot")
             page.sees("has taken a snapshot.")
             (port,) = free_ports(1)
@@ -334,22 +363,31 @@ class ManyQueuesTest(unittest.TestCase):
         with Whole(1) as whole, Browser() as browser:
             client = whole.client
             for start in range(0, MANY, 1_000):
-                client.execute([{"enqueue": f"queue {number:05}", "messages": ["x"]}
-                                for number in range(start, start + 1_000)])
+                client.execute(
+                    [
+                        {"enqueue": f"queue {number:05}", "messages": ["x"]}
+                        for number in range(start, start + 1_000)
+                    ]
+                )
             page = browser.open(f"{whole.url}#/queues")
             page.sees("10,000 queues")
             took = []
             for text in ("04", "1234", "9", "99", "999"):
                 began = time.monotonic()
                 page.type("#search", text)
-                page.wait("[...document.querySelectorAll('.queues tbody tr')].every("
-                          f"each => each.innerText.includes('{text}')) && "
-                          "document.querySelector('.total').innerText !== '10,000 queues'")
+                page.wait(
+                    "[...document.querySelectorAll('.queues tbody tr')].every("
+                    f"each => each.innerText.includes('{text}')) && "
+                    "document.querySelector('.total').innerText !== '10,000 queues'"
+                )
                 took.append(time.monotonic() - began)
-            timelimits.at_most(f"dashboard: search in {MANY} queues, best of {len(took)}",
-                               min(took), LISTED_S, "s")
-            page.run("document.querySelector('#search').value = ''; "
-                     "document.querySelector('#search').dispatchEvent(new Event('input'))")
+            timelimits.at_most(
+                f"dashboard: search in {MANY} queues, best of {len(took)}", min(took), LISTED_S, "s"
+            )
+            page.run(
+                "document.querySelector('#search').value = ''; "
+                "document.querySelector('#search').dispatchEvent(new Event('input'))"
+            )
             page.sees("1 to 100")
             page.click("text=Next")
             page.sees("101 to 200")
@@ -366,11 +404,20 @@ class ReadOnlyTest(unittest.TestCase):
             page = browser.open(f"{whole.url}#/queues/jobs")
             page.sees("This dashboard is read-only.")
             page.sees("1 to 1 of 1")
-            self.assertEqual(page.run("document.querySelectorAll("
-                                      "'.danger:enabled, .main:enabled, textarea:enabled').length"),
-                             0)
-            for method, path in (("POST", "queues/jobs"), ("PUT", "kv/a"), ("DELETE", "kv/a"),
-                                 ("POST", "queues/jobs/take"), ("POST", "execute")):
+            self.assertEqual(
+                page.run(
+                    "document.querySelectorAll("
+                    "'.danger:enabled, .main:enabled, textarea:enabled').length"
+                ),
+                0,
+            )
+            for method, path in (
+                ("POST", "queues/jobs"),
+                ("PUT", "kv/a"),
+                ("DELETE", "kv/a"),
+                ("POST", "queues/jobs/take"),
+                ("POST", "execute"),
+            ):
                 status, found = whole.ask(path, method, b"x")
                 self.assertEqual(status, 403, found)
             self.assertEqual(whole.client.queue("jobs").size().messages, 1)
@@ -387,12 +434,23 @@ class SecuredTest(unittest.TestCase):
         cls.web = cls.enterClassContext(Secured(1, "--allowed-host", "localhost"))
 
     def setUp(self):
-        key = subprocess.check_output(["openssl", "pkey", "-pubout", "-outform", "der", "-in",
-                                       self.web.certificate.replace("cert.pem", "key.pem")])
+        key = subprocess.check_output(
+            [
+                "openssl",
+                "pkey",
+                "-pubout",
+                "-outform",
+                "der",
+                "-in",
+                self.web.certificate.replace("cert.pem", "key.pem"),
+            ]
+        )
         digest = base64.b64encode(hashlib.sha256(key).digest()).decode()
-        self.page = self.enterContext(Browser(
-            f"--ignore-certificate-errors-spki-list={digest}",
-            "--host-resolver-rules=MAP localhost 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1")
+        self.page = self.enterContext(
+            Browser(
+                f"--ignore-certificate-errors-spki-list={digest}",
+                "--host-resolver-rules=MAP localhost 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
+            )
         ).open()
 
     def send(self, text):
@@ -430,8 +488,9 @@ class SecuredTest(unittest.TestCase):
     def test_a_read_token_is_told_why_it_cannot_send(self):
         self.page.log_in(f"{self.web.url}/#/queues/empty", self.web.token("reader", "read"))
         self.send("x")
-        self.page.sees("Failed: your token has the read role, but this request "
-                       "needs the write role")
+        self.page.sees(
+            "Failed: your token has the read role, but this request needs the write role"
+        )
         self.page.run(f"location.hash = '{_waiting_job(self.web.root)}'")
         self.page.sees("Your token has the read role, so it cannot send events.")
         self.assertTrue(self.page.run("document.querySelector('.send-events button').disabled"))
@@ -448,8 +507,10 @@ class SecuredTest(unittest.TestCase):
 
     def test_a_page_of_an_allowed_site_uses_a_token_of_its_own(self):
         self.other_page("localhost")
-        script = (f"fetch('{self.web.url}/queues/app', {{method: 'POST', body: 'x', headers: "
-                  "{Authorization: 'Bearer %s'}}).then(answer => answer.status)")
+        script = (
+            f"fetch('{self.web.url}/queues/app', {{method: 'POST', body: 'x', headers: "
+            "{Authorization: 'Bearer %s'}}).then(answer => answer.status)"
+        )
         self.assertEqual(self.page.run(script % self.web.token("app")), 201)
         self.assertEqual(self.page.run(script % "wrong"), 401)
 

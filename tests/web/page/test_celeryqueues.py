@@ -65,9 +65,20 @@ class RowsTest(CeleryCase):
         self.assertLessEqual(set(names), set(self.names()))
 
     def test_similar_names_are_shown(self):
-        names = ["celery", "celeryev", "celeryev.audit", f"{EVENTS}.old", "celery.pidbox",
-                 "reply.celery.pidbox", "orders.reply.celery.pidbox", f"{REPLIES}\n", UUID,
-                 "jobs.pidbox.20240101", "ann@example.com.pidbox", "celery@host.dq2"]
+        names = [
+            "celery",
+            "celeryev",
+            "celeryev.audit",
+            f"{EVENTS}.old",
+            "celery.pidbox",
+            "reply.celery.pidbox",
+            "orders.reply.celery.pidbox",
+            f"{REPLIES}\n",
+            UUID,
+            "jobs.pidbox.20240101",
+            "ann@example.com.pidbox",
+            "celery@host.dq2",
+        ]
         self.use(*names)
         self.assertEqual(self.pages(99), [sorted(names)])
 
@@ -83,7 +94,7 @@ class RowsTest(CeleryCase):
 
     def test_dead_letters_have_a_row(self):
         self.fill(EVENTS)
-        leased, = self.lease(queue=EVENTS.encode())
+        (leased,) = self.lease(queue=EVENTS.encode())
         self.outcomes(queuecommands.encode_reject([leased[:2]], b""))
         self.assertEqual(self.column("dead_letters"), {EVENTS: 1})
 
@@ -117,13 +128,15 @@ class StatisticsTest(CeleryCase):
         self.wait(RECENT_MS + 1)
         found = self.fullest()
         self.assertEqual(
-            (found.queues, found.all_queues["queues"], found.all_queues["enqueued"]), ([], 0, 2))
+            (found.queues, found.all_queues["queues"], found.all_queues["enqueued"]), ([], 0, 2)
+        )
 
     def test_a_reply_queue_has_no_series(self):
         self.fill(*OWN)
         found = self.fullest()
-        rows = _rows(Rising(), found, {queue.name: queue for queue in found.queues},
-                     found.all_queues)
+        rows = _rows(
+            Rising(), found, {queue.name: queue for queue in found.queues}, found.all_queues
+        )
         self.assertEqual([queue.name for _, queue in rows], [COMMANDS, EVENTS])
 
 
@@ -133,10 +146,15 @@ class PlotsTest(CeleryCase):
         recorder = Recorder(self.stream.rings)
         recorder.record(Counters(earlier, 50), 50)
         recorder.record(Counters(self.fullest(), 60), 60)
-        lines = {name: self.stream.rings.line(name.encode(), STEPS[0], 50)
-                 for name in (ALL.decode(), "mail", *OWN)}
-        return {name: point._replace(into=round(10 * point.into), out=round(10 * point.out))
-                for name, line in lines.items() if (point := line[-1])}
+        lines = {
+            name: self.stream.rings.line(name.encode(), STEPS[0], 50)
+            for name in (ALL.decode(), "mail", *OWN)
+        }
+        return {
+            name: point._replace(into=round(10 * point.into), out=round(10 * point.out))
+            for name, line in lines.items()
+            if (point := line[-1])
+        }
 
     def test_their_traffic_is_left_out(self):
         self.use("mail", COMMANDS)
@@ -148,8 +166,9 @@ class PlotsTest(CeleryCase):
     def test_a_backlog_is_plotted_except_that_of_replies(self):
         self.fill(EVENTS, REPLIES)
         self.wait(BACKLOG_MS)
-        self.assertEqual(self.points(self.fullest()),
-                         {"": Point(1, 0, 0, 0), EVENTS: Point(1, 0, 0, 0)})
+        self.assertEqual(
+            self.points(self.fullest()), {"": Point(1, 0, 0, 0), EVENTS: Point(1, 0, 0, 0)}
+        )
 
     def test_a_queue_that_was_beyond_the_limit_takes_no_old_events_away(self):
         self.keep("mail")

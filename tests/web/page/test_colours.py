@@ -11,12 +11,14 @@ STYLE = Path(raftnet.web.page.__file__).with_name("static").joinpath("style.css"
 
 
 def channels(colour):
-    return [int(colour[at:at + 2], 16) / 255 for at in (0, 2, 4)]
+    return [int(colour[at : at + 2], 16) / 255 for at in (0, 2, 4)]
 
 
 def luminance(colour):
-    linear = [each / 12.92 if each <= 0.04045 else ((each + 0.055) / 1.055) ** 2.4
-              for each in channels(colour)]
+    linear = [
+        each / 12.92 if each <= 0.04045 else ((each + 0.055) / 1.055) ** 2.4
+        for each in channels(colour)
+    ]
     return 0.2126 * linear[0] + 0.7152 * linear[1] + 0.0722 * linear[2]
 
 

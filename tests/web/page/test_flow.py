@@ -12,16 +12,22 @@ from raftnet.web.page.recorder import Recorder
 from raftnet.web.page.rings import ALL, STEPS, Point, Rings
 from raftnet.wire.statistics import ALL_QUEUES, NUMBERS, QUEUES, Statistics, Table
 
-START = 1_800_000_000.0     # the beginning of a step in each ring
+START = 1_800_000_000.0  # the beginning of a step in each ring
 
 
 def scan(at, counts, address="h:1", counted_after=5, unlisted=0, is_filtered=False):
     """Return the counters of queues in which each event has happened so many times."""
     rows = [(name.encode(), [count] * len(RATED)) for name, count in counts.items()]
     sums = [len(counts) + unlisted, *[sum(counts.values())] * len(RATED)]
-    told = Statistics(address, "", [
-        Table(NUMBERS, ("value",), [(b"starts", [1]), (b"counted_after", [counted_after])]),
-        Table(QUEUES, RATED, rows), Table(ALL_QUEUES, ("queues", *RATED), [(b"", sums)])])
+    told = Statistics(
+        address,
+        "",
+        [
+            Table(NUMBERS, ("value",), [(b"starts", [1]), (b"counted_after", [counted_after])]),
+            Table(QUEUES, RATED, rows),
+            Table(ALL_QUEUES, ("queues", *RATED), [(b"", sums)]),
+        ],
+    )
     return Counters(told, at, is_filtered)
 
 
@@ -133,7 +139,7 @@ class ChartTest(unittest.TestCase):
     def test_a_point_of_an_earlier_release_stands_for_its_whole_step(self):
         self.rings.add([(ALL, Point(0, 0, 100, 100, 100))], START, START + 10)
         first = rings._ring(rings._FIRST, STEPS[0])
-        struct.pack_into("<H", self.rings._map, first + 4, 3)       # its number of samples
+        struct.pack_into("<H", self.rings._map, first + 4, 3)  # its number of samples
         self.assertEqual((self.plot(3)["in"][-1], self.plot(3)["totals"]["in"]), (100, 1_000))
         for second in range(4, 10):
             self.poll(second, 100 * second)

@@ -32,24 +32,47 @@ class ReasonsTest(unittest.TestCase):
     """The grouping alone."""
 
     def test_a_few_variants_stay_apart(self):
-        self.assertEqual(grouped(["KeyError: 'a'", "KeyError: 'b'", "KeyError: 'b'", "HTTP 404"]),
-                         {"text:KeyError: 'b'": 2, "text:KeyError: 'a'": 1, "text:HTTP 404": 1})
+        self.assertEqual(
+            grouped(["KeyError: 'a'", "KeyError: 'b'", "KeyError: 'b'", "HTTP 404"]),
+            {"text:KeyError: 'b'": 2, "text:KeyError: 'a'": 1, "text:HTTP 404": 1},
+        )
 
     def test_many_variants_are_merged_and_each_reason_selects_one_group(self):
-        texts = [text for number, letter in enumerate("abcdef") for text in (
-            f"user {number} not found", f"can't mail {letter}@example.org",
-            f"KeyError: '{letter}' (a.py:12)", f"S3Error: {letter} is wrong")]
+        texts = [
+            text
+            for number, letter in enumerate("abcdef")
+            for text in (
+                f"user {number} not found",
+                f"can't mail {letter}@example.org",
+                f"KeyError: '{letter}' (a.py:12)",
+                f"S3Error: {letter} is wrong",
+            )
+        ]
         texts += ["KeyError: 'a' (a.py:99)", "S3Error", "S3Error (a.py:1)"]
         groups = grouped(texts)
-        self.assertEqual(groups, {
-            "pattern:user … not found": 6, "pattern:can't mail …": 6, "type:S3Error": 8,
-            "pattern:KeyError: … (a.py:12)": 6, "text:KeyError: 'a' (a.py:99)": 1})
-        self.assertEqual(Counter(key for text in texts for key in reasons.keys_of(text)
-                                 if key in groups), groups)
+        self.assertEqual(
+            groups,
+            {
+                "pattern:user … not found": 6,
+                "pattern:can't mail …": 6,
+                "type:S3Error": 8,
+                "pattern:KeyError: … (a.py:12)": 6,
+                "text:KeyError: 'a' (a.py:99)": 1,
+            },
+        )
+        self.assertEqual(
+            Counter(key for text in texts for key in reasons.keys_of(text) if key in groups), groups
+        )
 
     def test_the_search_text_is_in_each_reason_of_its_group(self):
-        for text in (b"KeyError: 'a' (a.py:1)", b"12", b"bad \xff byte", "a … b".encode(),
-                     b"bad byte \xe9 x", b"C:\\x\xffabcdef"):
+        for text in (
+            b"KeyError: 'a' (a.py:1)",
+            b"12",
+            b"bad \xff byte",
+            "a … b".encode(),
+            b"bad byte \xe9 x",
+            b"C:\\x\xffabcdef",
+        ):
             for key in reasons.keys_of(text.decode("utf-8", "backslashreplace")):
                 self.assertIn(reasons.search_text(key), text)
         self.assertEqual(reasons.search_text("pattern:user … not found"), b" not found")
@@ -84,7 +107,7 @@ class RoutesTest(unittest.TestCase):
             rows = self.get("calls/messages", task=name)["messages"]
             self.assertEqual([row["id"] for row in rows], [id, other])
             self.assertEqual(rows[1]["call"], f"{name}(7)")
-        cut = self.get("calls/messages", task=names[-1][:100])      # as in the pools' figures
+        cut = self.get("calls/messages", task=names[-1][:100])  # as in the pools' figures
         self.assertEqual(cut["messages"][0]["id"], ids[-1])
 
     def pages(self, path, **query):
@@ -97,12 +120,14 @@ class RoutesTest(unittest.TestCase):
 
     def in_process(self, work):
         """Run `work(stream, client)` here, where the test can patch the code."""
+
         async def run():
             stream = mock.Mock(report=None)
             stream.leader = mock.AsyncMock(return_value=self.whole.cluster.addresses[0])
             stream.observer.queues = mock.AsyncMock(return_value={"queues": []})
             async with AsyncClient(self.whole.cluster.addresses) as client:
                 return await work(stream, client)
+
         return asyncio.run(run())
 
     def test_each_state_has_its_tab_and_an_id_is_found_from_any_tab(self):
@@ -120,13 +145,18 @@ class RoutesTest(unittest.TestCase):
         for tab, number in ids.items():
             (rows[tab],) = self.get("states/messages", tab=tab, find=number)["messages"]
             self.assertEqual(self.pages("states", tab=tab), [[number]])
-            self.assertEqual(self.get("states/messages", find=number)["elsewhere"],
-                             None if tab == "ready" else tab)
-        self.assertEqual([(rows[tab]["attempts"], rows[tab]["last"]["reason"])
-                          for tab in ("dead", "retrying")], [(1, "<no>"), (1, "later")])
+            self.assertEqual(
+                self.get("states/messages", find=number)["elsewhere"],
+                None if tab == "ready" else tab,
+            )
+        self.assertEqual(
+            [(rows[tab]["attempts"], rows[tab]["last"]["reason"]) for tab in ("dead", "retrying")],
+            [(1, "<no>"), (1, "later")],
+        )
         self.assertEqual(rows["running"]["consumer"], "me")
-        self.assertEqual({tab: row["task"] for tab, row in rows.items() if "task" in row},
-                         {"waiting": "nap"})
+        self.assertEqual(
+            {tab: row["task"] for tab, row in rows.items() if "task" in row}, {"waiting": "nap"}
+        )
         self.assertAlmostEqual(rows["scheduled"]["due"], time.time() + 600, delta=60)
         self.get("states/reasons", tab="dead")
         self.assertEqual(self.client.leader_status().last_index, before)
@@ -152,20 +182,24 @@ class RoutesTest(unittest.TestCase):
         for row in (ready, held, dead, job):
             self.assertEqual((row["task"], row["call"]), ("shop.add", CALL))
         self.assertEqual(job["task_id"], TASK_ID)
-        self.assertEqual(self.get(f"celery.dead/messages/{number}")["text"],
-                         celery_message().decode())
+        self.assertEqual(
+            self.get(f"celery.dead/messages/{number}")["text"], celery_message().decode()
+        )
 
     def test_a_long_body_is_cut_between_characters(self):
         number = self.client.queue("long").enqueue("x" + "é" * 5_000, delay_s=600)
         (row,) = self.get("long/messages", tab="scheduled")["messages"]
         self.assertEqual((row["text"], row["cut"], row["size"]), ("x" + "é" * 99, True, 10_001))
-        self.assertEqual(self.get(f"long/messages/{number}"),
-                         {"text": "x" + "é" * 5_000, "history": []})
+        self.assertEqual(
+            self.get(f"long/messages/{number}"), {"text": "x" + "é" * 5_000, "history": []}
+        )
 
     def test_a_group_is_paged_and_excludes_longer_reasons(self):
         ids = bury(self.client, "group", ["down"] * 5 + ["down again"] * 3)
-        self.assertEqual(self.pages("group", tab="dead", reason="text:down", limit=2),
-                         [ids[:2], ids[2:4], ids[4:5]])
+        self.assertEqual(
+            self.pages("group", tab="dead", reason="text:down", limit=2),
+            [ids[:2], ids[2:4], ids[4:5]],
+        )
 
     def test_ids_leave_out_later_arrivals(self):
         ids = bury(self.client, "bulk", ["x"] * 3)
@@ -200,10 +234,14 @@ class RoutesTest(unittest.TestCase):
             self.assertEqual(scan.call_count, 1)
             cached.rest_until = 0
             last = await deadletters.summary(stream, queue)
-            self.assertEqual(([each["label"] for each in last["groups"]], last["stale"]),
-                             (["a", "c"], False))
-        with (mock.patch.multiple(deadletters, SCANNED_MAX=3, _REST=10**9),
-              mock.patch.object(deadletters, "_scan", wraps=deadletters._scan) as scan):
+            self.assertEqual(
+                ([each["label"] for each in last["groups"]], last["stale"]), (["a", "c"], False)
+            )
+
+        with (
+            mock.patch.multiple(deadletters, SCANNED_MAX=3, _REST=10**9),
+            mock.patch.object(deadletters, "_scan", wraps=deadletters._scan) as scan,
+        ):
             self.in_process(work)
 
     def test_counts_follow_a_change_that_keeps_the_size_and_the_first_message(self):
@@ -211,8 +249,11 @@ class RoutesTest(unittest.TestCase):
         self.assertEqual(self.get("swapped/reasons", tab="dead")["count"], 2)
         self.client.queue("swapped.dead").cancel(ids[1])
         bury(self.client, "swapped", ["c"])
-        wait_until(lambda: self.get("swapped/reasons", tab="dead")["groups"][1]["label"] == "c",
-                   30, "the new reason is counted")
+        wait_until(
+            lambda: self.get("swapped/reasons", tab="dead")["groups"][1]["label"] == "c",
+            30,
+            "the new reason is counted",
+        )
 
     def test_older_nodes_give_the_first_messages(self):
         (dead,) = bury(self.client, "old", ["no"])
@@ -224,24 +265,37 @@ class RoutesTest(unittest.TestCase):
                 names = {"queue": b"old", "id": b"%d" % ready}
                 call = Call(mock.Mock(page=stream), mock.Mock(), names, given, client)
                 return json.loads((await route(call)).body)
+
             found = await ask(queueview.get_queue)
             self.assertEqual((found["limited"], found["tabs"]["scheduled"]), (True, None))
-            for tab, ids in (("ready", [ready]), ("running", [running]), ("dead", [dead]),
-                             ("retrying", [])):
+            for tab, ids in (
+                ("ready", [ready]),
+                ("running", [running]),
+                ("dead", [dead]),
+                ("retrying", []),
+            ):
                 found = await ask(queueview.list_messages, tab=tab)
                 self.assertEqual([each["id"] for each in found["messages"]], ids)
             self.assertEqual((await ask(queueview.get_message))["text"], "b")
+
         refusal = RefusedError(ErrorCode.UNKNOWN_KIND, "too old")
-        with (mock.patch.object(messages, "_page", side_effect=refusal),
-              mock.patch.object(queueview, "figures", return_value={})):
+        with (
+            mock.patch.object(messages, "_page", side_effect=refusal),
+            mock.patch.object(queueview, "figures", return_value={}),
+        ):
             self.in_process(work)
 
     def test_bad_input(self):
-        for path, status in (("q/messages?tab=x", 400), ("q/messages?after=x", 400),
-                             ("q/messages?limit=101", 400), (f"q/ids?find={'x' * 256}", 400),
-                             ("q/messages/0", 400), ("q/messages/7", 404),
-                             ("q.dead/reasons?tab=dead", 404),
-                             (f"q/messages?find={'9' * 20}&reason=%FF", 200)):
+        for path, status in (
+            ("q/messages?tab=x", 400),
+            ("q/messages?after=x", 400),
+            ("q/messages?limit=101", 400),
+            (f"q/ids?find={'x' * 256}", 400),
+            ("q/messages/0", 400),
+            ("q/messages/7", 404),
+            ("q.dead/reasons?tab=dead", 404),
+            (f"q/messages?find={'9' * 20}&reason=%FF", 200),
+        ):
             self.assertEqual(self.whole.ask(f"page/queues/{path}")[0], status, path)
 
 

@@ -37,11 +37,15 @@ class MomentCase(unittest.TestCase):
         """The next one."""
         self.now += seconds
         look = self.play.look()
-        told = {address: Statistics(status.address, "1", [
-            Table(NUMBERS, ("value",), [(b"leader_known_ms", (led_ms,))])])
-            for address, status in look.answered.items()}
-        report = ClusterReport(Moment(self.now, self.now), look, self.earlier or look, told, None,
-                               dict(self.answered))
+        told = {
+            address: Statistics(
+                status.address, "1", [Table(NUMBERS, ("value",), [(b"leader_known_ms", (led_ms,))])]
+            )
+            for address, status in look.answered.items()
+        }
+        report = ClusterReport(
+            Moment(self.now, self.now), look, self.earlier or look, told, None, dict(self.answered)
+        )
         self.earlier = look
         self.events.look(report)
         return report
@@ -57,10 +61,13 @@ class MomentTest(MomentCase):
 
     def test_all_is_well(self):
         found = self.moment()
-        self.assertEqual([(each["level"], each["headline"]) for each in found["findings"]],
-                         [("well", "All is well.")])
-        self.assertEqual([node["address"] for node in found["nodes"]],
-                         [address(number) for number in (1, 2, 3)])
+        self.assertEqual(
+            [(each["level"], each["headline"]) for each in found["findings"]],
+            [("well", "All is well.")],
+        )
+        self.assertEqual(
+            [node["address"] for node in found["nodes"]], [address(number) for number in (1, 2, 3)]
+        )
         self.assertEqual([node["leads"] for node in found["nodes"]], [True, False, False])
 
     def test_a_node_that_does_not_answer(self):
@@ -68,17 +75,21 @@ class MomentTest(MomentCase):
         self.play.kill(3, 2_000)
         found = self.moment()
         first = found["findings"][0]
-        self.assertEqual((first["level"], first["headline"]),
-                         ("soon", f"{address(3)} is unreachable. The cluster is still serving."))
+        self.assertEqual(
+            (first["level"], first["headline"]),
+            ("soon", f"{address(3)} is unreachable. The cluster is still serving."),
+        )
         ((text, command),) = first["steps"]
         self.assertIn("Start the node with its original command and data directory", text)
         self.assertIsNone(command)
         node = found["nodes"][2]
         self.assertEqual((node["dead"], node["since"]), (True, self.now - 2))
         self.assertEqual(self.moment(5)["nodes"][2]["since"], self.now - 7, "that stays")
-        self.assertEqual([event["text"] for event in self.events.all],
-                         [f"{address(1)} became leader in term 3",
-                          f"{address(3)} became unreachable"], "by time")
+        self.assertEqual(
+            [event["text"] for event in self.events.all],
+            [f"{address(1)} became leader in term 3", f"{address(3)} became unreachable"],
+            "by time",
+        )
 
     def levels(self) -> list[tuple[str, str]]:
         """Return the kind and the level of each finding of the next moment."""
@@ -121,8 +132,9 @@ class MomentTest(MomentCase):
         self.play.node(3).applied_index = 90
         self.play.node(1).membership_index = 101
         self.assertEqual(self.first_levels(), [("all_well", "well")])
-        self.assertEqual({kind for kind, _ in self.levels()},
-                         {"voter_stuck", "apply_stands", "change_stuck"})
+        self.assertEqual(
+            {kind for kind, _ in self.levels()}, {"voter_stuck", "apply_stands", "change_stuck"}
+        )
 
     def test_a_failure_is_shown_at_the_first_look(self):
         self.play.node(2).stable_index = 90
@@ -135,8 +147,9 @@ class MomentTest(MomentCase):
         advice = "Do this: python3 mqclient.py add a:1; or that"
         found = finding_object(Finding("new", "x {} y", advice, address="a:1"))
         self.assertEqual(found["headline"], "X {} y.")
-        self.assertEqual(found["steps"], [("Do this:", "python3 mqclient.py add a:1"),
-                                          ("Or that.", None)])
+        self.assertEqual(
+            found["steps"], [("Do this:", "python3 mqclient.py add a:1"), ("Or that.", None)]
+        )
 
 
 class EventsTest(MomentCase):
@@ -149,28 +162,35 @@ class EventsTest(MomentCase):
         self.play.node(2).role = "leader"
         self.look(led_ms=1_100)
         event = self.events.news(self.now)
-        self.assertEqual(event["text"],
-                         f"{address(2)} became leader in term 4 after 100 ms without a leader")
+        self.assertEqual(
+            event["text"], f"{address(2)} became leader in term 4 after 100 ms without a leader"
+        )
         self.assertAlmostEqual(event["time"], self.now - 1.1, places=3)
         self.assertIsNone(self.events.news(self.now + 100))
         again = Events(self.rings)
         again.look(self.look())
-        self.assertEqual([each["text"] for each in again.all if each.get("term") == 4],
-                         [event["text"]], "a restart of the web process is no news")
-
+        self.assertEqual(
+            [each["text"] for each in again.all if each.get("term") == 4],
+            [event["text"]],
+            "a restart of the web process is no news",
+        )
 
     def test_a_leader_dies_before_another_leads(self):
         self.look()
         self.play.kill(1, 200)
         self.play.follow(term=4, leader=address(2))
         self.play.node(2).role = "leader"
-        self.play.member(1, at=2).reachable = True      # not given up yet
+        self.play.member(1, at=2).reachable = True  # not given up yet
         self.look(led_ms=100)
-        self.play.kill(1, 100)              # since the new one leads
+        self.play.kill(1, 100)  # since the new one leads
         self.look(seconds=0.1)
-        self.assertEqual([each["text"] for each in self.events.all[:2]],
-                         [f"{address(2)} became leader in term 4 after 100 ms without a leader",
-                          f"{address(1)} became unreachable"])
+        self.assertEqual(
+            [each["text"] for each in self.events.all[:2]],
+            [
+                f"{address(2)} became leader in term 4 after 100 ms without a leader",
+                f"{address(1)} became unreachable",
+            ],
+        )
 
     def test_all_die(self):
         self.look()
@@ -198,7 +218,7 @@ class EventsTest(MomentCase):
                 self.setUp()
                 self.play.kill(3, silent_ms)
                 self.play.member(3).reachable, self.play.member(3).match_index = True, 0
-                self.look()                     # a new leader has not given up on it yet
+                self.look()  # a new leader has not given up on it yet
                 self.play.kill(3, silent_ms)
                 self.assertTrue(self.moment()["nodes"][2]["dead"])
                 self.play = Play()
@@ -215,8 +235,11 @@ class EventsTest(MomentCase):
         self.play = Play()
         self.look()
         self.assertEqual(self.texts(), ["h:3 became unreachable", "h:3 is back after 2 s"])
-        self.assertEqual(self.rings.read_events()[1]["text"], "h:3 fell silent",
-                         "other releases look for this text in the file")
+        self.assertEqual(
+            self.rings.read_events()[1]["text"],
+            "h:3 fell silent",
+            "other releases look for this text in the file",
+        )
 
 
 class LogsTest(unittest.TestCase):
@@ -227,8 +250,10 @@ class LogsTest(unittest.TestCase):
         other = {**same, 3: encode_entry(3, 2, EntryKind.EMPTY, b"")}
         behind = {1: same[1]}
         found = log._compare({"a:1": same, "b:1": same, "c:1": other, "d:1": behind}, 1, 4, "")
-        self.assertEqual([(each["index"], each["term"], each["absent"]) for each in found],
-                         [(3, 1, ["d:1"]), (2, 1, ["d:1"]), (1, 1, [])])
+        self.assertEqual(
+            [(each["index"], each["term"], each["absent"]) for each in found],
+            [(3, 1, ["d:1"]), (2, 1, ["d:1"]), (1, 1, [])],
+        )
         marked = {"nodes": ["c:1"], "term": 2, "lines": ["a new leader starts term 2"]}
         self.assertEqual([each["others"] for each in found], [[marked], [], []])
 
@@ -263,15 +288,19 @@ class StreamTest(unittest.IsolatedAsyncioTestCase):
         self.enterContext(mock.patch("raftnet.web.page.stream._HASTE_S", 1_000))
         look = self.stream.observer.look
         look.reset_mock()
-        pages = [await self.enterAsyncContext(contextlib.aclosing(self.stream.follow()))
-                 for _ in range(20)]
+        pages = [
+            await self.enterAsyncContext(contextlib.aclosing(self.stream.follow()))
+            for _ in range(20)
+        ]
         moments = await asyncio.gather(*map(self.read, pages))
         self.assertEqual(len({moment["time"] for moment in moments}), 1)
         self.assertLessEqual(look.await_count, 2, "one more may be due for the plots")
 
     async def test_a_slow_reader_misses_nothing(self):
-        async with (contextlib.aclosing(self.stream.follow()) as slow,
-                    contextlib.aclosing(self.stream.follow()) as quick):
+        async with (
+            contextlib.aclosing(self.stream.follow()) as slow,
+            contextlib.aclosing(self.stream.follow()) as quick,
+        ):
             await self.read(slow)
             self.case.play.kill(3, 2_000)
             async with asyncio.timeout(30):

@@ -25,7 +25,7 @@ setUpModule = forks.instead_of_starts
 
 ODD = "a/b <i>ü</i> \udcff"
 ODD_PATH = quote(os.fsencode(ODD), "")
-BYTES_MAX = 100_000         # that a browser downloads
+BYTES_MAX = 100_000  # that a browser downloads
 
 
 class FilesTest(unittest.TestCase):
@@ -35,8 +35,13 @@ class FilesTest(unittest.TestCase):
         return files.serve(name, mock.Mock(headers={"accept-encoding": encodings}))
 
     def test_they_are_compressed_only_on_request(self):
-        for encodings, wanted in (("", None), ("identity", None), ("gzip;q=0", None),
-                                  ("br, gzip;q=0.5", "gzip"), ("gzip", "gzip")):
+        for encodings, wanted in (
+            ("", None),
+            ("identity", None),
+            ("gzip;q=0", None),
+            ("br, gzip;q=0.5", "gzip"),
+            ("gzip", "gzip"),
+        ):
             response = self.serve(files.INDEX, encodings)
             self.assertEqual(response.headers.get("Content-Encoding"), wanted, encodings)
             self.assertEqual(response.body.startswith(b"<!doctype"), not wanted)
@@ -56,6 +61,7 @@ class FilesTest(unittest.TestCase):
             def handle_starttag(self, tag, attrs):
                 found.update(value for name, value in attrs if name in ("href", "src"))
                 assert not any(name.startswith("on") or name == "style" for name, _ in attrs), tag
+
         Links().feed(texts[files.INDEX])
         used = {link.removeprefix("page/") for link in found if not link.startswith("#")}
         for name, text in texts.items():
@@ -82,26 +88,35 @@ class JobsTest(unittest.IsolatedAsyncioTestCase):
         client = mock.AsyncMock()
         client.schedules.return_value = [
             *(Schedule("q", f"{n:03}", "every 1s", "UTC", 2**40, None) for n in range(150)),
-            Schedule("q", "stuck", "every 1s", "UTC", 1_000, None)]
+            Schedule("q", "stuck", "every 1s", "UTC", 1_000, None),
+        ]
         for late_ms, marked in ((90_000, {"stuck": 90}), (2_000, {})):
-            found = (await jobs_object(client, "q", self.PLAIN, "a:1", {
-                "schedules": 151, "schedule_late_ms": late_ms}))["schedules"]
+            found = (
+                await jobs_object(
+                    client, "q", self.PLAIN, "a:1", {"schedules": 151, "schedule_late_ms": late_ms}
+                )
+            )["schedules"]
             self.assertEqual((found["count"], len(found["first"])), (151, 100))
-            self.assertEqual({each["name"]: each["late"] for each in found["first"]
-                              if each["late"]}, marked)
+            self.assertEqual(
+                {each["name"]: each["late"] for each in found["first"] if each["late"]}, marked
+            )
 
     async def test_a_rate_no_longer_binds_after_an_idle_interval(self):
-        hourly = DescriptionWith.of(self.PLAIN._replace(settings={Setting.RATE_PER_DAY: 24}),
-                                    0, 0, 0, Bound.RATE)
+        hourly = DescriptionWith.of(
+            self.PLAIN._replace(settings={Setting.RATE_PER_DAY: 24}), 0, 0, 0, Bound.RATE
+        )
         for idle_s, bound in ((3_000, "rate"), (3_700, None)):
             found = await jobs_object(mock.AsyncMock(), "q", hourly, "a:1", {}, idle_s)
             self.assertEqual(found["bound"], bound)
 
     def test_the_headline_of_a_late_schedule_does_not_count_the_seconds(self):
-        found = finding_object(Finding("schedule_late", "the schedule `a` is 70 s late", "Wait",
-                                       address="a:1"))
-        self.assertEqual((found["headline"], found["steps"]), (
-            "A schedule is late.", [("The schedule `a` is 70 s late.", None), ("Wait.", None)]))
+        found = finding_object(
+            Finding("schedule_late", "the schedule `a` is 70 s late", "Wait", address="a:1")
+        )
+        self.assertEqual(
+            (found["headline"], found["steps"]),
+            ("A schedule is late.", [("The schedule `a` is 70 s late.", None), ("Wait.", None)]),
+        )
 
 
 class QuestionsTest(unittest.TestCase):
@@ -132,14 +147,16 @@ class QuestionsTest(unittest.TestCase):
             page = self.get(f"page/queues?limit=1&order=ready&find=b&after={quote(more)}")
             pages += page["queues"]
             more = page["more"]
-        self.assertEqual([(each["path"], each["ready"], each["leased"], each["dead_letters"])
-                          for each in pages],
-                         [(ODD_PATH, 1, 1, 1)])
+        self.assertEqual(
+            [(each["path"], each["ready"], each["leased"], each["dead_letters"]) for each in pages],
+            [(ODD_PATH, 1, 1, 1)],
+        )
         found = self.get(f"page/queues/{ODD_PATH}")
         self.assertEqual((found["ready"], found["leased"], found["configured"]), (1, 1, True))
         (ready,), (running,), (dead,) = (
             self.get(f"page/queues/{ODD_PATH}/messages?tab={tab}")["messages"]
-            for tab in ("ready", "running", "dead"))
+            for tab in ("ready", "running", "dead")
+        )
         self.assertEqual((ready["text"], running["consumer"]), ("third", "me"))
         took_s = time.monotonic() - began
         self.assertAlmostEqual(running["due"] - found["now"], 3_600, delta=took_s + 2)
@@ -154,17 +171,35 @@ class QuestionsTest(unittest.TestCase):
     def test_settings_and_commands_are_shown_as_people_type_them(self):
         queue = self.whole.client.queue("tuned")
         queue.configure(ttl="1h30m", max_bytes="64M", max_messages=5, backoff=0.25)
-        self.assertEqual(self.get("page/queues/tuned")["settings"], {
-            "dead-letter": "tuned.dead (default)", "delivery-limit": "20", "ttl": "1h30m",
-            "max-messages": "5", "max-bytes": "64M", "overflow": "refuse", "dedup-window": "5m",
-            "backoff": "250ms", "backoff-max": "10m", "expired": "dead-letter",
-            "group-limit": "1", "max-leased": "0", "rate": "0", "paused": "no"})
+        self.assertEqual(
+            self.get("page/queues/tuned")["settings"],
+            {
+                "dead-letter": "tuned.dead (default)",
+                "delivery-limit": "20",
+                "ttl": "1h30m",
+                "max-messages": "5",
+                "max-bytes": "64M",
+                "overflow": "refuse",
+                "dedup-window": "5m",
+                "backoff": "250ms",
+                "backoff-max": "10m",
+                "expired": "dead-letter",
+                "group-limit": "1",
+                "max-leased": "0",
+                "rate": "0",
+                "paused": "no",
+            },
+        )
         queue.configure(ttl=3_600)
         line = "configure tuned ttl 1h"
-        wait_until(lambda: any(line in entry["lines"] for entry in self.get("page/log")["entries"]),
-                   30, "the log view shows the command")
-        self.assertIn("configure tuned ttl_ms 3600000",
-                      [each["command"] for each in self.get("log")])
+        wait_until(
+            lambda: any(line in entry["lines"] for entry in self.get("page/log")["entries"]),
+            30,
+            "the log view shows the command",
+        )
+        self.assertIn(
+            "configure tuned ttl_ms 3600000", [each["command"] for each in self.get("log")]
+        )
 
     def test_groups_and_limits(self):
         queue = self.whole.client.queue("grouped")
@@ -175,13 +210,18 @@ class QuestionsTest(unittest.TestCase):
         self.assertIsNone(self.get("page/queues/grouped")["bound"])
         queue.lease(3_600)
         found = self.get("page/queues/grouped")
-        self.assertEqual([found[field] for field in ("behind", "groups", "limits", "bound")],
-                         [2, 2, ["max-leased 1", "rate 100/s"], "max-leased"])
-        self.assertEqual([each["group"] for each in
-                          self.get("page/queues/grouped/messages")["messages"]], ["other"])
+        self.assertEqual(
+            [found[field] for field in ("behind", "groups", "limits", "bound")],
+            [2, 2, ["max-leased 1", "rate 100/s"], "max-leased"],
+        )
+        self.assertEqual(
+            [each["group"] for each in self.get("page/queues/grouped/messages")["messages"]],
+            ["other"],
+        )
         page = self.get("page/queues?order=behind&limit=1")
-        self.assertEqual((page["behind"], page["queues"][0]["behind"], page["more"]),
-                         (2, 2, "2/grouped"))
+        self.assertEqual(
+            (page["behind"], page["queues"][0]["behind"], page["more"]), (2, 2, "2/grouped")
+        )
         following = self.get("page/queues?order=behind&after=2/grouped")["queues"]
         self.assertNotIn("grouped", [each["name"] for each in following])
 
@@ -192,11 +232,23 @@ class QuestionsTest(unittest.TestCase):
         client.queue("timed").schedule(name, "x", cron="0 0 29 2 *")
         planned = wait_until(lambda: client.schedules("timed")[0].next, 30, "a tick is planned")
         self.assertEqual(self.get("page/queues/news")["subscribers"], {"count": 1, "first": [link]})
-        self.assertEqual(self.get(f"page/queues/{link['path']}")["topics"]["first"],
-                         [{"name": "news", "path": "news"}])
-        self.assertEqual(self.get("page/queues/timed")["schedules"]["first"], [
-            {"name": link["name"], "rule": "0 0 29 2 *", "zone": "UTC", "last": None,
-             "next": planned, "late": None}])
+        self.assertEqual(
+            self.get(f"page/queues/{link['path']}")["topics"]["first"],
+            [{"name": "news", "path": "news"}],
+        )
+        self.assertEqual(
+            self.get("page/queues/timed")["schedules"]["first"],
+            [
+                {
+                    "name": link["name"],
+                    "rule": "0 0 29 2 *",
+                    "zone": "UTC",
+                    "last": None,
+                    "next": planned,
+                    "late": None,
+                }
+            ],
+        )
         self.assertEqual(self.get("page/queues?find=timed")["count"], 1)
 
     def test_a_long_message(self):
@@ -223,6 +275,7 @@ class QuestionsTest(unittest.TestCase):
                 found = self.get(f"page/keys?in={path}&after={found['more']}")
                 folders, keys = folders + found["folders"], keys + found["keys"]
             return [each["name"] for each in folders], [each["name"] for each in keys]
+
         folders, keys = names("")
         self.assertEqual(keys, ["a", "b", "b0"])
         self.assertEqual(folders, ["b", "c", "m", *(f"n{number:03}" for number in range(130))])
@@ -231,8 +284,9 @@ class QuestionsTest(unittest.TestCase):
         self.assertEqual(names("m%2F"), ([], [f"{number:03}" for number in range(130)]))
         client.kv_put("o/bytes", b"\xff")
         client.kv_put("o/long", "é" * 500)
-        self.assertEqual([key["text"] for key in self.get("page/keys?in=o%2F")["keys"]],
-                         [None, "é" * 60])
+        self.assertEqual(
+            [key["text"] for key in self.get("page/keys?in=o%2F")["keys"]], [None, "é" * 60]
+        )
         (key,) = self.get("page/keys?in=b%2F")["keys"]
         self.assertEqual((key["path"], key["text"]), ("b%2F1", "<b/1>"))
 
@@ -242,8 +296,9 @@ class QuestionsTest(unittest.TestCase):
             client.queue("logged").enqueue(f"needle {number}")
         last = self.last_index()
         found = self.get("page/log?limit=30")
-        self.assertEqual([entry["index"] for entry in found["entries"]],
-                         list(range(last, last - 30, -1)))
+        self.assertEqual(
+            [entry["index"] for entry in found["entries"]], list(range(last, last - 30, -1))
+        )
         self.assertEqual(found["before"], last - 29)
         older = self.get(f"page/log?limit=5&before={found['before']}")
         self.assertEqual(older["entries"][0]["index"], last - 30)
@@ -260,8 +315,13 @@ class QuestionsTest(unittest.TestCase):
         self.assertNotIn("\\", text)
 
     def test_wrong_questions(self):
-        for path in ("page/queues?limit=x", "page/queues?order=colour", "page/queues?after=x",
-                     "page/log?before=-1", f"page/queues/{'x' * 256}"):
+        for path in (
+            "page/queues?limit=x",
+            "page/queues?order=colour",
+            "page/queues?after=x",
+            "page/log?before=-1",
+            f"page/queues/{'x' * 256}",
+        ):
             status, found = self.whole.ask(path)
             self.assertEqual(status, 400, (path, found))
         self.assertEqual(self.whole.ask("page/other.js")[0], 404)

@@ -31,8 +31,12 @@ class ListCase(QueueCase):
         self.enterContext(mock.patch.object(observer, "clock", lambda: self.now_s))
         self.loop = self.enterContext(asyncio.Runner())
         client = mock.Mock(statistics=self.statistics, leader_status=mock.AsyncMock())
-        self.stream = SimpleNamespace(observer=observer.Observer(client), leader=mock.AsyncMock(),
-                                      rings=self.enterContext(Rings()), report=None)
+        self.stream = SimpleNamespace(
+            observer=observer.Observer(client),
+            leader=mock.AsyncMock(),
+            rings=self.enterContext(Rings()),
+            report=None,
+        )
 
     async def statistics(self, _address, count, **selection):
         asked = decode_statistics(encode_question(count, **selection))
@@ -69,8 +73,14 @@ class FiguresTest(ListCase):
         self.ack(*done)
         self.nack(nacked)
         self.clock(91_000)
-        expected = {"oldest_ready_ms": 90_000, "acknowledged": 8, "returned": 2, "out": 2.0,
-                    "failing": 0.5, "in": 0.0}
+        expected = {
+            "oldest_ready_ms": 90_000,
+            "acknowledged": 8,
+            "returned": 2,
+            "out": 2.0,
+            "failing": 0.5,
+            "in": 0.0,
+        }
         for found in (self.page()["queues"][0], self.figures()):
             self.assertEqual({field: found[field] for field in expected}, expected)
 
@@ -84,10 +94,15 @@ class FiguresTest(ListCase):
         for counted_after, since in ((0, None), (1, None), (2, 940)):
             self.stream.report = SimpleNamespace(
                 look=SimpleNamespace(figures=None),
-                queues=None, moment=SimpleNamespace(time=1_000.0), leader=SimpleNamespace(
-                    numbers={"counted_after": counted_after, "uptime_ms": 60_000}))
-            self.assertEqual((self.page()["totals_since"], self.figures()["totals_since"]),
-                             (since, since))
+                queues=None,
+                moment=SimpleNamespace(time=1_000.0),
+                leader=SimpleNamespace(
+                    numbers={"counted_after": counted_after, "uptime_ms": 60_000}
+                ),
+            )
+            self.assertEqual(
+                (self.page()["totals_since"], self.figures()["totals_since"]), (since, since)
+            )
 
     def test_a_full_last_page_has_no_next_page(self):
         for name in b"abcd":
@@ -105,9 +120,17 @@ class PoolTest(ListCase):
         self.ask(A, 1, queuecommands.encode_lease(b"idle", 100, 1, HOUR_MS, b"me"))
         self.assertIsNone(self.column("pool")["abandoned"], "one look cannot rule out dequeues")
         self.fine(commands.encode_dequeue(b"drained"))
-        self.assertEqual(self.column("pool"), {
-            "busy": "busy", "idle": "idle", "drained": "active", "abandoned": "none",
-            "scheduled": None, "x.dead.dead": None})
+        self.assertEqual(
+            self.column("pool"),
+            {
+                "busy": "busy",
+                "idle": "idle",
+                "drained": "active",
+                "abandoned": "none",
+                "scheduled": None,
+                "x.dead.dead": None,
+            },
+        )
 
     def test_a_slow_consumer_counts_for_a_minute(self):
         self.put(b"x")
@@ -122,8 +145,10 @@ class PoolTest(ListCase):
         self.page()
         for paused, pool in ((1, None), (0, "none")):
             self.configure(paused=paused)
-            self.assertEqual((self.column("paused"), self.column("pool"), self.figures()["pool"]),
-                             ({"q": bool(paused)}, {"q": pool}, pool))
+            self.assertEqual(
+                (self.column("paused"), self.column("pool"), self.figures()["pool"]),
+                ({"q": bool(paused)}, {"q": pool}, pool),
+            )
 
 
 class RowsTest(ListCase):
@@ -160,8 +185,18 @@ class RowsTest(ListCase):
         self.use(b"used")
         for name, priority in ((b"recent", 0), (b"recent urgent", 3)):
             self.put(b"x", queue=name, priority=priority)
-        names = ["recent", "recent urgent", "old", "old urgent",
-                 "z failed", "leased", "used", "a unused", "b polled", "c earlier"]
+        names = [
+            "recent",
+            "recent urgent",
+            "old",
+            "old urgent",
+            "z failed",
+            "leased",
+            "used",
+            "a unused",
+            "b polled",
+            "c earlier",
+        ]
         for now_ms in (2 * RECENT_MS, 3 * RECENT_MS):
             self.clock(now_ms)
             self.assertEqual(self.pages(1, order="ready"), [[name] for name in names])
@@ -180,16 +215,19 @@ class DeadLetterTest(ListCase):
         self.put(b"1", b"2", b"3", queue=b"lost.dead")
 
     def test_they_are_in_the_row_of_their_queue(self):
-        self.assertEqual(list(self.column("dead_letters", order="dead_letters").items()),
-                         [("lost", 3), ("live", 2)])
+        self.assertEqual(
+            list(self.column("dead_letters", order="dead_letters").items()),
+            [("lost", 3), ("live", 2)],
+        )
         self.assertEqual(self.page()["count"], 2)
         self.assertEqual(self.column("ready", backlog=True), {"live": 1})
         for find, names in (("los", ["lost"]), ("lost.dead", ["lost"]), ("d", [])):
             self.assertEqual(list(self.column("ready", find=find)), names)
 
     def test_other_readers_still_see_them(self):
-        self.assertEqual([queue.name for queue in told(self.machine).queues],
-                         ["live", "live.dead", "lost.dead"])
+        self.assertEqual(
+            [queue.name for queue in told(self.machine).queues], ["live", "live.dead", "lost.dead"]
+        )
         self.clock(3_000)
         self.assertEqual(self.figures(b"lost.dead")["oldest_ready_ms"], 2_000)
 
@@ -197,15 +235,19 @@ class DeadLetterTest(ListCase):
         self.configure(b"live", dead_letter=b"graveyard")
         for name in (b"graveyard", b".dead", b"lost.dead.dead"):
             self.put(b"x", queue=name)
-        self.assertEqual(self.column("ready"), {
-            ".dead": 1, "graveyard": 1, "live": 1, "live.dead": 2, "lost": 0, "lost.dead.dead": 1})
+        self.assertEqual(
+            self.column("ready"),
+            {".dead": 1, "graveyard": 1, "live": 1, "live.dead": 2, "lost": 0, "lost.dead.dead": 1},
+        )
 
     def test_the_plot_of_all_queues_leaves_them_out(self):
         recorder = Recorder(self.stream.rings)
         for at in (50, 52):
             recorder.record(Counters(told(self.machine), at), at)
-        self.assertEqual([self.stream.rings.line(name, STEPS[0], 50)[-1].ready
-                          for name in (ALL, b"lost.dead")], [1, 3])
+        self.assertEqual(
+            [self.stream.rings.line(name, STEPS[0], 50)[-1].ready for name in (ALL, b"lost.dead")],
+            [1, 3],
+        )
 
     def test_the_totals_count_each_dead_letter_once_and_not_as_ready(self):
         for name in (b"a", b"b"):
@@ -216,22 +258,29 @@ class DeadLetterTest(ListCase):
         self.put(b"1", b"2", b"3")
         self.put(b"later", delay_ms=HOUR_MS)
         self.lease(2)
-        self.assertEqual(message_totals(Counters(told(self.machine), 0)),
-                         {"ready": 2, "leased": 2, "delayed": 1, "behind": 0, "dead": 15})
+        self.assertEqual(
+            message_totals(Counters(told(self.machine), 0)),
+            {"ready": 2, "leased": 2, "delayed": 1, "behind": 0, "dead": 15},
+        )
 
     def test_pages_are_full_and_have_each_queue_once(self):
         rows = {"live": (1, 2), "lost": (0, 3)} | {
-            f"q{number}": (number % 3, number % 4) for number in range(400) if number % 12}
+            f"q{number}": (number % 3, number % 4) for number in range(400) if number % 12
+        }
         for place, ending in enumerate(("", ".dead")):
             for name, sizes in rows.items():
                 if name.startswith("q") and sizes[place]:
                     self.put(*[b"x"] * sizes[place], queue=f"{name}{ending}".encode())
-        for order, key in (("name", str),
-                           ("ready", lambda name: (-rows[name][0], not rows[name][1], name)),
-                           ("dead_letters", lambda name: (-rows[name][1], name))):
+        for order, key in (
+            ("name", str),
+            ("ready", lambda name: (-rows[name][0], not rows[name][1], name)),
+            ("dead_letters", lambda name: (-rows[name][1], name)),
+        ):
             names = sorted(rows, key=key)
-            self.assertEqual(self.pages(100, order=order),
-                             [names[at:at + 100] for at in range(0, len(names), 100)])
+            self.assertEqual(
+                self.pages(100, order=order),
+                [names[at : at + 100] for at in range(0, len(names), 100)],
+            )
 
     def test_a_queue_that_appears_during_the_scan_is_listed_once(self):
         for number in range(QUEUES_A_STEP):

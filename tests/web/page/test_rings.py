@@ -38,8 +38,9 @@ class RingsTest(unittest.TestCase):
         found.add([(ALL, Point(5, 0, 2, 0))], NOW, NOW + 7.5)
         self.assertEqual(found.watched(STEPS[0], NOW)[-2:], [0, 0.75])
         found.add([(ALL, Point(1, 7, 4, 8))], NOW + 7.5, NOW + 15)
-        self.assertEqual(found.line(ALL, STEPS[0], NOW + 15)[-2:],
-                         [Point(5, 7, 2.5, 2), Point(1, 7, 2, 4)])
+        self.assertEqual(
+            found.line(ALL, STEPS[0], NOW + 15)[-2:], [Point(5, 7, 2.5, 2), Point(1, 7, 2, 4)]
+        )
         self.assertEqual(found.watched(STEPS[0], NOW + 15)[-2:], [1, 0.5])
 
     def test_failures_are_averaged_over_long_steps(self):
@@ -47,8 +48,9 @@ class RingsTest(unittest.TestCase):
         for second in range(960):
             point = ONE._replace(failed=130 if second >= 480 else 100)
             found.add([(ALL, point)], NOW + second, NOW + second + 1)
-        self.assertEqual([found.line(ALL, step, NOW + 959)[-1].failed for step in STEPS],
-                         [130, 130, 115])
+        self.assertEqual(
+            [found.line(ALL, step, NOW + 959)[-1].failed for step in STEPS], [130, 130, 115]
+        )
         found.add([(ALL, ONE._replace(failed=1e9))], NOW + 960, NOW + 970)
         self.assertEqual(found.line(ALL, STEPS[0], NOW + 960)[-1].failed, 65_504)
 
@@ -122,14 +124,22 @@ class RingsTest(unittest.TestCase):
 
     def test_damaged_events_are_dropped(self):
         found, whole = self.open(), {"time": NOW, "text": "a"}
-        found.write_events([{"tine": NOW, "text": "a"}, whole, 5, {"time": 1e999, "text": "a"},
-                            {"time": NOW, "texu": "a"}])
+        found.write_events(
+            [
+                {"tine": NOW, "text": "a"},
+                whole,
+                5,
+                {"time": 1e999, "text": "a"},
+                {"time": NOW, "texu": "a"},
+            ]
+        )
         self.assertEqual(found.read_events(), [whole])
 
     def test_events_that_are_too_many(self):
         found = self.open()
-        found.write_events([{"time": NOW, "text": "x" * 1_000, "number": number}
-                            for number in range(200)])
+        found.write_events(
+            [{"time": NOW, "text": "x" * 1_000, "number": number} for number in range(200)]
+        )
         kept = found.read_events()
         self.assertGreater(len(kept), 20)
         self.assertEqual([event["number"] for event in kept], list(range(len(kept))))

@@ -19,10 +19,14 @@ def service_with(*found, late_ms=0):
     """Return the service of a cluster with these schedules, each as (queue, name, next tick)."""
     page = mock.Mock(leader=mock.AsyncMock())
     page.report.leader.numbers = {"schedules": len(found), "schedule_late_ms": late_ms}
-    listing = mock.AsyncMock(return_value=[
-        Schedule(queue, name, "every 1s", "UTC", next_s, None) for queue, name, next_s in found])
-    return SimpleNamespace(page=page, client=SimpleNamespace(schedules=listing),
-                           store=SimpleNamespace(map=None))
+    listing = mock.AsyncMock(
+        return_value=[
+            Schedule(queue, name, "every 1s", "UTC", next_s, None) for queue, name, next_s in found
+        ]
+    )
+    return SimpleNamespace(
+        page=page, client=SimpleNamespace(schedules=listing), store=SimpleNamespace(map=None)
+    )
 
 
 class SchedulesTest(unittest.IsolatedAsyncioTestCase):
@@ -35,20 +39,41 @@ class SchedulesTest(unittest.IsolatedAsyncioTestCase):
         return json.loads(response.body)
 
     async def test_pages_and_filters_share_one_listing(self):
-        service = service_with(*(("q", f"{n:03}", FAR_S) for n in range(250)),
-                               ("Zü/\udcff", "<b> stuck", 1_000), late_ms=90_000)
+        service = service_with(
+            *(("q", f"{n:03}", FAR_S) for n in range(250)),
+            ("Zü/\udcff", "<b> stuck", 1_000),
+            late_ms=90_000,
+        )
         for given, count, start, first in (
-                ({}, 251, 0, "<b> stuck"), ({"start": 100}, 251, 100, "099"),
-                ({"start": 900}, 251, 200, "199"), ({"find": b"24"}, 13, 0, "024"),
-                ({"find": "zÜ".encode()}, 1, 0, "<b> stuck"), ({"late": ""}, 1, 0, "<b> stuck")):
+            ({}, 251, 0, "<b> stuck"),
+            ({"start": 100}, 251, 100, "099"),
+            ({"start": 900}, 251, 200, "199"),
+            ({"find": b"24"}, 13, 0, "024"),
+            ({"find": "zÜ".encode()}, 1, 0, "<b> stuck"),
+            ({"late": ""}, 1, 0, "<b> stuck"),
+        ):
             found = await self.get(service, **given)
-            self.assertEqual((found["count"], found["start"], found["schedules"][0]["name"]),
-                             (count, start, first))
+            self.assertEqual(
+                (found["count"], found["start"], found["schedules"][0]["name"]),
+                (count, start, first),
+            )
             self.assertEqual((len(found["schedules"]), found["late"]), (min(100, count - start), 1))
-        self.assertEqual(found["schedules"], [{
-            "name": "<b> stuck", "path": "%3Cb%3E%20stuck", "rule": "every 1s", "zone": "UTC",
-            "queue": {"name": "Zü/\\xff", "path": "Z%C3%BC%2F%FF"}, "shard": 0, "last": None,
-            "next": 1_000, "late": 90}])
+        self.assertEqual(
+            found["schedules"],
+            [
+                {
+                    "name": "<b> stuck",
+                    "path": "%3Cb%3E%20stuck",
+                    "rule": "every 1s",
+                    "zone": "UTC",
+                    "queue": {"name": "Zü/\\xff", "path": "Z%C3%BC%2F%FF"},
+                    "shard": 0,
+                    "last": None,
+                    "next": 1_000,
+                    "late": 90,
+                }
+            ],
+        )
         self.assertEqual(service.client.schedules.await_count, 1)
 
     async def test_nothing_is_listed_if_the_nodes_are_too_old(self):
@@ -70,13 +95,16 @@ class SchedulesTest(unittest.IsolatedAsyncioTestCase):
         own.shards = mock.Mock(get=mock.AsyncMock(side_effect={3: other}.get))
         both = [("a", 3), ("b", 1), ("moving", 3)]
         for error, rows, unreachable in (
-                (None, both, []), (NoAnswerError("down", True), [("b", 1), ("moving", 1)], [3]),
-                (None, both, [])):
+            (None, both, []),
+            (NoAnswerError("down", True), [("b", 1), ("moving", 1)], [3]),
+            (None, both, []),
+        ):
             other.client.schedules.side_effect = error
             self.now_s += 1
             found = await self.get(own)
-            self.assertEqual([(row["queue"]["name"], row["shard"]) for row in found["schedules"]],
-                             rows)
+            self.assertEqual(
+                [(row["queue"]["name"], row["shard"]) for row in found["schedules"]], rows
+            )
             self.assertEqual(found["unreachable"], unreachable)
 
     async def test_a_shard_that_hangs_does_not_delay_the_others(self):

@@ -59,8 +59,14 @@ class SurveyTest(unittest.TestCase):
 
     def test_a_search_selects_consumers_or_queues(self):
         survey = Survey()
-        survey.note(100, {b"Mail": holding(POOL, 7, queue=b"Mail"), b"q": holding(POOL, 5),
-                          b"r": waiting(OTHER)})
+        survey.note(
+            100,
+            {
+                b"Mail": holding(POOL, 7, queue=b"Mail"),
+                b"q": holding(POOL, 5),
+                b"r": waiting(OTHER),
+            },
+        )
         for find, ids in (("pOOL", [5, 7]), ("mAIL", [7])):
             (row,) = workers_object(survey, find)["consumers"]
             self.assertEqual([each["id"] for each in row["messages"]], ids)
@@ -68,14 +74,21 @@ class SurveyTest(unittest.TestCase):
 
     def test_of_too_many_consumers_the_longest_running_are_shown(self):
         survey = Survey()
-        survey.note(500, {b"q": waiting(*(Consumer("named", b"%d" % n) for n in range(150))),
-                          b"r": holding(OTHER, *range(30, 0, -1))})
+        survey.note(
+            500,
+            {
+                b"q": waiting(*(Consumer("named", b"%d" % n) for n in range(150))),
+                b"r": holding(OTHER, *range(30, 0, -1)),
+            },
+        )
         found = workers_object(survey, "")
-        self.assertEqual([found[name] for name in ("count", "busy", "idle", "held")],
-                         [151, 1, 150, 30])
+        self.assertEqual(
+            [found[name] for name in ("count", "busy", "idle", "held")], [151, 1, 150, 30]
+        )
         self.assertEqual(len(found["consumers"]), 100)
-        self.assertEqual([each["id"] for each in found["consumers"][-1]["messages"]],
-                         list(range(1, 11)))
+        self.assertEqual(
+            [each["id"] for each in found["consumers"][-1]["messages"]], list(range(1, 11))
+        )
 
     def test_large_queues_leave_room_for_small_ones(self):
         found = workers.shares({b"small": 3, **{b"%d" % n: 100_000 for n in range(99)}})
@@ -113,23 +126,38 @@ class ClusterTest(unittest.IsolatedAsyncioTestCase):
         ids = await busy.enqueue_many(["x" + "é" * 5_000, b"<b>\xff"])
         began = time.time()
         await busy.lease(600, 2, consumer="<i>\udcff")
-        await self.wait_at("a/idle", idle.lease(600, wait_s=60, consumer="lazy"),
-                           idle.dequeue(wait_s=60), idle.dequeue(wait_s=60),
-                           idle.lease(600, wait_s=60))
+        await self.wait_at(
+            "a/idle",
+            idle.lease(600, wait_s=60, consumer="lazy"),
+            idle.dequeue(wait_s=60),
+            idle.dequeue(wait_s=60),
+            idle.lease(600, wait_s=60),
+        )
         before = (await self.client.leader_status()).last_index
         found = await self.workers("a/")
         self.assertEqual((await self.client.leader_status()).last_index, before)
         self.assertEqual((found["busy"], found["idle"], found["held"]), (1, 4, 2))
-        rows = {row["name"] if row["kind"] == "named" else row["kind"]: row
-                for row in found["consumers"]}
-        self.assertEqual({name: (row["state"], row["waits"]) for name, row in rows.items()}, {
-            "<i>\\xff": ("busy", 0), "lazy": ("idle", 1), "dequeue": ("idle", 2),
-            "http": ("idle", 1)})
+        rows = {
+            row["name"] if row["kind"] == "named" else row["kind"]: row
+            for row in found["consumers"]
+        }
+        self.assertEqual(
+            {name: (row["state"], row["waits"]) for name, row in rows.items()},
+            {
+                "<i>\\xff": ("busy", 0),
+                "lazy": ("idle", 1),
+                "dequeue": ("idle", 2),
+                "http": ("idle", 1),
+            },
+        )
         messages = rows["<i>\\xff"]["messages"]
         self.assertEqual(
-            [(each["id"], each["attempt"], each["text"], each["queue"]["path"])
-             for each in messages],
-            [(ids[0], 1, "x" + "é" * 59 + "…", "a%2F%FF"), (ids[1], 1, "<b>\\xff", "a%2F%FF")])
+            [
+                (each["id"], each["attempt"], each["text"], each["queue"]["path"])
+                for each in messages
+            ],
+            [(ids[0], 1, "x" + "é" * 59 + "…", "a%2F%FF"), (ids[1], 1, "<b>\\xff", "a%2F%FF")],
+        )
         self.assertAlmostEqual(messages[0]["since"], began, delta=time.time() - began + 1)
 
     async def test_a_paused_queue_is_marked(self):
@@ -138,8 +166,10 @@ class ClusterTest(unittest.IsolatedAsyncioTestCase):
         for queue in (stopped, running):
             await self.wait_at(queue.name, queue.lease(600, wait_s=60, consumer="both"))
         (row,) = (await self.workers("p/"))["consumers"]
-        self.assertEqual({each["name"]: each["paused"] for each in row["queues"]},
-                         {"p/running": False, "p/stopped": True})
+        self.assertEqual(
+            {each["name"]: each["paused"] for each in row["queues"]},
+            {"p/running": False, "p/stopped": True},
+        )
 
     async def test_older_nodes_report_leases_and_the_number_of_waits(self):
         queue = self.client.queue("old")
@@ -155,8 +185,10 @@ class ClusterTest(unittest.IsolatedAsyncioTestCase):
         self.assertEqual((unknown["kind"], unknown["waits"]), ("unknown", 1))
 
     async def test_dashboards_share_a_survey(self):
-        with (mock.patch.object(Survey, "_read", autospec=True, side_effect=Survey._read) as read,
-              mock.patch.object(workers, "_FRESH_S", 600)):
+        with (
+            mock.patch.object(Survey, "_read", autospec=True, side_effect=Survey._read) as read,
+            mock.patch.object(workers, "_FRESH_S", 600),
+        ):
             await asyncio.gather(*(self.workers(find) for find in ("", "", "a", "b")))
             await self.workers("")
         self.assertEqual(read.call_count, 1)
@@ -186,9 +218,13 @@ class ClusterTest(unittest.IsolatedAsyncioTestCase):
         for key in ("k/a/ÜBER", "k/b/c/darüber\udcff", "k/other", "l/über"):
             await self.client.kv_put(key, "über")
         (page,) = await self.search(b"k/", "Über")
-        self.assertEqual([(each["name"], each["path"]) for each in page["keys"]], [
-            ("a/ÜBER", quote("k/a/ÜBER", "")),
-            ("b/c/darüber\\xff", "k%2Fb%2Fc%2Fdar%C3%BCber%FF")])
+        self.assertEqual(
+            [(each["name"], each["path"]) for each in page["keys"]],
+            [
+                ("a/ÜBER", quote("k/a/ÜBER", "")),
+                ("b/c/darüber\\xff", "k%2Fb%2Fc%2Fdar%C3%BCber%FF"),
+            ],
+        )
         self.assertEqual((await self.search(b"k/", "k/"))[0]["keys"], [])
 
     async def test_a_search_of_keys_is_bounded_and_continues(self):
@@ -200,8 +236,10 @@ class ClusterTest(unittest.IsolatedAsyncioTestCase):
         for limit in ({"SCANNED_MAX": 100}, {"SCANNED_BYTES_MAX": 10_000}):
             with mock.patch.multiple(keys, _SCANNED_AT_ONCE=50, **limit):
                 pages = await self.search(b"m/", "249")
-            self.assertEqual([(page["scanned"], len(page["keys"])) for page in pages],
-                             [(100, 0), (100, 0), (50, 1)])
+            self.assertEqual(
+                [(page["scanned"], len(page["keys"])) for page in pages],
+                [(100, 0), (100, 0), (50, 1)],
+            )
 
 
 if __name__ == "__main__":

@@ -39,8 +39,9 @@ class Whole:
 
     def ask(self, path: str, method: str = "GET", body: bytes | None = None) -> tuple[int, Any]:
         """Status, and the answer: JSON where it is some."""
-        request = urllib.request.Request(self.url + path, body, {"Accept": "application/json"},
-                                         method=method)
+        request = urllib.request.Request(
+            self.url + path, body, {"Accept": "application/json"}, method=method
+        )
         try:
             with urllib.request.urlopen(request, timeout=120) as answer:
                 status, text = answer.status, answer.read().decode()

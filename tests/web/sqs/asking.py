@@ -41,21 +41,35 @@ class SqsCase(ApiCase):
 
     async def respond(self, operation, body, invocation="", dispatcher=None, headers=None):
         """Return the Response to a body. The caller must await its `told`, if it has one."""
-        headers = {"host": "localhost:8080", "x-amz-target": f"AmazonSQS.{operation}",
-                   "content-length": str(len(body)), "amz-sdk-invocation-id": invocation,
-                   **(headers or {})}
+        headers = {
+            "host": "localhost:8080",
+            "x-amz-target": f"AmazonSQS.{operation}",
+            "content-length": str(len(body)),
+            "amz-sdk-invocation-id": invocation,
+            **(headers or {}),
+        }
         head = Request("POST", "/", "", headers)
         work = (dispatcher or self.dispatcher).begin(head)
         assert not isinstance(work, asyncio.Future)
         return await work.answer(head._replace(body=body))
 
-    async def sqs(self, operation, queue=None, *, invocation="", arrives=True, dispatcher=None,
-                  headers=None, **fields):
+    async def sqs(
+        self,
+        operation,
+        queue=None,
+        *,
+        invocation="",
+        arrives=True,
+        dispatcher=None,
+        headers=None,
+        **fields,
+    ):
         """Call an operation on the queue of that name, and return its answer. Raises Refusal."""
         if queue is not None:
             fields["QueueUrl"] = url_of(queue)
-        response = await self.respond(operation, json.dumps(fields).encode(), invocation,
-                                      dispatcher, headers)
+        response = await self.respond(
+            operation, json.dumps(fields).encode(), invocation, dispatcher, headers
+        )
         if response.told is not None:
             await response.told(arrives)
         if response.status != 200:

@@ -18,8 +18,11 @@ Config = importlib.import_module("botocore.config").Config
 ClientError = importlib.import_module("botocore.exceptions").ClientError
 
 CHECK = ModelCheck()
-COUNTS = ["ApproximateNumberOfMessages", "ApproximateNumberOfMessagesNotVisible",
-          "ApproximateNumberOfMessagesDelayed"]
+COUNTS = [
+    "ApproximateNumberOfMessages",
+    "ApproximateNumberOfMessagesNotVisible",
+    "ApproximateNumberOfMessagesDelayed",
+]
 # The codes of the Query protocol that differ: `awsQueryError` in the model of the JavaScript SDK.
 _OLD_CODES = {
     "BatchEntryIdsNotDistinct": "AWS.SimpleQueueService.BatchEntryIdsNotDistinct",
@@ -29,7 +32,8 @@ _OLD_CODES = {
     "QueueDoesNotExist": "AWS.SimpleQueueService.NonExistentQueue",
     "QueueNameExists": "QueueAlreadyExists",
     "TooManyEntriesInBatchRequest": "AWS.SimpleQueueService.TooManyEntriesInBatchRequest",
-    "UnsupportedOperation": "AWS.SimpleQueueService.UnsupportedOperation"}
+    "UnsupportedOperation": "AWS.SimpleQueueService.UnsupportedOperation",
+}
 _MODELLED = {shape.name for shape in CHECK.model.error_shapes}
 _NUMBERS = itertools.count()
 
@@ -51,9 +55,12 @@ class BotoCase(unittest.TestCase):
     def connect(cls, url=None, attempts=1, key=("x", "y"), **config):
         """Return a boto3 client whose traffic is checked. By default it does not retry."""
         client = cls.session.client(
-            "sqs", endpoint_url=url or cls.served.url, aws_access_key_id=key[0],
+            "sqs",
+            endpoint_url=url or cls.served.url,
+            aws_access_key_id=key[0],
             aws_secret_access_key=key[1],
-            config=Config(retries={"mode": "standard", "total_max_attempts": attempts}, **config))
+            config=Config(retries={"mode": "standard", "total_max_attempts": attempts}, **config),
+        )
         cls.addClassCleanup(client.close)
         return CHECK.watch(client)
 
@@ -79,10 +86,14 @@ class BotoCase(unittest.TestCase):
 
     def receive(self, url, count=10, **options):
         """Return the messages of one ReceiveMessage, with all of their attributes."""
-        options = {"MessageSystemAttributeNames": ["All"], "MessageAttributeNames": ["All"],
-                   **options}
-        return self.sqs.receive_message(QueueUrl=url, MaxNumberOfMessages=count,
-                                        **options).get("Messages", [])
+        options = {
+            "MessageSystemAttributeNames": ["All"],
+            "MessageAttributeNames": ["All"],
+            **options,
+        }
+        return self.sqs.receive_message(QueueUrl=url, MaxNumberOfMessages=count, **options).get(
+            "Messages", []
+        )
 
     def delete(self, url, message):
         """Delete a received message."""
@@ -90,13 +101,15 @@ class BotoCase(unittest.TestCase):
 
     def change(self, url, message, timeout_s):
         """Change the visibility timeout of a received message."""
-        self.sqs.change_message_visibility(QueueUrl=url, ReceiptHandle=message["ReceiptHandle"],
-                                           VisibilityTimeout=timeout_s)
+        self.sqs.change_message_visibility(
+            QueueUrl=url, ReceiptHandle=message["ReceiptHandle"], VisibilityTimeout=timeout_s
+        )
 
     def attributes(self, url, *names):
         """Return the named attributes of a queue, or all of them."""
         return self.sqs.get_queue_attributes(
-            QueueUrl=url, AttributeNames=list(names or ["All"])).get("Attributes", {})
+            QueueUrl=url, AttributeNames=list(names or ["All"])
+        ).get("Attributes", {})
 
     def arn(self, url):
         """Return the ARN of a queue."""
@@ -118,9 +131,15 @@ class BotoCase(unittest.TestCase):
             call(*arguments, **fields)
         response = raised.exception.response
         found = response["Error"]
-        self.assertEqual((type(raised.exception).__name__, found["Code"], found["Type"]),
-                         (error if error in _MODELLED else "ClientError",
-                          _OLD_CODES.get(error, error), "Sender"), found["Message"])
+        self.assertEqual(
+            (type(raised.exception).__name__, found["Code"], found["Type"]),
+            (
+                error if error in _MODELLED else "ClientError",
+                _OLD_CODES.get(error, error),
+                "Sender",
+            ),
+            found["Message"],
+        )
         self.assertIn(response["ResponseMetadata"]["HTTPStatusCode"], (400, 403, 404))
         self.assertTrue(found["Message"] and found["Message"].isprintable(), found["Message"])
         return found["Message"]
@@ -157,8 +176,10 @@ def outcomes(answer):
     """Return the Ids of a batch's successful entries, and the code of each failed entry."""
     failed = answer.get("Failed", [])
     assert all(entry["SenderFault"] and entry["Message"] for entry in failed), failed
-    return ([entry["Id"] for entry in answer.get("Successful", [])],
-            {entry["Id"]: entry["Code"] for entry in failed})
+    return (
+        [entry["Id"] for entry in answer.get("Successful", [])],
+        {entry["Id"]: entry["Code"] for entry in failed},
+    )
 
 
 def valid_calls(url):
@@ -184,4 +205,5 @@ def valid_calls(url):
         "delete_message": queue | receipt,
         "delete_message_batch": queue | {"Entries": [{"Id": "a"} | receipt]},
         "purge_queue": queue,
-        "delete_queue": queue}
+        "delete_queue": queue,
+    }

@@ -14,8 +14,12 @@ from itertools import pairwise
 from typing import NamedTuple
 
 BATCHES, RELEASED, SHUFFLED, REST_EXPIRED, EXPIRED = (
-    "batches of several messages", "partial deletes with a released rest",
-    "rests released out of order", "partial deletes with an expired rest", "wholly expired batches")
+    "batches of several messages",
+    "partial deletes with a released rest",
+    "rests released out of order",
+    "partial deletes with an expired rest",
+    "wholly expired batches",
+)
 
 
 class Span(NamedTuple):
@@ -31,10 +35,10 @@ class Delivery:
 
     body: str
     message_id: str
-    count: int                      # ApproximateReceiveCount
+    count: int  # ApproximateReceiveCount
     received: Span
-    deleted: Span | None = None     # only if the delete succeeded
-    released: Span | None = None    # ChangeMessageVisibility to 0, whatever its outcome
+    deleted: Span | None = None  # only if the delete succeeded
+    released: Span | None = None  # ChangeMessageVisibility to 0, whatever its outcome
 
 
 def storing_problems(sent, found):
@@ -55,11 +59,13 @@ def storing_problems(sent, found):
 def order_problems(groups, batches, visibility_s):
     """Yield the violations of FIFO order, and the groups that two consumers held at once. `groups`
     has the bodies of each group, as sent."""
-    places = {body: (group, at) for group, bodies in enumerate(groups)
-              for at, body in enumerate(bodies)}
+    places = {
+        body: (group, at) for group, bodies in enumerate(groups) for at, body in enumerate(bodies)
+    }
     by_body, by_group = defaultdict(list), defaultdict(list)
-    for delivery in sorted((each for batch in batches for each in batch),
-                           key=lambda delivery: delivery.count):
+    for delivery in sorted(
+        (each for batch in batches for each in batch), key=lambda delivery: delivery.count
+    ):
         by_body[delivery.body].append(delivery)
     for body, found in by_body.items():
         yield from _repeat_problems(body, found)
@@ -67,7 +73,7 @@ def order_problems(groups, batches, visibility_s):
     for batch in sorted(batches, key=lambda batch: (places[batch[0].body], batch[0].count)):
         group, at = places[batch[0].body]
         by_group[group].append(batch)
-        if [each.body for each in batch] != groups[group][at:at + len(batch)]:
+        if [each.body for each in batch] != groups[group][at : at + len(batch)]:
             yield f"a batch has a gap, or is out of order: {batch}"
         if at and (before := by_body.get(groups[group][at - 1])):
             yield from _successor_problems(before, batch[0])
@@ -95,13 +101,15 @@ def cases(batches):
 
 def _held_until(batch, visibility_s):
     """Return the earliest time at which the last lease of a batch can have ended."""
-    ends = [min((span.began for span in (each.deleted, each.released) if span), default=math.inf)
-            for each in batch]
+    ends = [
+        min((span.began for span in (each.deleted, each.released) if span), default=math.inf)
+        for each in batch
+    ]
     return min(max(ends), batch[0].received.began + visibility_s)
 
 
 def _repeat_problems(body, found):
-    last = found[-1]        # only its receipt can have removed the message
+    last = found[-1]  # only its receipt can have removed the message
     if len({each.count for each in found}) < len(found):
         yield f"two consumers got the same delivery of {body}: {found}"
     if last.deleted is None:

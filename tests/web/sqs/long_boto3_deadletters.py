@@ -29,14 +29,15 @@ class DeadLettersTest(SecuredCase):
         def ended():
             (task,) = self.sqs.list_message_move_tasks(**self.task)["Results"]
             return task["Status"] != "RUNNING" and task
+
         return wait_until(ended, DEADLINE_S, "the task ends")
 
     def start_slow_task(self):
         """Start a task that would run for longer than DEADLINE_S, and return its handle."""
         self.native(self.dead).enqueue_many(["letter"] * 2 * DEADLINE_S)
         return self.sqs.start_message_move_task(
-            **self.task, DestinationArn=self.arn(self.source),
-            MaxNumberOfMessagesPerSecond=1)["TaskHandle"]
+            **self.task, DestinationArn=self.arn(self.source), MaxNumberOfMessagesPerSecond=1
+        )["TaskHandle"]
 
     def test_a_late_delete_leaves_a_dead_letter_only_after_another_receive(self):
         for receives in (0, 1):
@@ -45,26 +46,33 @@ class DeadLettersTest(SecuredCase):
             for _ in range(receives):
                 self.assertEqual(self.receive(self.source), [])
             self.delete(self.source, message)
-            self.assertEqual((self.counts(self.source), self.counts(self.dead)),
-                             ((0, 0, 0), (receives, 0, 0)))
+            self.assertEqual(
+                (self.counts(self.source), self.counts(self.dead)), ((0, 0, 0), (receives, 0, 0))
+            )
 
     def test_the_paginator_lists_the_source_queues_within_the_prefix(self):
-        urls = sorted([self.source, *(self.create("shop-", RedrivePolicy=self.policy)
-                                      for _ in range(2))])
+        urls = sorted(
+            [self.source, *(self.create("shop-", RedrivePolicy=self.policy) for _ in range(2))]
+        )
         other = self.connect(key=self.new_key("whole"))
         bank = other.create_queue(QueueName="bank", Attributes={"RedrivePolicy": self.policy})
         pages = self.sqs.get_paginator("list_dead_letter_source_queues").paginate(
-            QueueUrl=self.dead, PaginationConfig={"PageSize": 2})
+            QueueUrl=self.dead, PaginationConfig={"PageSize": 2}
+        )
         self.assertEqual([page["queueUrls"] for page in pages], [urls[:2], urls[2:]])
-        self.assertEqual(other.list_dead_letter_source_queues(QueueUrl=self.dead)["queueUrls"],
-                         [bank["QueueUrl"], *urls])
+        self.assertEqual(
+            other.list_dead_letter_source_queues(QueueUrl=self.dead)["queueUrls"],
+            [bank["QueueUrl"], *urls],
+        )
         self.assertEqual(self.sqs.list_dead_letter_source_queues(QueueUrl=urls[0])["queueUrls"], [])
 
     def test_a_task_returns_dead_letters_to_their_source(self):
         ids = self.bury("a", "b", "c")
         handle = self.sqs.start_message_move_task(**self.task)["TaskHandle"]
-        self.assertEqual(self.ended_task(), self.task | {
-            "Status": "COMPLETED", MOVED: 3, TO_MOVE: 3, "StartedTimestamp": mock.ANY})
+        self.assertEqual(
+            self.ended_task(),
+            self.task | {"Status": "COMPLETED", MOVED: 3, TO_MOVE: 3, "StartedTimestamp": mock.ANY},
+        )
         self.assertEqual([each["MessageId"] for each in self.receive(self.source)], ids)
         self.assertEqual(self.counts(self.dead), (0, 0, 0))
         self.refused("InvalidParameterValue", self.sqs.cancel_message_move_task, TaskHandle=handle)
@@ -78,8 +86,10 @@ class DeadLettersTest(SecuredCase):
     def test_queues_that_are_missing_or_outside_the_prefix(self):
         self.bury("kept")
         start, arn = self.sqs.start_message_move_task, self.task["SourceArn"]
-        for error, other in (("ResourceNotFoundException", f"{arn}-missing"),
-                             ("AccessDenied", arn.replace("shop-", "bank-"))):
+        for error, other in (
+            ("ResourceNotFoundException", f"{arn}-missing"),
+            ("AccessDenied", arn.replace("shop-", "bank-")),
+        ):
             self.refused(error, start, SourceArn=other)
             self.refused(error, start, SourceArn=arn, DestinationArn=other)
             self.refused(error, self.sqs.list_message_move_tasks, SourceArn=other)
@@ -93,5 +103,6 @@ class DeadLettersTest(SecuredCase):
         self.refused("AccessDenied", reader.cancel_message_move_task, TaskHandle=handle)
         (task,) = reader.list_message_move_tasks(**self.task)["Results"]
         self.assertEqual((task["TaskHandle"], task["Status"]), (handle, "RUNNING"))
-        self.assertEqual(reader.list_dead_letter_source_queues(QueueUrl=self.dead)["queueUrls"],
-                         [self.source])
+        self.assertEqual(
+            reader.list_dead_letter_source_queues(QueueUrl=self.dead)["queueUrls"], [self.source]
+        )

@@ -27,20 +27,29 @@ from tests.web.sqs.serving import Served
 FIFO, STANDARD = "orders.fifo", "plain"
 MESSAGES, GROUPS, PRODUCERS, CONSUMERS = 10_000, 100, 4, 8
 STANDARD_MESSAGES, STANDARD_PRODUCERS = 2_000, 2
-KILLS = (*3 * ("leader", "web", "leader and web"), "all nodes and web")     # one in each round
+KILLS = (*3 * ("leader", "web", "leader and web"), "all nodes and web")  # one in each round
 SHARE = MESSAGES // len(KILLS)
 VISIBILITY_S = 2
-_CLOCK_ERROR_S = 0.01   # the cluster counts whole milliseconds
-WAIT_S = 120            # only a guard against hanging
+_CLOCK_ERROR_S = 0.01  # the cluster counts whole milliseconds
+WAIT_S = 120  # only a guard against hanging
 NODE_OPTIONS = ("--snapshot-after", "256K", "--keep-log", "4K")
 # The run proves nothing unless each of these happened at least so often.
-MINIMUMS = {"sends retried across a kill": 2 * len(KILLS), "sends repeated": 10, "calls failed": 7,
-            "messages redelivered": 10, "stale deletes refused": 1, "restarts from a snapshot": 1,
-            fifoverdict.BATCHES: 500, fifoverdict.RELEASED: 10, fifoverdict.SHUFFLED: 5,
-            fifoverdict.REST_EXPIRED: 5, fifoverdict.EXPIRED: 5}
+MINIMUMS = {
+    "sends retried across a kill": 2 * len(KILLS),
+    "sends repeated": 10,
+    "calls failed": 7,
+    "messages redelivered": 10,
+    "stale deletes refused": 1,
+    "restarts from a snapshot": 1,
+    fifoverdict.BATCHES: 500,
+    fifoverdict.RELEASED: 10,
+    fifoverdict.SHUFFLED: 5,
+    fifoverdict.REST_EXPIRED: 5,
+    fifoverdict.EXPIRED: 5,
+}
 _BATCH = 10
-_REPEATED = 0.03        # of the batches, which the producer sends again in a new call
-_SINGLY = 0.02          # of the batches, which the producer sends with SendMessage
+_REPEATED = 0.03  # of the batches, which the producer sends again in a new call
+_SINGLY = 0.02  # of the batches, which the producer sends with SendMessage
 # What a consumer does with a batch of one group, in percent.
 _FATES = {"delete": 92, "release the rest": 4, "abandon the rest": 2, "abandon": 2}
 _RETRY_S = 0.3
@@ -52,10 +61,10 @@ class Ledger:
     def __init__(self):
         self.changed, self.stop = threading.Condition(), threading.Event()
         self.counts = Counter()
-        self.sent = {FIFO: defaultdict(set), STANDARD: defaultdict(set)}    # MessageIds, by body
+        self.sent = {FIFO: defaultdict(set), STANDARD: defaultdict(set)}  # MessageIds, by body
         self.batches, self.deleted = [], set()
-        self.rounds = self.kills = 0        # that have begun
-        self.deleted_max = 0                # consumers pause there, so that the groups get long
+        self.rounds = self.kills = 0  # that have begun
+        self.deleted_max = 0  # consumers pause there, so that the groups get long
 
     def count(self, what, number=1):
         with self.changed:
@@ -100,7 +109,7 @@ class Producer(SdkThread):
 
     def __init__(self, messages, loses_answers, *arguments):
         super().__init__(*arguments)
-        self._batches = [messages[at:at + _BATCH] for at in range(0, len(messages), _BATCH)]
+        self._batches = [messages[at : at + _BATCH] for at in range(0, len(messages), _BATCH)]
         self._loses_answers = loses_answers
         self._queue = self.url.rpartition("/")[2]
         self._round, self._batch = 0, []
@@ -112,7 +121,7 @@ class Producer(SdkThread):
             ledger.wait(lambda: ledger.rounds >= self._round, "the next round begins")
             self._send(batch)
             if self._queue == FIFO and self.chance.random() < _REPEATED:
-                self._send(self.chance.choice(self._batches[max(0, number - 20):number + 1]))
+                self._send(self.chance.choice(self._batches[max(0, number - 20) : number + 1]))
                 ledger.count("sends repeated")
         ledger.count("producers done")
 
@@ -155,8 +164,13 @@ class Consumer(SdkThread):
             done, failed = [], []
             for batch in self._receive():
                 (fate,) = self.chance.choices(list(_FATES), _FATES.values())
-                cut = (len(batch) if fate == "delete" else 0 if fate == "abandon" or len(batch) == 1
-                       else self.chance.randrange(1, len(batch)))
+                cut = (
+                    len(batch)
+                    if fate == "delete"
+                    else 0
+                    if fate == "abandon" or len(batch) == 1
+                    else self.chance.randrange(1, len(batch))
+                )
                 done += batch[:cut]
                 failed += batch[cut:] if fate == "release the rest" else []
             # In any order too: the deletes can come between the releases.
@@ -167,33 +181,46 @@ class Consumer(SdkThread):
 
     def _receive(self):
         """Return a list of (receipt, Delivery) for each group in the answer."""
-        answer, span = self._timed(self.sqs.receive_message, MaxNumberOfMessages=_BATCH,
-                                   WaitTimeSeconds=1, MessageSystemAttributeNames=["All"])
+        answer, span = self._timed(
+            self.sqs.receive_message,
+            MaxNumberOfMessages=_BATCH,
+            WaitTimeSeconds=1,
+            MessageSystemAttributeNames=["All"],
+        )
         found = defaultdict(list)
         for message in answer.get("Messages", []):
             body, system = message["Body"], message["Attributes"]
             assert system["MessageDeduplicationId"] == body, message
             assert system["MessageGroupId"] == body.partition("-")[0], message
-            found[system["MessageGroupId"]].append((message["ReceiptHandle"], Delivery(
-                body, message["MessageId"], int(system["ApproximateReceiveCount"]), span)))
+            found[system["MessageGroupId"]].append(
+                (
+                    message["ReceiptHandle"],
+                    Delivery(
+                        body, message["MessageId"], int(system["ApproximateReceiveCount"]), span
+                    ),
+                )
+            )
         with self.ledger.changed:
             self.ledger.batches += [[delivery for _, delivery in batch] for batch in found.values()]
         return found.values()
 
     def _release(self, message):
         receipt, delivery = message
-        delivery.released = Span(time.monotonic(), math.inf)        # the run may end in the call
+        delivery.released = Span(time.monotonic(), math.inf)  # the run may end in the call
         answer, delivery.released = self._timed(
             self.sqs.change_message_visibility_batch,
-            Entries=_entries([{"ReceiptHandle": receipt, "VisibilityTimeout": 0}]))
+            Entries=_entries([{"ReceiptHandle": receipt, "VisibilityTimeout": 0}]),
+        )
         assert all(entry["Code"] == "InvalidParameterValue" for entry in answer["Failed"]), answer
 
     def _acknowledge(self, messages):
         if not messages:
             return
         receipts, deliveries = zip(*messages, strict=True)
-        answer, span = self._timed(self.sqs.delete_message_batch, Entries=_entries(
-            {"ReceiptHandle": receipt} for receipt in receipts))
+        answer, span = self._timed(
+            self.sqs.delete_message_batch,
+            Entries=_entries({"ReceiptHandle": receipt} for receipt in receipts),
+        )
         failed = answer.get("Failed", [])
         assert all(entry["Code"] == "InvalidParameterValue" for entry in failed), answer
         with self.ledger.changed:
@@ -218,8 +245,14 @@ def _interleaved(groups, chance):
     left, messages = [list(bodies) for bodies in groups], []
     while left:
         (bodies,), length = chance.choices(left, map(len, left)), chance.choice((1, 1, 1, 2, 5, 20))
-        messages += [{"MessageBody": body, "MessageDeduplicationId": body,
-                      "MessageGroupId": body.partition("-")[0]} for body in bodies[:length]]
+        messages += [
+            {
+                "MessageBody": body,
+                "MessageDeduplicationId": body,
+                "MessageGroupId": body.partition("-")[0],
+            }
+            for body in bodies[:length]
+        ]
         del bodies[:length]
         left = [bodies for bodies in left if bodies]
     return messages
@@ -232,8 +265,10 @@ class Run:
         self.ledger = Ledger()
         self._served, self._client, self._seed = served, client, seed
         self._chance = random.Random(seed)
-        self._groups = [[f"g{group}-{number}" for number in range(MESSAGES // GROUPS)]
-                        for group in range(GROUPS)]
+        self._groups = [
+            [f"g{group}-{number}" for number in range(MESSAGES // GROUPS)]
+            for group in range(GROUPS)
+        ]
 
     def run(self):
         """Run all rounds, and return the problems."""
@@ -243,10 +278,12 @@ class Run:
         try:
             for kill in self._chance.sample(KILLS, len(KILLS)):
                 self._round(kill)
-            ledger.wait(lambda: ledger.counts["producers done"] == PRODUCERS + STANDARD_PRODUCERS,
-                        "all messages are sent")
+            ledger.wait(
+                lambda: ledger.counts["producers done"] == PRODUCERS + STANDARD_PRODUCERS,
+                "all messages are sent",
+            )
             ledger.wait(lambda: len(ledger.deleted) == MESSAGES, "all messages are deleted")
-        except (Stopped, AssertionError) as error:      # the verdict may tell the reason
+        except (Stopped, AssertionError) as error:  # the verdict may tell the reason
             problems.append(f"the run ended early: {error!r}")
         finally:
             ledger.stop.set()
@@ -258,24 +295,43 @@ class Run:
         return [*problems, *self._problems()]
 
     def _threads(self):
-        sqs = self._served.boto3(retries={"total_max_attempts": 1}, read_timeout=WAIT_S,
-                                 max_pool_connections=PRODUCERS + STANDARD_PRODUCERS + CONSUMERS)
-        fifo = sqs.create_queue(QueueName=FIFO, Attributes={
-            "FifoQueue": "true", "VisibilityTimeout": str(VISIBILITY_S)})["QueueUrl"]
+        sqs = self._served.boto3(
+            retries={"total_max_attempts": 1},
+            read_timeout=WAIT_S,
+            max_pool_connections=PRODUCERS + STANDARD_PRODUCERS + CONSUMERS,
+        )
+        fifo = sqs.create_queue(
+            QueueName=FIFO, Attributes={"FifoQueue": "true", "VisibilityTimeout": str(VISIBILITY_S)}
+        )["QueueUrl"]
         standard = sqs.create_queue(QueueName=STANDARD)["QueueUrl"]
-        sqs.meta.events.register("needs-retry.sqs", lambda response, **_:
-                                 threading.current_thread().retry_after(response))
+        sqs.meta.events.register(
+            "needs-retry.sqs",
+            lambda response, **_: threading.current_thread().retry_after(response),
+        )
         plain = [{"MessageBody": f"s{number}"} for number in range(STANDARD_MESSAGES)]
 
         def arguments(name, url):
             return name, sqs, self.ledger, url, self._seed
+
         return [
-            *(Producer(_interleaved(self._groups[each::PRODUCERS], self._chance), each == 0,
-                       *arguments(f"producer {each}", fifo)) for each in range(PRODUCERS)),
-            *(Producer(plain[each::STANDARD_PRODUCERS], each == 0,
-                       *arguments(f"standard {each}", standard))
-              for each in range(STANDARD_PRODUCERS)),
-            *(Consumer(*arguments(f"consumer {each}", fifo)) for each in range(CONSUMERS))]
+            *(
+                Producer(
+                    _interleaved(self._groups[each::PRODUCERS], self._chance),
+                    each == 0,
+                    *arguments(f"producer {each}", fifo),
+                )
+                for each in range(PRODUCERS)
+            ),
+            *(
+                Producer(
+                    plain[each::STANDARD_PRODUCERS],
+                    each == 0,
+                    *arguments(f"standard {each}", standard),
+                )
+                for each in range(STANDARD_PRODUCERS)
+            ),
+            *(Consumer(*arguments(f"consumer {each}", fifo)) for each in range(CONSUMERS)),
+        ]
 
     def _round(self, kill):
         """Let the clients do one share, and kill in the middle of it. In the first rounds the
@@ -286,11 +342,16 @@ class Run:
         with ledger.changed:
             ledger.rounds += 1
             ledger.deleted_max = ledger.rounds * (
-                SHARE * 2 // 3 if ledger.rounds <= len(KILLS) * 2 // 3 else SHARE)
+                SHARE * 2 // 3 if ledger.rounds <= len(KILLS) * 2 // 3 else SHARE
+            )
             ledger.changed.notify_all()
-        ledger.wait(lambda: len(sent) + len(ledger.deleted) >= point
-                    and ledger.counts["sends retried across a kill"] == 2 * ledger.rounds,
-                    "the round reaches its kill")
+        ledger.wait(
+            lambda: (
+                len(sent) + len(ledger.deleted) >= point
+                and ledger.counts["sends retried across a kill"] == 2 * ledger.rounds
+            ),
+            "the round reaches its kill",
+        )
         nodes = cluster.nodes if "all nodes" in kill else [leader] if "leader" in kill else []
         for process in (*nodes, *([self._served.web] if "web" in kill else [])):
             assert process.running, f"{process} has exited"
@@ -301,45 +362,63 @@ class Run:
         if "web" in kill:
             self._served.web.start()
         cluster.start(WAIT_S)
-        ledger.count("restarts from a snapshot",
-                     sum(node.wait_ready(WAIT_S).snapshot_index > 0 for node in nodes))
-        ledger.wait(lambda: len(sent) == ledger.rounds * SHARE
-                    and len(ledger.deleted) >= ledger.deleted_max - SHARE // 2,
-                    "the round is done")
+        ledger.count(
+            "restarts from a snapshot",
+            sum(node.wait_ready(WAIT_S).snapshot_index > 0 for node in nodes),
+        )
+        ledger.wait(
+            lambda: (
+                len(sent) == ledger.rounds * SHARE
+                and len(ledger.deleted) >= ledger.deleted_max - SHARE // 2
+            ),
+            "the round is done",
+        )
 
     def _problems(self):
         ledger, cluster = self.ledger, self._served.cluster
         deliveries = [each for batch in ledger.batches for each in batch]
         ledger.count("messages redelivered", len(deliveries) - len(ledger.deleted))
         ledger.counts += fifoverdict.cases(ledger.batches)
-        yield from storing_problems(ledger.sent[FIFO], [(each.body, each.message_id)
-                                                        for each in deliveries])
+        yield from storing_problems(
+            ledger.sent[FIFO], [(each.body, each.message_id) for each in deliveries]
+        )
         yield from order_problems(self._groups, ledger.batches, VISIBILITY_S - _CLOCK_ERROR_S)
         if len(ledger.sent[STANDARD]) != STANDARD_MESSAGES:
             yield f"only {len(ledger.sent[STANDARD])} sends to {STANDARD} were acknowledged"
-        yield from storing_problems(ledger.sent[STANDARD], [
-            (message.text, format_uuid(STANDARD.encode(), message.id))
-            for piece in self._client.queue(STANDARD).dequeue_pieces() for message in piece])
+        yield from storing_problems(
+            ledger.sent[STANDARD],
+            [
+                (message.text, format_uuid(STANDARD.encode(), message.id))
+                for piece in self._client.queue(STANDARD).dequeue_pieces()
+                for message in piece
+            ],
+        )
         left = self._client.queue(FIFO).describe()
         if left.ready or left.behind or left.leased or left.delayed:
             yield f"{FIFO} is not empty: {left}"
-        assert len(cluster.wait_settled(WAIT_S)) == 3       # it compares the digests
+        assert len(cluster.wait_settled(WAIT_S)) == 3  # it compares the digests
         for path in Path(cluster.directory).glob("*.log"):
             if "Traceback" in path.read_text("utf-8", "replace"):
                 yield f"{path.name} has a traceback"
-        yield from (f"only {ledger.counts[name]} {name}, of at least {least}"
-                    for name, least in MINIMUMS.items() if ledger.counts[name] < least)
+        yield from (
+            f"only {ledger.counts[name]} {name}, of at least {least}"
+            for name, least in MINIMUMS.items()
+            if ledger.counts[name] < least
+        )
 
 
 def main():
     """Run the test once."""
-    parser = argparse.ArgumentParser(prog="python3 -m tests.web.sqs.long_fifocrash",
-                                     description=__doc__.split("\n")[0])
+    parser = argparse.ArgumentParser(
+        prog="python3 -m tests.web.sqs.long_fifocrash", description=__doc__.split("\n")[0]
+    )
     parser.add_argument("--seed", type=int, default=random.randrange(1 << 32))
     seed, began = parser.parse_args().seed, time.monotonic()
     print(f"seed {seed}", flush=True)
-    with (Served(3, arguments=NODE_OPTIONS, status_s=WAIT_S) as served,
-          Client(served.cluster.addresses, WAIT_S) as client):
+    with (
+        Served(3, arguments=NODE_OPTIONS, status_s=WAIT_S) as served,
+        Client(served.cluster.addresses, WAIT_S) as client,
+    ):
         try:
             run = Run(served, client, seed)
             problems = run.run()
@@ -347,8 +426,10 @@ def main():
         except Exception:
             print(f"FAILED; the logs are in {served.cluster.keep()}", flush=True)
             raise
-    print(f"passed in {time.monotonic() - began:.0f} s; kills: {run.ledger.kills}, "
-          + ", ".join(f"{name}: {run.ledger.counts[name]}" for name in MINIMUMS))
+    print(
+        f"passed in {time.monotonic() - began:.0f} s; kills: {run.ledger.kills}, "
+        + ", ".join(f"{name}: {run.ledger.counts[name]}" for name in MINIMUMS)
+    )
 
 
 if __name__ == "__main__":

@@ -1,6 +1,6 @@
 """Unmodified Celery workers with the app of docs/sqs.md, on real nodes. .ci/run installs Celery.
 
-    python -m unittest tests.web.sqs.long_with_celery
+python -m unittest tests.web.sqs.long_with_celery
 """
 
 import contextlib
@@ -62,25 +62,50 @@ class ProjectCase(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
         cls.folder = Path(cls.enterClassContext(tempfile.TemporaryDirectory(prefix="raftnet-")))
-        (text,) = (block.text for block in blocks.read("raftnet/docs/sqs.md")
-                   if block.text.startswith("# tasks.py"))
+        (text,) = (
+            block.text
+            for block in blocks.read("raftnet/docs/sqs.md")
+            if block.text.startswith("# tasks.py")
+        )
         (cls.folder / "tasks.py").write_text(text, "utf-8")
         cls.variables = own_environment() | {"PYTHONPATH": ROOT}
 
     @classmethod
     def python(cls, *arguments):
         """Run Python in the folder, and return its output."""
-        return subprocess.run([sys.executable, *arguments], cwd=cls.folder, env=cls.variables,
-                              stdout=subprocess.PIPE, text=True, timeout=LIMIT_S, check=True).stdout
+        return subprocess.run(
+            [sys.executable, *arguments],
+            cwd=cls.folder,
+            env=cls.variables,
+            stdout=subprocess.PIPE,
+            text=True,
+            timeout=LIMIT_S,
+            check=True,
+        ).stdout
 
     @classmethod
     @contextlib.contextmanager
     def worker(cls, module, *options):
         """Run a prefork worker in its own process group. Its errors go to the test's stderr."""
         with subprocess.Popen(
-                [sys.executable, "-Wignore", "-m", "celery", "--quiet", "-A", module, "worker",
-                 "--concurrency", "2", *options], cwd=cls.folder, env=cls.variables,
-                start_new_session=True, preexec_fn=die_with_parent) as process:  # noqa: PLW1509
+            [
+                sys.executable,
+                "-Wignore",
+                "-m",
+                "celery",
+                "--quiet",
+                "-A",
+                module,
+                "worker",
+                "--concurrency",
+                "2",
+                *options,
+            ],
+            cwd=cls.folder,
+            env=cls.variables,
+            start_new_session=True,
+            preexec_fn=die_with_parent,  # noqa: PLW1509
+        ) as process:
             try:
                 yield process
             finally:
@@ -91,6 +116,7 @@ class ProjectCase(unittest.TestCase):
         def is_empty():
             found = queue.describe()
             return not (found.ready or found.delayed or found.leased or found.behind)
+
         wait_until(is_empty, LIMIT_S, f"{queue.name} is empty")
 
 
@@ -147,10 +173,24 @@ class Secured(ProjectCase):
         cls.served = cls.enterClassContext(Served(3, secret=secret))
         cls.client = cls.enterClassContext(Client(cls.served.cluster.addresses, secret=secret))
         url = cls.client.create_token("shop", prefix=PREFIX)
-        lines = cls.python("-m", "raftnet", "token", "url", "shop", "--aws", cls.served.url,
-                           "-s", ",".join(cls.served.cluster.addresses), "--secret", secret)
-        cls.variables |= (cls.served.environment | {"RAFTNET_URL": url}
-                          | dict(line.split("=", 1) for line in lines.splitlines()))
+        lines = cls.python(
+            "-m",
+            "raftnet",
+            "token",
+            "url",
+            "shop",
+            "--aws",
+            cls.served.url,
+            "-s",
+            ",".join(cls.served.cluster.addresses),
+            "--secret",
+            secret,
+        )
+        cls.variables |= (
+            cls.served.environment
+            | {"RAFTNET_URL": url}
+            | dict(line.split("=", 1) for line in lines.splitlines())
+        )
         (cls.folder / "shop.py").write_text(SHOP, "utf-8")
         cls.enterClassContext(cls.worker("shop", "--queues", "celery,orders.fifo"))
         cls.enterClassContext(mock.patch.dict(os.environ, cls.variables, clear=True))
@@ -161,7 +201,7 @@ class Secured(ProjectCase):
 
     def setUp(self):
         self.notes = self.client.queue(f"{PREFIX}{self._testMethodName}")
-        self.gate = f"{self.notes.name}/gate"       # a key that tasks can wait for
+        self.gate = f"{self.notes.name}/gate"  # a key that tasks can wait for
 
     def tearDown(self):
         self.client.kv_put(self.gate, "open")
@@ -205,14 +245,16 @@ class Secured(ProjectCase):
         self.assertEqual(self.result(self.shop.third_time_lucky.delay()), 2)
 
     def test_a_task_waits_for_its_eta(self):
-        self.result(self.shop.now.delay())          # the worker has started
+        self.result(self.shop.now.delay())  # the worker has started
         earliest = time.time() + 1
         self.assertGreaterEqual(self.result(self.shop.now.apply_async(countdown=1)), earliest)
 
     def test_a_running_task_holds_its_group_but_no_other(self):
         def send(group, text, gate=None):
-            return self.shop.note.apply_async((self.notes.name, text, gate), queue="orders.fifo",
-                                              MessageGroupId=group)
+            return self.shop.note.apply_async(
+                (self.notes.name, text, gate), queue="orders.fifo", MessageGroupId=group
+            )
+
         send("ada", "first", self.gate)
         wait_until(lambda: self.notes.size().messages, LIMIT_S, "the first task runs")
         second = send("ada", "second")
@@ -224,8 +266,12 @@ class Secured(ProjectCase):
     def test_a_worker_with_one_process_runs_a_group_in_order(self):
         # With more processes, it would run the tasks of one received batch side by side.
         texts = [str(number) for number in range(5)]
-        sent = [self.shop.note.apply_async((self.notes.name, text), queue="serial.fifo",
-                                           MessageGroupId="ada") for text in texts]
+        sent = [
+            self.shop.note.apply_async(
+                (self.notes.name, text), queue="serial.fifo", MessageGroupId="ada"
+            )
+            for text in texts
+        ]
         with self.worker("shop", "--queues", "serial.fifo", "--concurrency", "1"):
             self.result(sent[-1])
         self.assertEqual(self.noted(), texts)
@@ -233,9 +279,10 @@ class Secured(ProjectCase):
     def test_the_task_of_a_killed_worker_runs_again(self):
         queue = self.client.queue(f"{PREFIX}crash")
         importlib.import_module("boto3").Session().client("sqs").create_queue(
-            QueueName=queue.name, Attributes={"VisibilityTimeout": "3"})
+            QueueName=queue.name, Attributes={"VisibilityTimeout": "3"}
+        )
         sent = self.shop.note.apply_async((self.notes.name, "began", self.gate), queue="crash")
-        with self.worker("shop", "--queues", "crash"):          # it ends with kill -9
+        with self.worker("shop", "--queues", "crash"):  # it ends with kill -9
             wait_until(self.noted, LIMIT_S, "the task runs")
         self.assertEqual(sent.state, "PENDING")
         self.client.kv_put(self.gate, "open")

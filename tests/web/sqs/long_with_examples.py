@@ -18,18 +18,25 @@ from tests.web.sqs.serving import SDK_ENVIRONMENT
 
 PAGE = "raftnet/docs/sqs.md"
 # The page itself must set the credentials, the region and the endpoint.
-ISOLATION = {name: value for name, value in SDK_ENVIRONMENT.items()
-             if not name.endswith(("_KEY", "_KEY_ID", "_REGION"))}
+ISOLATION = {
+    name: value
+    for name, value in SDK_ENVIRONMENT.items()
+    if not name.endswith(("_KEY", "_KEY_ID", "_REGION"))
+}
 
 
 class Examples(unittest.TestCase):
     def test_they_print_what_the_page_shows(self):
-        variables, *examples = (block for block in blocks.read(PAGE)
-                                if not block.text.startswith("# tasks.py"))
+        variables, *examples = (
+            block for block in blocks.read(PAGE) if not block.text.startswith("# tasks.py")
+        )
         self.assertEqual([block.language for block in examples], [blocks.PYTHON, blocks.SCRIPT])
         # Without these, an SDK would look for AWS.
-        self.assertRegex(variables.text, "^export AWS_ACCESS_KEY_ID=.+ AWS_SECRET_ACCESS_KEY=.+ "
-                                         "AWS_DEFAULT_REGION=.+ AWS_ENDPOINT_URL=http://localhost:")
+        self.assertRegex(
+            variables.text,
+            "^export AWS_ACCESS_KEY_ID=.+ AWS_SECRET_ACCESS_KEY=.+ "
+            "AWS_DEFAULT_REGION=.+ AWS_ENDPOINT_URL=http://localhost:",
+        )
         modules = Path(os.environ["NPM_PREFIX"], "node_modules").resolve(strict=True)
         others = {name: value for name, value in os.environ.items() if not name.startswith("AWS_")}
         with mock.patch.dict(os.environ, others | ISOLATION, clear=True), Terminal() as terminal:
@@ -38,9 +45,12 @@ class Examples(unittest.TestCase):
             terminal.read(variables)
             python, script = examples
             # In a process of its own, which has the page's variables.
-            terminal.take(Step(f"python3 - <<{blocks.END}\n{python.text}{blocks.END}\n",
-                               blocks.printed(python)), str(python))
+            terminal.take(
+                Step(
+                    f"python3 - <<{blocks.END}\n{python.text}{blocks.END}\n", blocks.printed(python)
+                ),
+                str(python),
+            )
             terminal.read(script)
-            for queue in ("mail", "orders.fifo"):       # the messages were deleted
-                terminal.take(Step(f"raftnet inspect -q {queue} --state all", "", status=3),
-                              PAGE)
+            for queue in ("mail", "orders.fifo"):  # the messages were deleted
+                terminal.take(Step(f"raftnet inspect -q {queue} --state all", "", status=3), PAGE)

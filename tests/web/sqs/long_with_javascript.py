@@ -22,10 +22,14 @@ def main():
     with Served(1, secret=secret_file()) as served, Client(served.cluster.endpoint) as client:
         client.create_token("shop", prefix="shop-")
         environment = {"PATH": os.environ["PATH"]} | served.environment
-        del environment["AWS_REGION"]       # the SDK needs it, so `token url` must print it
+        del environment["AWS_REGION"]  # the SDK needs it, so `token url` must print it
         environment |= aws_variables(served, "shop")
-        return subprocess.run(["node", _PROGRAM, os.path.abspath(sys.argv[1])], env=environment,
-                              timeout=_TIMEOUT_S, check=False).returncode
+        return subprocess.run(
+            ["node", _PROGRAM, os.path.abspath(sys.argv[1])],
+            env=environment,
+            timeout=_TIMEOUT_S,
+            check=False,
+        ).returncode
 
 
 if __name__ == "__main__":

@@ -17,7 +17,7 @@ class MessageCase(SqsCase):
     async def asyncSetUp(self):
         self._time = ClusterTime(self.cluster)
         # The client's clock does not jump with the cluster's, so its sessions must outlast that.
-        self.cluster.machine.executor.config.session_expiry_ms = 10 ** 9
+        self.cluster.machine.executor.config.session_expiry_ms = 10**9
         await super().asyncSetUp()
         await self.create("q")
 
@@ -38,18 +38,25 @@ class MessageCase(SqsCase):
 
     async def send_fifo(self, body, group="g", dedup=None, queue=FIFO, **fields):
         """Send a message with a group. Its deduplication id is its body, unless one is given."""
-        return await self.send(body, queue, MessageGroupId=group,
-                               MessageDeduplicationId=dedup or body, **fields)
+        return await self.send(
+            body, queue, MessageGroupId=group, MessageDeduplicationId=dedup or body, **fields
+        )
 
     async def batch(self, operation, entries, queue="q", **options):
         """Return the answer to a batch, whose entries get the Ids "0", "1" and so on."""
-        return await self.sqs(operation, queue, **options, Entries=[
-            {"Id": str(number)} | entry for number, entry in enumerate(entries)])
+        return await self.sqs(
+            operation,
+            queue,
+            **options,
+            Entries=[{"Id": str(number)} | entry for number, entry in enumerate(entries)],
+        )
 
     async def bodies(self, queue="q", **options):
         """Receive up to 10 messages, and return their bodies."""
-        return [message["Body"]
-                for message in await self.receive(queue, MaxNumberOfMessages=10, **options)]
+        return [
+            message["Body"]
+            for message in await self.receive(queue, MaxNumberOfMessages=10, **options)
+        ]
 
     async def delete(self, message, queue="q"):
         """Delete a message that was received."""
@@ -81,5 +88,7 @@ def binary(in_base64, data_type="Binary"):
 
 def summary(answer):
     """Return the Ids of a batch's successful entries, and the error code of each other Id."""
-    return ([entry["Id"] for entry in answer["Successful"]],
-            {entry["Id"]: entry["Code"] for entry in answer["Failed"]})
+    return (
+        [entry["Id"] for entry in answer["Successful"]],
+        {entry["Id"]: entry["Code"] for entry in answer["Failed"]},
+    )

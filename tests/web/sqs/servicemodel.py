@@ -11,13 +11,28 @@ import json
 
 # AWS returns these for any operation, so the model does not list them.
 COMMON_ERRORS = {
-    "AccessDenied", "IncompleteSignature", "InvalidClientTokenId", "InvalidParameterValue",
-    "MissingAuthenticationToken", "MissingParameter", "RequestExpired", "SerializationException",
-    "SignatureDoesNotMatch"}
+    "AccessDenied",
+    "IncompleteSignature",
+    "InvalidClientTokenId",
+    "InvalidParameterValue",
+    "MissingAuthenticationToken",
+    "MissingParameter",
+    "RequestExpired",
+    "SerializationException",
+    "SignatureDoesNotMatch",
+}
 # A queue at AWS is never full, so the model has this error only for other operations.
 _OWN_ERRORS = {"SendMessage": {"OverLimit"}, "SendMessageBatch": {"OverLimit"}}
-_TYPES = {"structure": dict, "map": dict, "list": list, "string": str, "blob": str,
-          "integer": int, "long": int, "boolean": bool}
+_TYPES = {
+    "structure": dict,
+    "map": dict,
+    "list": list,
+    "string": str,
+    "blob": str,
+    "integer": int,
+    "long": int,
+    "boolean": bool,
+}
 _NAMESPACE = "com.amazonaws.sqs#"
 
 
@@ -48,8 +63,9 @@ class ModelCheck:
 
     def _check_request(self, request, event_name, **_):
         operation = self.model.operation_model(event_name.rpartition(".")[2])
-        self._request_faults += body_faults(request.body, operation.input_shape,
-                                            f"request {operation.name}")
+        self._request_faults += body_faults(
+            request.body, operation.input_shape, f"request {operation.name}"
+        )
 
     def _check_answer(self, operation_model, response_dict, **_):
         name, headers = operation_model.name, response_dict["headers"]
@@ -59,8 +75,9 @@ class ModelCheck:
             self.faults.append(f"answer {name}: x-amzn-RequestId is missing")
         if response_dict["status_code"] == 200:
             self.succeeded.add(name)
-            self.faults += body_faults(response_dict["body"], operation_model.output_shape,
-                                       f"answer {name}")
+            self.faults += body_faults(
+                response_dict["body"], operation_model.output_shape, f"answer {name}"
+            )
         else:
             self.failed.add(name)
             self.faults += error_faults(response_dict["body"], operation_model)
@@ -69,8 +86,11 @@ class ModelCheck:
 def error_faults(body, operation):
     """Yield a line for each way in which the body is not an error of this operation."""
     found = json.loads(body)
-    allowed = ({shape.name for shape in operation.error_shapes} | COMMON_ERRORS
-               | _OWN_ERRORS.get(operation.name, set()))
+    allowed = (
+        {shape.name for shape in operation.error_shapes}
+        | COMMON_ERRORS
+        | _OWN_ERRORS.get(operation.name, set())
+    )
     if found.get("__type") not in {_NAMESPACE + name for name in allowed}:
         yield f"error of {operation.name}: the model does not allow {found.get('__type')}"
     if set(found) != {"__type", "message"} or type(found["message"]) is not str:
@@ -92,8 +112,9 @@ def _faults(value, shape, path):
     if type(value) is not _TYPES[shape.type_name]:
         yield f"{path}: {value!r:.80} is not of the type {shape.type_name}"
     elif shape.type_name == "structure":
-        yield from (f"{path}: {name} is missing" for name in shape.required_members
-                    if name not in value)
+        yield from (
+            f"{path}: {name} is missing" for name in shape.required_members if name not in value
+        )
         for name, member in value.items():
             if name in shape.members:
                 yield from _faults(member, shape.members[name], f"{path}.{name}")

@@ -8,9 +8,16 @@ from tools.processes import LocalCluster
 
 # With these, an SDK reads none of the user's files and never looks for a metadata service.
 SDK_ENVIRONMENT = {
-    "AWS_ACCESS_KEY_ID": "x", "AWS_SECRET_ACCESS_KEY": "y", "AWS_DEFAULT_REGION": "local",
-    "AWS_REGION": "local", "AWS_EC2_METADATA_DISABLED": "true", "AWS_CONFIG_FILE": os.devnull,
-    "AWS_SHARED_CREDENTIALS_FILE": os.devnull, "NO_PROXY": "127.0.0.1", "no_proxy": "127.0.0.1"}
+    "AWS_ACCESS_KEY_ID": "x",
+    "AWS_SECRET_ACCESS_KEY": "y",
+    "AWS_DEFAULT_REGION": "local",
+    "AWS_REGION": "local",
+    "AWS_EC2_METADATA_DISABLED": "true",
+    "AWS_CONFIG_FILE": os.devnull,
+    "AWS_SHARED_CREDENTIALS_FILE": os.devnull,
+    "NO_PROXY": "127.0.0.1",
+    "no_proxy": "127.0.0.1",
+}
 
 
 class Served:
@@ -46,7 +53,9 @@ class Served:
     def boto3(self, key_id="x", secret_key="y", service="sqs", **config):
         """Return a boto3 client. `config` has the arguments of botocore's Config."""
         boto3, options = map(importlib.import_module, ("boto3", "botocore.config"))
-        os.environ.update({name: value for name, value in SDK_ENVIRONMENT.items()
-                           if "ACCESS_KEY" not in name})        # a test may have set a token's
+        os.environ.update(
+            {name: value for name, value in SDK_ENVIRONMENT.items() if "ACCESS_KEY" not in name}
+        )  # a test may have set a token's
         return boto3.Session(key_id, secret_key, region_name="local").client(
-            service, endpoint_url=self.url, config=options.Config(**config))
+            service, endpoint_url=self.url, config=options.Config(**config)
+        )

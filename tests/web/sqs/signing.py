@@ -14,14 +14,25 @@ def signed_headers(token, host, operation, body, skew_s=0):
     now = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime(time.time() + skew_s))
     headers = {"host": host, "x-amz-date": now, "x-amz-target": f"AmazonSQS.{operation}"}
     names, scope = ";".join(headers), f"{now[:8]}/local/sqs/aws4_request"
-    canonical = "\n".join(["POST", "/", "", *map(":".join, headers.items()), "", names,
-                           hashlib.sha256(body).hexdigest()])
+    canonical = "\n".join(
+        [
+            "POST",
+            "/",
+            "",
+            *map(":".join, headers.items()),
+            "",
+            names,
+            hashlib.sha256(body).hexdigest(),
+        ]
+    )
     text = f"AWS4-HMAC-SHA256\n{now}\n{scope}\n{hashlib.sha256(canonical.encode()).hexdigest()}"
     digest = f"AWS4{token[-32:]}".encode()
     for part in (*scope.split("/"), text):
         digest = hmac.digest(digest, part.encode(), "sha256")
-    return headers | {"authorization": f"AWS4-HMAC-SHA256 Credential={token[:-32]}/{scope}, "
-                                       f"SignedHeaders={names}, Signature={digest.hex()}"}
+    return headers | {
+        "authorization": f"AWS4-HMAC-SHA256 Credential={token[:-32]}/{scope}, "
+        f"SignedHeaders={names}, Signature={digest.hex()}"
+    }
 
 
 class Peer:
@@ -29,8 +40,11 @@ class Peer:
 
     def __init__(self, address, token, context=None):
         self.address, self.token = address, token
-        self.http = (http.client.HTTPSConnection(address, timeout=LIMIT_S, context=context)
-                     if context else http.client.HTTPConnection(address, timeout=LIMIT_S))
+        self.http = (
+            http.client.HTTPSConnection(address, timeout=LIMIT_S, context=context)
+            if context
+            else http.client.HTTPConnection(address, timeout=LIMIT_S)
+        )
         self.http.connect()
         self.http.auto_open = False
 

@@ -14,7 +14,7 @@ class CatalogTest(QueuesCase):
         large = {"MessageBody": "x" * 2000}
         await self.refused("QueueDoesNotExist", "SendMessage", "q", dispatcher=other, **large)
         await self.create("q")
-        for dispatcher in (self.dispatcher, other):         # a missing queue is not cached
+        for dispatcher in (self.dispatcher, other):  # a missing queue is not cached
             await self.sqs("SendMessage", "q", dispatcher=dispatcher, **large)
         await self.change("q", MaximumMessageSize="1024")
         await self.refused("InvalidParameterValue", "SendMessage", "q", **large)
@@ -38,33 +38,49 @@ class CatalogTest(QueuesCase):
             old = await lookup(*arguments)
             await self.change("q", MaximumMessageSize="1024")
             return old
+
         with mock.patch.object(catalog, "lookup", overtaken):
             await self.receive("q")
         await self.refused("InvalidParameterValue", "SendMessage", "q", MessageBody="x" * 2000)
 
     async def test_a_key_with_other_data_is_never_changed(self):
         record = {"attributes": {}, "tags": {}, "created": 1, "modified": 1}
-        for value in (b"", b"\xff", b"{}", b"[" * 5000, b'{"created": 1, "modified": 2}',
-                      json.dumps(record | {"attributes": {"DelaySeconds": "soon"}}),
-                      json.dumps(record | {"dedup_prefix": "\ud800"}),
-                      json.dumps(record | {"tags": {"a": 1}})):
+        for value in (
+            b"",
+            b"\xff",
+            b"{}",
+            b"[" * 5000,
+            b'{"created": 1, "modified": 2}',
+            json.dumps(record | {"attributes": {"DelaySeconds": "soon"}}),
+            json.dumps(record | {"dedup_prefix": "\ud800"}),
+            json.dumps(record | {"tags": {"a": 1}}),
+        ):
             await self.client.kv_put("q/sqs", value)
             item = await self.client.kv_get("q/sqs")
             await self.refused("QueueDoesNotExist", "GetQueueUrl", QueueName="q")
-            self.assertIn("other data", await self.refused("InvalidParameterValue", "CreateQueue",
-                                                           QueueName="q"))
+            self.assertIn(
+                "other data",
+                await self.refused("InvalidParameterValue", "CreateQueue", QueueName="q"),
+            )
             await self.client.queue("q").enqueue("native")
             await self.refused("InvalidParameterValue", "TagQueue", "q", Tags={"a": "1"})
-            await self.refused("InvalidParameterValue", "SetQueueAttributes", "q",
-                               Attributes={"MessageRetentionPeriod": "60"})
+            await self.refused(
+                "InvalidParameterValue",
+                "SetQueueAttributes",
+                "q",
+                Attributes={"MessageRetentionPeriod": "60"},
+            )
             self.assertEqual(len(await self.receive("q")), 1)
             await self.sqs("DeleteQueue", "q")
-            self.assertEqual((await self.client.kv_get("q/sqs"), await self.client.queues()),
-                             (item, []))
+            self.assertEqual(
+                (await self.client.kv_get("q/sqs"), await self.client.queues()), (item, [])
+            )
 
     async def test_a_name_may_be_too_long_for_a_key(self):
         for name in ("x" * 251, "x" * 252):
             await self.client.queue(name).enqueue("native")
         await self.sqs("TagQueue", "x" * 251, Tags={"a": "1"})
-        self.assertIn("255 bytes", await self.refused("InvalidParameterValue", "TagQueue",
-                                                      "x" * 252, Tags={"a": "1"}))
+        self.assertIn(
+            "255 bytes",
+            await self.refused("InvalidParameterValue", "TagQueue", "x" * 252, Tags={"a": "1"}),
+        )

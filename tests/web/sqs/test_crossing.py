@@ -16,14 +16,18 @@ from raftnet.wire.envelope import MARK, wrap
 from tests.web.sqs.asking import SqsCase
 
 BODY = "héllo"
-SENT = {"kind": {"DataType": "String", "StringValue": "mail"},
-        "raw": {"DataType": "Binary", "BinaryValue": "/wA="}}
+SENT = {
+    "kind": {"DataType": "String", "StringValue": "mail"},
+    "raw": {"DataType": "Binary", "BinaryValue": "/wA="},
+}
 ATTRIBUTES = {"kind": Attribute("String", "mail"), "raw": Attribute("Binary", b"\xff\0")}
 TRACE = {"AWSTraceHeader": {"DataType": "String", "StringValue": "Root=1"}}
 # The options of SendMessage, and the contents that the library then finds.
-KINDS = (({}, Contents(BODY.encode())),
-         ({"MessageAttributes": SENT}, Contents(BODY.encode(), ATTRIBUTES)),
-         ({"MessageSystemAttributes": TRACE}, Contents(BODY.encode(), trace_header="Root=1")))
+KINDS = (
+    ({}, Contents(BODY.encode())),
+    ({"MessageAttributes": SENT}, Contents(BODY.encode(), ATTRIBUTES)),
+    ({"MessageSystemAttributes": TRACE}, Contents(BODY.encode(), trace_header="Root=1")),
+)
 LOOKALIKE = MARK + b"no envelope"
 JSON = {"accept": "application/json"}
 
@@ -33,8 +37,9 @@ class CrossingCase(SqsCase):
 
     async def asyncSetUp(self):
         await super().asyncSetUp()
-        self.service.page = mock.Mock(report=None,
-                                      leader=mock.AsyncMock(return_value=self.node.address))
+        self.service.page = mock.Mock(
+            report=None, leader=mock.AsyncMock(return_value=self.node.address)
+        )
         self.api = Api(self.service, Router((*ROUTES, *queueview.ROUTES)))
         self.queue = self.client.queue("q")
         await self.create("q")
@@ -51,7 +56,6 @@ class CrossingCase(SqsCase):
 
 
 class ToHttpTest(CrossingCase):
-
     async def test_take_and_lease_return_the_body(self):
         for number, (options, _) in enumerate(KINDS):
             for route in ("take", "lease"):
@@ -59,7 +63,7 @@ class ToHttpTest(CrossingCase):
                 await self.send(**options)
                 await self.send(**options)
                 key = {"idempotency_key": f"key{number}"}
-                for headers in ({}, key, key):      # the last one is a retry
+                for headers in ({}, key, key):  # the last one is a retry
                     found = await self.post(f"/queues/q/{route}", **headers)
                     self.assertEqual(found.body, BODY.encode())
                     self.assertTrue(found.headers["Content-Type"].startswith("text/plain"))
@@ -68,25 +72,37 @@ class ToHttpTest(CrossingCase):
 
     async def test_peek_and_listings_return_the_body(self):
         ids = [await self.send(**options) for options, _ in KINDS]
-        self.assertEqual((await self.get("/queues/q?peek")).json,
-                         [{"id": number, "text": BODY} for number in ids])
+        self.assertEqual(
+            (await self.get("/queues/q?peek")).json,
+            [{"id": number, "text": BODY} for number in ids],
+        )
         await self.queue.lease(60, 2, consumer="me")
         listed = (await self.get("/queues/q/messages")).json["messages"]
         single = [(await self.get(f"/queues/q/messages/{each['id']}")).json for each in listed]
         for messages in (listed, single):
             self.assertEqual(
                 [(each["text"], each.get("base64"), each["state"]) for each in messages],
-                [(BODY, None, state) for state in ("ready", "leased", "leased")])
+                [(BODY, None, state) for state in ("ready", "leased", "leased")],
+            )
             self.assertEqual(messages[-1]["lease"]["consumer"], "me")
 
     async def test_a_transaction_returns_the_bodies(self):
         for options, _ in KINDS * 2:
             await self.send(**options)
-        found = await self.post("/execute", json.dumps([
-            {"peek": "q", "count": 3}, {"dequeue": "q", "count": 3},
-            {"lease": "q", "count": 3, "seconds": 60}]))
-        self.assertEqual([[each["text"] for each in result["messages"]] for result in found.json],
-                         [[BODY] * 3] * 3)
+        found = await self.post(
+            "/execute",
+            json.dumps(
+                [
+                    {"peek": "q", "count": 3},
+                    {"dequeue": "q", "count": 3},
+                    {"lease": "q", "count": 3, "seconds": 60},
+                ]
+            ),
+        )
+        self.assertEqual(
+            [[each["text"] for each in result["messages"]] for result in found.json],
+            [[BODY] * 3] * 3,
+        )
 
     async def test_a_fifo_message_has_its_body_and_group(self):
         await self.create("f.fifo")
@@ -114,7 +130,6 @@ class ToHttpTest(CrossingCase):
 
 
 class ToSqsTest(CrossingCase):
-
     async def test_text_and_other_bytes_from_http_and_the_library(self):
         encoded = {"raftnet.encoding": {"DataType": "String", "StringValue": "base64"}}
         for send in (lambda data: self.post("/queues/q", data), self.queue.enqueue):
@@ -131,14 +146,15 @@ class ToSqsTest(CrossingCase):
 
 
 class ToLibraryTest(CrossingCase):
-
     async def test_messages_have_all_bytes_and_can_be_unwrapped(self):
         client = self.enterContext(Client([self.node.address]))
         for options, contents in KINDS:
             await self.send(**options)
             await self.send(**options)
-            for message in (await asyncio.to_thread(client.queue("q").dequeue),
-                            *await self.queue.lease(60)):
+            for message in (
+                await asyncio.to_thread(client.queue("q").dequeue),
+                *await self.queue.lease(60),
+            ):
                 self.assertEqual(message.data, wrap(contents))
                 self.assertEqual(unwrap_sqs(message), contents)
                 self.assertEqual(unwrap_sqs(message.data), contents)
@@ -154,11 +170,11 @@ class ToLibraryTest(CrossingCase):
 
 
 class DashboardTest(CrossingCase):
-
     async def send_padded(self, body, padding):
         """Send a message with an attribute of this length."""
-        return await self.send(body, MessageAttributes={
-            "pad": {"DataType": "String", "StringValue": "p" * padding}})
+        return await self.send(
+            body, MessageAttributes={"pad": {"DataType": "String", "StringValue": "p" * padding}}
+        )
 
     async def rows(self):
         found = (await self.get("/page/queues/q/messages")).json["messages"]
@@ -174,6 +190,7 @@ class DashboardTest(CrossingCase):
                 if before_read:
                     await before_read()
             return await inspect(queue, *arguments, **query)
+
         self.enterContext(mock.patch.object(AsyncQueue, "inspect", watched))
         return lengths
 
@@ -182,10 +199,14 @@ class DashboardTest(CrossingCase):
         for padding in (1, 100, 300, 1_900, 5_000, 100_000):
             await self.queue.purge()
             ids = [await self.send_padded(body, padding) for body in (BODY, "y" * 200, long)]
-            self.assertEqual(await self.rows(), [
-                (BODY, 6, False), ("y" * 200, 200, False), (long[:100], 10_001, True)], padding)
-            self.assertEqual((await self.get(f"/page/queues/q/messages/{ids[-1]}")).json["text"],
-                             long)
+            self.assertEqual(
+                await self.rows(),
+                [(BODY, 6, False), ("y" * 200, 200, False), (long[:100], 10_001, True)],
+                padding,
+            )
+            self.assertEqual(
+                (await self.get(f"/page/queues/q/messages/{ids[-1]}")).json["text"], long
+            )
 
     async def test_only_a_cut_envelope_costs_another_read(self):
         reads = self.watch_reads()
@@ -200,14 +221,16 @@ class DashboardTest(CrossingCase):
     async def test_a_lookalike_is_shown_as_it_is(self):
         data = MARK + b"x" * 3_000
         await self.queue.enqueue(data)
-        self.assertEqual(await self.rows(),
-                         [(data[:200].decode(errors="backslashreplace"), len(data), True)])
+        self.assertEqual(
+            await self.rows(), [(data[:200].decode(errors="backslashreplace"), len(data), True)]
+        )
 
     async def test_a_preview_is_empty_past_the_limit_or_if_its_message_is_gone(self):
         for _ in range(5):
             await self.send_padded(BODY, 40_000)
-        self.assertEqual([(text, cut) for text, _, cut in await self.rows()],
-                         [(BODY, False)] * 4 + [("", True)])
+        self.assertEqual(
+            [(text, cut) for text, _, cut in await self.rows()], [(BODY, False)] * 4 + [("", True)]
+        )
         self.watch_reads(self.queue.purge)
         self.assertEqual([(text, cut) for text, _, cut in await self.rows()], [("", True)] * 5)
 
@@ -216,8 +239,9 @@ class DashboardTest(CrossingCase):
         for version in (3, 2):
             self.cluster.machine.state_version = version
             self.assertEqual(await self.rows(), [(BODY, 6, False)])
-            self.assertEqual((await self.get(f"/page/queues/q/messages/{number}")).json["text"],
-                             BODY)
+            self.assertEqual(
+                (await self.get(f"/page/queues/q/messages/{number}")).json["text"], BODY
+            )
 
     async def test_the_workers_view_reads_only_the_bodies_that_it_shows(self):
         await self.send_padded("z" * 500, 300)
@@ -225,9 +249,12 @@ class DashboardTest(CrossingCase):
             await self.send_padded(BODY, 300)
         await self.queue.lease(60, 100, consumer="me")
         reads, survey = self.watch_reads(), workers.Survey()
-        survey.note(1, {b"q": await workers._read_queue(self.client, self.node.address, b"q",
-                                                        100, 1)})
+        survey.note(
+            1, {b"q": await workers._read_queue(self.client, self.node.address, b"q", 100, 1)}
+        )
         (row,) = workers.workers_object(survey, "")["consumers"]
-        self.assertEqual([each["text"] for each in row["messages"]],
-                         ["z" * 120 + "…"] + [BODY] * (workers.MESSAGES_SHOWN - 1))
+        self.assertEqual(
+            [each["text"] for each in row["messages"]],
+            ["z" * 120 + "…"] + [BODY] * (workers.MESSAGES_SHOWN - 1),
+        )
         self.assertEqual((row["held"], len(reads)), (12, workers.MESSAGES_SHOWN))

@@ -69,8 +69,9 @@ class DeadLetterTest(DeadLetterCase):
         for body in ("a1", "a2", "b1"):
             await self.send_fifo(body, body[0])
             (message,) = await self.receive(FIFO)
-            await self.sqs("ChangeMessageVisibility", FIFO,
-                           **handle_of(message, VisibilityTimeout=0))
+            await self.sqs(
+                "ChangeMessageVisibility", FIFO, **handle_of(message, VisibilityTimeout=0)
+            )
             self.assertEqual(await self.bodies(FIFO), [])
         (a1,) = await self.receive("dead.fifo")
         self.assertEqual((a1["Body"], await self.bodies("dead.fifo")), ("a1", ["b1"]))
@@ -96,8 +97,10 @@ class DeadLetterTest(DeadLetterCase):
         operation = "ListDeadLetterSourceQueues"
         first = await self.sqs(operation, "q", MaxResults=1)
         self.assertEqual(first["queueUrls"], [url_of("a")])
-        self.assertEqual(await self.sqs(operation, "q", MaxResults=1, NextToken=first["NextToken"]),
-                         {"queueUrls": [url_of("r")]})
+        self.assertEqual(
+            await self.sqs(operation, "q", MaxResults=1, NextToken=first["NextToken"]),
+            {"queueUrls": [url_of("r")]},
+        )
         self.assertEqual(await self.sqs(operation, "r"), {"queueUrls": []})
         await self.refused("QueueDoesNotExist", operation, "absent")
 
@@ -111,8 +114,10 @@ class MoveTaskTest(DeadLetterCase):
         async def sleep(seconds):
             self.pauses.append(seconds)
             await self.steps.acquire()
-        self.enterContext(mock.patch.object(deadletters, "asyncio",
-                                            mock.Mock(wraps=asyncio, sleep=sleep)))
+
+        self.enterContext(
+            mock.patch.object(deadletters, "asyncio", mock.Mock(wraps=asyncio, sleep=sleep))
+        )
 
     async def start(self, **fields):
         return (await self.sqs("StartMessageMoveTask", SourceArn=arn("q"), **fields))["TaskHandle"]
@@ -124,8 +129,14 @@ class MoveTaskTest(DeadLetterCase):
         return handle
 
     async def tasks(self, **fields):
-        return (await self.sqs("ListMessageMoveTasks", SourceArn=arn("q"),
-                               dispatcher=self.new_dispatcher(), **fields))["Results"]
+        return (
+            await self.sqs(
+                "ListMessageMoveTasks",
+                SourceArn=arn("q"),
+                dispatcher=self.new_dispatcher(),
+                **fields,
+            )
+        )["Results"]
 
     async def ended(self):
         """Let all tasks end, and return the status, count and failure of the newest."""
@@ -143,9 +154,16 @@ class MoveTaskTest(DeadLetterCase):
         await self.start()
         await self.ended()
         (task,) = await self.tasks()
-        self.assertEqual(task, {
-            "SourceArn": arn("q"), "Status": "COMPLETED", "StartedTimestamp": mock.ANY,
-            "ApproximateNumberOfMessagesMoved": 3, "ApproximateNumberOfMessagesToMove": 3})
+        self.assertEqual(
+            task,
+            {
+                "SourceArn": arn("q"),
+                "Status": "COMPLETED",
+                "StartedTimestamp": mock.ANY,
+                "ApproximateNumberOfMessagesMoved": 3,
+                "ApproximateNumberOfMessagesToMove": 3,
+            },
+        )
         self.assertEqual([await self.bodies(name) for name in "qrs"], [[], ["a", "b"], ["c"]])
 
     async def test_a_rate_a_destination_and_one_task_at_a_time(self):
@@ -164,9 +182,12 @@ class MoveTaskTest(DeadLetterCase):
         await self.fail_all(*"abc")
         handle = await self.start_slowly()
         for _ in ("the call", "its retry"):
-            self.assertEqual(await self.sqs("CancelMessageMoveTask", TaskHandle=handle,
-                                            dispatcher=self.new_dispatcher()),
-                             {"ApproximateNumberOfMessagesMoved": 2})
+            self.assertEqual(
+                await self.sqs(
+                    "CancelMessageMoveTask", TaskHandle=handle, dispatcher=self.new_dispatcher()
+                ),
+                {"ApproximateNumberOfMessagesMoved": 2},
+            )
         self.assertEqual((await self.ended(), await self.bodies()), (("CANCELLED", 2, None), ["c"]))
 
     async def test_it_fails_without_a_destination_or_a_source(self):
@@ -174,8 +195,9 @@ class MoveTaskTest(DeadLetterCase):
         await self.client.queue("q").enqueue_batch(list("abc"))
         await self.start_slowly(DestinationArn=arn("to"))
         await self.sqs("DeleteQueue", "to")
-        self.assertEqual(await self.ended(),
-                         ("FAILED", 2, "AWS.SimpleQueueService.NonExistentQueue"))
+        self.assertEqual(
+            await self.ended(), ("FAILED", 2, "AWS.SimpleQueueService.NonExistentQueue")
+        )
         await self.start()
         self.assertEqual(await self.ended(), ("FAILED", 0, "CouldNotDetermineMessageSource"))
         self.assertEqual((len(await self.tasks(MaxResults=10)), await self.bodies()), (2, ["c"]))
@@ -193,11 +215,14 @@ class MoveTaskTest(DeadLetterCase):
     async def test_refusals(self):
         await self.create(FIFO)
         for code, fields in (
-                (INVALID, {"SourceArn": "q"}), (INVALID, {"SourceArn": arn("r")}),
-                (NOT_FOUND, {"SourceArn": arn("absent")}), (INVALID, {"DestinationArn": arn("q")}),
-                (NOT_FOUND, {"DestinationArn": arn("x" * 256)}),
-                (INVALID, {"DestinationArn": arn(FIFO)}),
-                (INVALID, {"MaxNumberOfMessagesPerSecond": 501})):
+            (INVALID, {"SourceArn": "q"}),
+            (INVALID, {"SourceArn": arn("r")}),
+            (NOT_FOUND, {"SourceArn": arn("absent")}),
+            (INVALID, {"DestinationArn": arn("q")}),
+            (NOT_FOUND, {"DestinationArn": arn("x" * 256)}),
+            (INVALID, {"DestinationArn": arn(FIFO)}),
+            (INVALID, {"MaxNumberOfMessagesPerSecond": 501}),
+        ):
             await self.refused(code, "StartMessageMoveTask", **{"SourceArn": arn("q")} | fields)
         unknown = base64.b64encode(json.dumps({"sourceArn": arn("q")}).encode()).decode()
         for code, handle in ((INVALID, "é"), (INVALID, "e30="), (NOT_FOUND, unknown)):

@@ -35,22 +35,42 @@ def requests(suffix, receipt):
     source = {"SourceArn": f"arn:aws:sqs:::dead{suffix}"}
     handle = base64.b64encode(json.dumps({"sourceArn": source["SourceArn"]}).encode()).decode()
     attributes = {
-        "DelaySeconds": "0", "MaximumMessageSize": "200000", "MessageRetentionPeriod": "600",
-        "ReceiveMessageWaitTimeSeconds": "0", "VisibilityTimeout": "30", "Policy": "{}",
+        "DelaySeconds": "0",
+        "MaximumMessageSize": "200000",
+        "MessageRetentionPeriod": "600",
+        "ReceiveMessageWaitTimeSeconds": "0",
+        "VisibilityTimeout": "30",
+        "Policy": "{}",
         "RedrivePolicy": json.dumps({"deadLetterTargetArn": f"arn:aws:sqs:::dead{suffix}"}),
-        "RedriveAllowPolicy": "{}", "SqsManagedSseEnabled": "false", "KmsMasterKeyId": "",
-        "KmsDataKeyReusePeriodSeconds": "300"}
+        "RedriveAllowPolicy": "{}",
+        "SqsManagedSseEnabled": "false",
+        "KmsMasterKeyId": "",
+        "KmsDataKeyReusePeriodSeconds": "300",
+    }
     message = {
-        "MessageBody": "x", "DelaySeconds": 0, "MessageGroupId": "g", "MessageAttributes": {
-            "s": {"DataType": "String", "StringValue": "x", "StringListValues": [],
-                  "BinaryListValues": []},
+        "MessageBody": "x",
+        "DelaySeconds": 0,
+        "MessageGroupId": "g",
+        "MessageAttributes": {
+            "s": {
+                "DataType": "String",
+                "StringValue": "x",
+                "StringListValues": [],
+                "BinaryListValues": [],
+            },
             "n": {"DataType": "Number", "StringValue": "1"},
-            "b": {"DataType": "Binary", "BinaryValue": "AA=="}},
-        "MessageSystemAttributes": {"AWSTraceHeader": {"DataType": "String", "StringValue": "x"}}}
+            "b": {"DataType": "Binary", "BinaryValue": "AA=="},
+        },
+        "MessageSystemAttributes": {"AWSTraceHeader": {"DataType": "String", "StringValue": "x"}},
+    }
     if suffix:
         message["MessageDeduplicationId"] = "d"
-        attributes |= {"FifoQueue": "true", "ContentBasedDeduplication": "true",
-                       "DeduplicationScope": "messageGroup", "FifoThroughputLimit": "perQueue"}
+        attributes |= {
+            "FifoQueue": "true",
+            "ContentBasedDeduplication": "true",
+            "DeduplicationScope": "messageGroup",
+            "FifoThroughputLimit": "perQueue",
+        }
     delete = {"ReceiptHandle": receipt}
     change = delete | {"VisibilityTimeout": 30}
     return {
@@ -59,24 +79,33 @@ def requests(suffix, receipt):
         "GetQueueUrl": {"QueueName": f"q{suffix}", "QueueOwnerAWSAccountId": "0"},
         "GetQueueAttributes": queue | {"AttributeNames": ["All"]},
         "SetQueueAttributes": queue | {"Attributes": attributes},
-        "TagQueue": queue | {"Tags": {"a": "1"}}, "ListQueueTags": queue,
+        "TagQueue": queue | {"Tags": {"a": "1"}},
+        "ListQueueTags": queue,
         "UntagQueue": queue | {"TagKeys": ["a"]},
         "SendMessage": queue | message,
         "SendMessageBatch": queue | {"Entries": [{"Id": "1"} | message]},
-        "ReceiveMessage": queue | {
-            "AttributeNames": ["All"], "MessageSystemAttributeNames": ["All"],
-            "MessageAttributeNames": ["All"], "MaxNumberOfMessages": 1, "VisibilityTimeout": 0,
-            "WaitTimeSeconds": 0, "ReceiveRequestAttemptId": "r"},
+        "ReceiveMessage": queue
+        | {
+            "AttributeNames": ["All"],
+            "MessageSystemAttributeNames": ["All"],
+            "MessageAttributeNames": ["All"],
+            "MaxNumberOfMessages": 1,
+            "VisibilityTimeout": 0,
+            "WaitTimeSeconds": 0,
+            "ReceiveRequestAttemptId": "r",
+        },
         "ChangeMessageVisibility": queue | change,
         "ChangeMessageVisibilityBatch": queue | {"Entries": [{"Id": "1"} | change]},
         "DeleteMessage": queue | delete,
         "DeleteMessageBatch": queue | {"Entries": [{"Id": "1"} | delete]},
         "ListDeadLetterSourceQueues": queue | {"MaxResults": 1, "NextToken": "61"},
-        "StartMessageMoveTask": source | {"DestinationArn": f"arn:aws:sqs:::q{suffix}",
-                                          "MaxNumberOfMessagesPerSecond": 1},
+        "StartMessageMoveTask": source
+        | {"DestinationArn": f"arn:aws:sqs:::q{suffix}", "MaxNumberOfMessagesPerSecond": 1},
         "ListMessageMoveTasks": source | {"MaxResults": 1},
         "CancelMessageMoveTask": {"TaskHandle": handle},
-        "PurgeQueue": queue, "DeleteQueue": queue}
+        "PurgeQueue": queue,
+        "DeleteQueue": queue,
+    }
 
 
 def with_holes(value):
@@ -111,15 +140,16 @@ class ExtremeValuesTest(SqsCase):
         chance = random.Random(SEED)
         for suffix, operation in itertools.product(("", ".fifo"), OPERATIONS):
             request = (await self.valid_requests(suffix))[operation]
-            if operation == "CancelMessageMoveTask":        # the handle names no task
+            if operation == "CancelMessageMoveTask":  # the handle names no task
                 await self.refused("ResourceNotFoundException", operation, **request)
             else:
                 self.assertFalse((await self.sqs(operation, **request)).get("Failed"))
             for template in map(json.dumps, with_holes(request)):
                 for value in chance.sample(EXTREMES, runs(2, len(EXTREMES))):
                     with self.subTest(operation=operation, body=template, value=value[:40]):
-                        self.check(await self.answer(operation,
-                                                     template.replace(f'"{HOLE}"', value)))
+                        self.check(
+                            await self.answer(operation, template.replace(f'"{HOLE}"', value))
+                        )
 
     def check(self, response):
         found = json.loads(response.body)
@@ -141,8 +171,15 @@ class ReadFieldsTest(unittest.TestCase):
         return raised.exception.code
 
     def test_the_body_is_one_object_in_utf_8(self):
-        for body in (b"{", b"[]", b"null", b"{} {}", b'{"a": "\xff"}', "{}".encode("utf-16"),
-                     b"[" * 100_000):
+        for body in (
+            b"{",
+            b"[]",
+            b"null",
+            b"{} {}",
+            b'{"a": "\xff"}',
+            "{}".encode("utf-16"),
+            b"[" * 100_000,
+        ):
             self.assertEqual(self.code(read_fields, body), "SerializationException")
         self.assertIsNone(read_fields(b"").optional("a", str))
         self.assertEqual(read_fields('\ufeff{"a": "é"}\r\n'.encode()).required("a", str), "é")
@@ -160,6 +197,8 @@ class ReadFieldsTest(unittest.TestCase):
             self.assertEqual(read_fields(body).required("a", str), text)
         with mock.patch("raftnet.web.sqs.fields.json") as parser:
             for value in (b"[],", b'"a",', b"1e-310,", b'"\\\\",'):
-                self.assertEqual(self.code(read_fields, b'{"a": [' + value * 2**17 + b"0]}"),
-                                 "InvalidParameterValue")
+                self.assertEqual(
+                    self.code(read_fields, b'{"a": [' + value * 2**17 + b"0]}"),
+                    "InvalidParameterValue",
+                )
         parser.loads.assert_not_called()

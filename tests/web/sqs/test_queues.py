@@ -35,8 +35,10 @@ class QueuesCase(SqsCase):
 
     async def settings(self, queue):
         """Return the settings that differ from those of a queue that nobody has configured."""
-        found, defaults = [(await self.client.queue(name).describe()).settings.by_name()
-                           for name in (queue, "never-used")]
+        found, defaults = [
+            (await self.client.queue(name).describe()).settings.by_name()
+            for name in (queue, "never-used")
+        ]
         return {name: value for name, value in found.items() if value != defaults[name]}
 
     async def waiting(self, consumer):
@@ -57,6 +59,7 @@ class QueuesCase(SqsCase):
             if actions:
                 await actions.pop()()
             return await store(*arguments)
+
         self.enterContext(mock.patch.object(catalog.Catalog, "store", late))
 
 
@@ -64,52 +67,97 @@ class CreateQueueTest(QueuesCase):
     async def test_a_new_queue_has_the_defaults_of_sqs(self):
         await self.refused("QueueDoesNotExist", "GetQueueUrl", QueueName="q")
         with mock.patch("raftnet.web.sqs.queues.time", time=lambda: 1234.5):
-            self.assertEqual(await self.sqs("CreateQueue", QueueName="q"),
-                             {"QueueUrl": url_of("q")})
+            self.assertEqual(
+                await self.sqs("CreateQueue", QueueName="q"), {"QueueUrl": url_of("q")}
+            )
         self.assertEqual(await self.sqs("GetQueueUrl", QueueName="q"), {"QueueUrl": url_of("q")})
         found = await self.attributes("q")
         self.assertRegex(found.pop("QueueArn"), r"\Aarn:aws:sqs:[\w-]+:0{12}:q\Z")
-        self.assertEqual(found, {
-            "DelaySeconds": "0", "MaximumMessageSize": "1048576", "VisibilityTimeout": "30",
-            "MessageRetentionPeriod": "345600", "ReceiveMessageWaitTimeSeconds": "0",
-            "SqsManagedSseEnabled": "false", "ApproximateNumberOfMessages": "0",
-            "ApproximateNumberOfMessagesNotVisible": "0", "ApproximateNumberOfMessagesDelayed": "0",
-            "CreatedTimestamp": "1234", "LastModifiedTimestamp": "1234"})
-        self.assertEqual(await self.settings("q"), {
-            "ttl": DAYS_4, "expired": "drop", "delivery_limit": 0, "group_limit": 1000})
+        self.assertEqual(
+            found,
+            {
+                "DelaySeconds": "0",
+                "MaximumMessageSize": "1048576",
+                "VisibilityTimeout": "30",
+                "MessageRetentionPeriod": "345600",
+                "ReceiveMessageWaitTimeSeconds": "0",
+                "SqsManagedSseEnabled": "false",
+                "ApproximateNumberOfMessages": "0",
+                "ApproximateNumberOfMessagesNotVisible": "0",
+                "ApproximateNumberOfMessagesDelayed": "0",
+                "CreatedTimestamp": "1234",
+                "LastModifiedTimestamp": "1234",
+            },
+        )
+        self.assertEqual(
+            await self.settings("q"),
+            {"ttl": DAYS_4, "expired": "drop", "delivery_limit": 0, "group_limit": 1000},
+        )
 
     async def test_creating_it_again_changes_nothing_and_needs_the_same_attributes(self):
         await self.create("dead")
-        await self.create("q", VisibilityTimeout="60", RedrivePolicy=redrive("dead"),
-                          Policy='{"a": 1, "b": 2}')
+        await self.create(
+            "q", VisibilityTimeout="60", RedrivePolicy=redrive("dead"), Policy='{"a": 1, "b": 2}'
+        )
         entries = len(self.cluster.entries)
         elsewhere = '{"maxReceiveCount": "10", "deadLetterTargetArn": "arn:aws-cn:sqs:x:1:dead"}'
-        for same in ({}, {"VisibilityTimeout": "060", "DelaySeconds": "0"},
-                     {"RedrivePolicy": elsewhere, "Policy": '{"b":2,"a":1}'},
-                     {"MessageRetentionPeriod": "345600", "RedriveAllowPolicy": ""}):
+        for same in (
+            {},
+            {"VisibilityTimeout": "060", "DelaySeconds": "0"},
+            {"RedrivePolicy": elsewhere, "Policy": '{"b":2,"a":1}'},
+            {"MessageRetentionPeriod": "345600", "RedriveAllowPolicy": ""},
+        ):
             await self.create("q", **same)
-        for name, value in (("VisibilityTimeout", "30"), ("DelaySeconds", "1"), ("Policy", "{}"),
-                            ("MessageRetentionPeriod", "60"), ("RedrivePolicy", ""),
-                            ("RedrivePolicy", redrive("dead", maxReceiveCount=9))):
-            self.assertIn(name, await self.refused("QueueNameExists", "CreateQueue", QueueName="q",
-                                                   Attributes={name: value}))
+        for name, value in (
+            ("VisibilityTimeout", "30"),
+            ("DelaySeconds", "1"),
+            ("Policy", "{}"),
+            ("MessageRetentionPeriod", "60"),
+            ("RedrivePolicy", ""),
+            ("RedrivePolicy", redrive("dead", maxReceiveCount=9)),
+        ):
+            self.assertIn(
+                name,
+                await self.refused(
+                    "QueueNameExists", "CreateQueue", QueueName="q", Attributes={name: value}
+                ),
+            )
         self.assertEqual(len(self.cluster.entries), entries)
 
     async def test_a_native_delivery_limit_above_that_of_sqs_is_compared_too(self):
         await self.create("dead")
         await self.create("q")
         await self.client.queue("q").configure(dead_letter="dead", delivery_limit=5000)
-        await self.refused("QueueNameExists", "CreateQueue", QueueName="q",
-                           Attributes={"RedrivePolicy": redrive("dead")})
+        await self.refused(
+            "QueueNameExists",
+            "CreateQueue",
+            QueueName="q",
+            Attributes={"RedrivePolicy": redrive("dead")},
+        )
 
     async def test_names(self):
         valid = ["-", "A_b-9", "a", "a" * 75 + ".fifo", "a" * 80]
         for name in valid:
             await self.create(name)
-        for name in ("a" * 81, "a" * 76 + ".fifo", ".fifo", "a.b", "a.FIFO", "a b", "a/b", "é",
-                     "a\n", "\ud800", "a.fifo.fifo"):
-            await self.refused("InvalidParameterValue", "CreateQueue", QueueName=name,
-                               Attributes=FIFO if name.endswith(".fifo") else {})
+        for name in (
+            "a" * 81,
+            "a" * 76 + ".fifo",
+            ".fifo",
+            "a.b",
+            "a.FIFO",
+            "a b",
+            "a/b",
+            "é",
+            "a\n",
+            "\ud800",
+            "a.fifo.fifo",
+        ):
+            await self.refused(
+                "InvalidParameterValue",
+                "CreateQueue",
+                QueueName=name,
+                Attributes=FIFO if name.endswith(".fifo") else {},
+            )
         await self.refused("MissingParameter", "CreateQueue", QueueName="")
         self.assertEqual(await self.listed(), valid)
 
@@ -119,34 +167,58 @@ class CreateQueueTest(QueuesCase):
         await self.create("shop.orders")
         await self.refused("InvalidParameterValue", "CreateQueue", QueueName="shop.a.b")
         await self.refused("AccessDenied", "CreateQueue", QueueName="orders")
-        await self.refused("AccessDenied", "SetQueueAttributes", "shop.orders",
-                           Attributes={"RedrivePolicy": redrive("other")})
+        await self.refused(
+            "AccessDenied",
+            "SetQueueAttributes",
+            "shop.orders",
+            Attributes={"RedrivePolicy": redrive("other")},
+        )
 
     async def test_a_fifo_queue_needs_its_name_and_its_attribute(self):
         for name, given in (("q", FIFO), ("q.fifo", {}), ("q.fifo", {"FifoQueue": "false"})):
-            await self.refused("InvalidParameterValue", "CreateQueue", QueueName=name,
-                               Attributes=given)
-        await self.refused("InvalidAttributeName", "CreateQueue", QueueName="q",
-                           Attributes={"ContentBasedDeduplication": "true"})
+            await self.refused(
+                "InvalidParameterValue", "CreateQueue", QueueName=name, Attributes=given
+            )
+        await self.refused(
+            "InvalidAttributeName",
+            "CreateQueue",
+            QueueName="q",
+            Attributes={"ContentBasedDeduplication": "true"},
+        )
         self.assertEqual(await self.listed(), [])
         await self.create("q")
         await self.create("q.fifo")
         await self.create("q.fifo", DeduplicationScope="queue")
-        self.assertEqual(await self.settings("q.fifo"),
-                         {"ttl": DAYS_4, "expired": "drop", "delivery_limit": 0})
-        self.assertEqual(await self.attributes("q.fifo", "FifoQueue", "ContentBasedDeduplication"),
-                         FIFO | {"ContentBasedDeduplication": "false"})
-        for code, name, value in (("Name", "q", "true"), ("Name", "q", "false"),
-                                  ("Value", "q.fifo", "false")):
-            await self.refused(f"InvalidAttribute{code}", "SetQueueAttributes", name,
-                               Attributes={"FifoQueue": value})
-        await self.refused("InvalidAttributeName", "CreateQueue", QueueName="q",
-                           Attributes={"FifoQueue": "false"})
+        self.assertEqual(
+            await self.settings("q.fifo"), {"ttl": DAYS_4, "expired": "drop", "delivery_limit": 0}
+        )
+        self.assertEqual(
+            await self.attributes("q.fifo", "FifoQueue", "ContentBasedDeduplication"),
+            FIFO | {"ContentBasedDeduplication": "false"},
+        )
+        for code, name, value in (
+            ("Name", "q", "true"),
+            ("Name", "q", "false"),
+            ("Value", "q.fifo", "false"),
+        ):
+            await self.refused(
+                f"InvalidAttribute{code}",
+                "SetQueueAttributes",
+                name,
+                Attributes={"FifoQueue": value},
+            )
+        await self.refused(
+            "InvalidAttributeName", "CreateQueue", QueueName="q", Attributes={"FifoQueue": "false"}
+        )
 
     async def test_state_version_3_has_only_standard_queues(self):
         self.cluster.machine.state_version = 3
-        self.assertIn("upgrade", await self.refused("UnsupportedOperation", "CreateQueue",
-                                                    QueueName="q.fifo", Attributes=FIFO))
+        self.assertIn(
+            "upgrade",
+            await self.refused(
+                "UnsupportedOperation", "CreateQueue", QueueName="q.fifo", Attributes=FIFO
+            ),
+        )
         await self.waiting(self.client.queue("q").lease(30, 1, LIMIT_S))
         await self.create("q")
         self.assertEqual(await self.listed(), ["q"])
@@ -155,8 +227,9 @@ class CreateQueueTest(QueuesCase):
 
     async def test_state_version_2_asks_for_an_upgrade(self):
         self.cluster.machine.state_version = 2
-        self.assertIn("upgrade",
-                      await self.refused("UnsupportedOperation", "CreateQueue", QueueName="q"))
+        self.assertIn(
+            "upgrade", await self.refused("UnsupportedOperation", "CreateQueue", QueueName="q")
+        )
 
     async def test_a_queue_with_messages_keeps_them_and_its_settings(self):
         await self.client.queue("q").enqueue("native")
@@ -165,8 +238,9 @@ class CreateQueueTest(QueuesCase):
         (message,) = await self.receive("q")
         await self.sqs("DeleteMessage", "q", ReceiptHandle=message["ReceiptHandle"])
         self.assertEqual((message["Body"], await self.listed()), ("native", ["q"]))
-        self.assertEqual(await self.attributes("q", "VisibilityTimeout"),
-                         {"VisibilityTimeout": "5"})
+        self.assertEqual(
+            await self.attributes("q", "VisibilityTimeout"), {"VisibilityTimeout": "5"}
+        )
 
     async def test_a_queue_with_a_waiting_native_consumer_keeps_its_settings(self):
         await self.waiting(self.client.queue("q").lease(30, 1, LIMIT_S))
@@ -180,8 +254,10 @@ class CreateQueueTest(QueuesCase):
         await self.create("kept")
         await self.create("named", MessageRetentionPeriod="60", RedrivePolicy=redrive("kept"))
         self.assertEqual(await self.settings("kept"), own)
-        self.assertEqual(await self.settings("named"), own | {
-            "ttl": 60, "expired": "drop", "dead_letter": "kept", "delivery_limit": 10})
+        self.assertEqual(
+            await self.settings("named"),
+            own | {"ttl": 60, "expired": "drop", "dead_letter": "kept", "delivery_limit": 10},
+        )
 
     async def test_an_adopted_fifo_queue_keeps_order_and_removes_duplicates(self):
         await self.client.queue("q.fifo").configure(group_limit=5, dedup_window=0, max_messages=9)
@@ -194,21 +270,35 @@ class CreateQueueTest(QueuesCase):
         before = await self.settings("q")
         await self.client.queue("q").delete()
         await self.create("q")
-        self.assertEqual((await self.settings("q"), await self.attributes("q", "DelaySeconds")),
-                         (before, {"DelaySeconds": "3"}))
+        self.assertEqual(
+            (await self.settings("q"), await self.attributes("q", "DelaySeconds")),
+            (before, {"DelaySeconds": "3"}),
+        )
 
     async def test_of_concurrent_creations_one_wins_with_all_of_its_attributes(self):
         def given(number):
             return {"VisibilityTimeout": str(number), "MessageRetentionPeriod": str(number)}
-        outcomes = await asyncio.gather(*[
-            self.sqs("CreateQueue", QueueName="q", Attributes=given(number),
-                     dispatcher=self.new_dispatcher()) for number in (60, 61, 62) * 2],
-            return_exceptions=True)
+
+        outcomes = await asyncio.gather(
+            *[
+                self.sqs(
+                    "CreateQueue",
+                    QueueName="q",
+                    Attributes=given(number),
+                    dispatcher=self.new_dispatcher(),
+                )
+                for number in (60, 61, 62) * 2
+            ],
+            return_exceptions=True,
+        )
         found = await self.attributes("q", *given(0))
         self.assertEqual(
             [each.code if isinstance(each, Refusal) else each for each in outcomes],
-            [{"QueueUrl": url_of("q")} if given(number) == found else "QueueNameExists"
-             for number in (60, 61, 62) * 2])
+            [
+                {"QueueUrl": url_of("q")} if given(number) == found else "QueueNameExists"
+                for number in (60, 61, 62) * 2
+            ],
+        )
         self.assertIn(found, map(given, (60, 61, 62)))
 
 
@@ -222,23 +312,30 @@ class AttributesTest(QueuesCase):
 
     async def test_numbers_have_the_limits_of_sqs(self):
         for name, least, most in (
-                ("DelaySeconds", 0, 900), ("MaximumMessageSize", 1024, 1_048_576),
-                ("MessageRetentionPeriod", 60, 1_209_600), ("VisibilityTimeout", 0, 43_200),
-                ("ReceiveMessageWaitTimeSeconds", 0, 20),
-                ("KmsDataKeyReusePeriodSeconds", 60, 86_400)):
+            ("DelaySeconds", 0, 900),
+            ("MaximumMessageSize", 1024, 1_048_576),
+            ("MessageRetentionPeriod", 60, 1_209_600),
+            ("VisibilityTimeout", 0, 43_200),
+            ("ReceiveMessageWaitTimeSeconds", 0, 20),
+            ("KmsDataKeyReusePeriodSeconds", 60, 86_400),
+        ):
             for value in (str(least), str(most)):
                 await self.change("q", **{name: value})
                 self.assertEqual(await self.attributes("q", name), {name: value})
             for value in (str(least - 1), str(most + 1), "", f"{least}.0", "٦٠", "9" * 5000):
-                self.assertIn(f"from {least} to {most}",
-                              await self.refuses("InvalidAttributeValue", **{name: value}))
+                self.assertIn(
+                    f"from {least} to {most}",
+                    await self.refuses("InvalidAttributeValue", **{name: value}),
+                )
         self.assertEqual((await self.settings("q"))["ttl"], 1_209_600)
 
     async def test_words_of_fifo_queues(self):
         await self.create("q.fifo")
-        for name, word in (("ContentBasedDeduplication", "true"),
-                           ("DeduplicationScope", "messageGroup"),
-                           ("FifoThroughputLimit", "perMessageGroupId")):
+        for name, word in (
+            ("ContentBasedDeduplication", "true"),
+            ("DeduplicationScope", "messageGroup"),
+            ("FifoThroughputLimit", "perMessageGroupId"),
+        ):
             await self.change("q.fifo", **{name: word.upper()})
             self.assertEqual(await self.attributes("q.fifo", name), {name: word})
             await self.refuses("InvalidAttributeValue", "q.fifo", **{name: "yes"})
@@ -257,6 +354,7 @@ class AttributesTest(QueuesCase):
     async def test_a_policy_that_is_accepted_can_be_read_back_however_deep_it_is(self):
         def nested(depth):
             return '{"a": ' + "[" * depth + "]" * depth + "}"
+
         accepted, refused = 1, 4000
         while refused - accepted > 1:
             depth = (accepted + refused) // 2
@@ -274,8 +372,9 @@ class AttributesTest(QueuesCase):
         await self.change("q", SqsManagedSseEnabled="false", KmsMasterKeyId="")
         for given in ({"SqsManagedSseEnabled": "true"}, {"KmsMasterKeyId": "alias/aws/sqs"}):
             self.assertIn("not encrypt", await self.refuses("InvalidAttributeValue", **given))
-            await self.refused("InvalidAttributeValue", "CreateQueue", QueueName="secret",
-                               Attributes=given)
+            await self.refused(
+                "InvalidAttributeValue", "CreateQueue", QueueName="secret", Attributes=given
+            )
         self.assertEqual(await self.listed(), ["q"])
 
     async def test_a_refused_change_changes_nothing(self):
@@ -291,42 +390,66 @@ class AttributesTest(QueuesCase):
         before = await self.attributes("q")
         with mock.patch("raftnet.web.sqs.queues.time", time=lambda: 4e9):
             await self.change("q", VisibilityTimeout="2")
-        self.assertEqual(await self.attributes("q"),
-                         before | {"VisibilityTimeout": "2", "LastModifiedTimestamp": "4000000000"})
+        self.assertEqual(
+            await self.attributes("q"),
+            before | {"VisibilityTimeout": "2", "LastModifiedTimestamp": "4000000000"},
+        )
 
     async def test_a_redrive_policy_is_two_settings(self):
         await self.create("dead")
         before, arn = await self.settings("q"), (await self.attributes("dead"))["QueueArn"]
-        for more, limit in (({}, 10), ({"maxReceiveCount": 1}, 1),
-                            ({"maxReceiveCount": "1000"}, 1000)):
+        for more, limit in (
+            ({}, 10),
+            ({"maxReceiveCount": 1}, 1),
+            ({"maxReceiveCount": "1000"}, 1000),
+        ):
             await self.change("q", RedrivePolicy=redrive("dead", **more))
-            self.assertEqual(await self.settings("q"),
-                             before | {"dead_letter": "dead", "delivery_limit": limit})
-            self.assertEqual(json.loads((await self.attributes("q"))["RedrivePolicy"]),
-                             {"deadLetterTargetArn": arn, "maxReceiveCount": limit})
+            self.assertEqual(
+                await self.settings("q"), before | {"dead_letter": "dead", "delivery_limit": limit}
+            )
+            self.assertEqual(
+                json.loads((await self.attributes("q"))["RedrivePolicy"]),
+                {"deadLetterTargetArn": arn, "maxReceiveCount": limit},
+            )
         await self.change("q", RedrivePolicy="")
-        self.assertEqual((await self.settings("q"), await self.attributes("q", "RedrivePolicy")),
-                         (before, {}))
+        self.assertEqual(
+            (await self.settings("q"), await self.attributes("q", "RedrivePolicy")), (before, {})
+        )
 
     async def test_wrong_redrive_policies(self):
         await self.create("dead")
         await self.create("q.fifo")
-        for policy in ("dead", "{}", '{"deadLetterTargetArn": "dead"}', redrive("dead", other=1),
-                       *[redrive("dead", maxReceiveCount=count)
-                         for count in (0, 1001, True, 1.5, None, [1])]):
+        for policy in (
+            "dead",
+            "{}",
+            '{"deadLetterTargetArn": "dead"}',
+            redrive("dead", other=1),
+            *[redrive("dead", maxReceiveCount=count) for count in (0, 1001, True, 1.5, None, [1])],
+        ):
             await self.refuses("InvalidParameterValue", RedrivePolicy=policy)
-        for queue, target in (("q", "absent"), ("q", "q.fifo"), ("q.fifo", "dead"),
-                              ("q", "x" * 256), ("q", "\ud800")):
+        for queue, target in (
+            ("q", "absent"),
+            ("q", "q.fifo"),
+            ("q.fifo", "dead"),
+            ("q", "x" * 256),
+            ("q", "\ud800"),
+        ):
             await self.refuses("InvalidParameterValue", queue, RedrivePolicy=redrive(target))
-        await self.refused("InvalidParameterValue", "CreateQueue", QueueName="new",
-                           Attributes={"RedrivePolicy": redrive("absent")})
+        await self.refused(
+            "InvalidParameterValue",
+            "CreateQueue",
+            QueueName="new",
+            Attributes={"RedrivePolicy": redrive("absent")},
+        )
 
     async def test_only_the_requested_attributes_are_returned(self):
         self.assertEqual(await self.sqs("GetQueueAttributes", "q"), {})
-        self.assertEqual(await self.attributes("q", "DelaySeconds", "Policy", "FifoQueue"),
-                         {"DelaySeconds": "0"})
-        await self.refused("InvalidAttributeName", "GetQueueAttributes", "q",
-                           AttributeNames=["All", "Colour"])
+        self.assertEqual(
+            await self.attributes("q", "DelaySeconds", "Policy", "FifoQueue"), {"DelaySeconds": "0"}
+        )
+        await self.refused(
+            "InvalidAttributeName", "GetQueueAttributes", "q", AttributeNames=["All", "Colour"]
+        )
 
     async def test_counts_and_native_settings_are_reported(self):
         queue = self.client.queue("native")
@@ -336,8 +459,10 @@ class AttributesTest(QueuesCase):
         await queue.enqueue("c")
         await queue.lease(60)
         found = await self.attributes("native")
-        self.assertEqual([found[f"ApproximateNumberOfMessages{kind}"]
-                          for kind in ("", "Delayed", "NotVisible")], ["4", "2", "1"])
+        self.assertEqual(
+            [found[f"ApproximateNumberOfMessages{kind}"] for kind in ("", "Delayed", "NotVisible")],
+            ["4", "2", "1"],
+        )
         self.assertEqual(found["MessageRetentionPeriod"], "7200")
         self.assertEqual(json.loads(found["RedrivePolicy"])["maxReceiveCount"], 3)
 
@@ -367,11 +492,17 @@ class TagsTest(QueuesCase):
     async def test_concurrent_changes_lose_nothing(self):
         await self.sqs("CreateQueue", QueueName="q", tags={"old": ""})
         await asyncio.gather(
-            self.sqs("UntagQueue", "q", TagKeys=["old"]), self.change("q", DelaySeconds="7"),
-            *[self.sqs("TagQueue", "q", Tags={key: key}, dispatcher=self.new_dispatcher())
-              for key in "abcd"])
-        self.assertEqual((await self.tags("q"), await self.attributes("q", "DelaySeconds")),
-                         ({key: key for key in "abcd"}, {"DelaySeconds": "7"}))
+            self.sqs("UntagQueue", "q", TagKeys=["old"]),
+            self.change("q", DelaySeconds="7"),
+            *[
+                self.sqs("TagQueue", "q", Tags={key: key}, dispatcher=self.new_dispatcher())
+                for key in "abcd"
+            ],
+        )
+        self.assertEqual(
+            (await self.tags("q"), await self.attributes("q", "DelaySeconds")),
+            ({key: key for key in "abcd"}, {"DelaySeconds": "7"}),
+        )
 
     async def test_a_concurrent_native_change_of_settings_is_kept(self):
         await self.create("q")
@@ -410,19 +541,28 @@ class ListQueuesTest(QueuesCase):
         names = ["B", "a", "b", "b1", "b5", "b6", "c"]
         for name in names:
             await self.create(name)
-        for name in ("b2", "b3", "b4", "b7"):       # not listed, and more than a page
+        for name in ("b2", "b3", "b4", "b7"):  # not listed, and more than a page
             await self.client.queue(name).configure(ttl=5)
         for prefix in ("", "b", "b1", "b2", "d", "b" * 256, "\ud800"):
             wanted = [url_of(name) for name in names if name.startswith(prefix)]
             for size in (1, 4):
                 pages = [await self.sqs("ListQueues", QueueNamePrefix=prefix, MaxResults=size)]
                 while token := pages[-1].get("NextToken"):
-                    pages.append(await self.sqs("ListQueues", QueueNamePrefix=prefix,
-                                                MaxResults=size, NextToken=token))
-                self.assertEqual([page.get("QueueUrls", []) for page in pages],
-                                 [wanted[at:at + size] for at in range(0, len(wanted) or 1, size)])
-        for wrong in ({"MaxResults": 0}, {"MaxResults": 1001}, {"NextToken": "b"},
-                      {"NextToken": "00" * 256}):
+                    pages.append(
+                        await self.sqs(
+                            "ListQueues", QueueNamePrefix=prefix, MaxResults=size, NextToken=token
+                        )
+                    )
+                self.assertEqual(
+                    [page.get("QueueUrls", []) for page in pages],
+                    [wanted[at : at + size] for at in range(0, len(wanted) or 1, size)],
+                )
+        for wrong in (
+            {"MaxResults": 0},
+            {"MaxResults": 1001},
+            {"NextToken": "b"},
+            {"NextToken": "00" * 256},
+        ):
             await self.refused("InvalidParameterValue", "ListQueues", **wrong)
 
     async def test_without_max_results_it_returns_1000_queues_and_no_token(self):
@@ -434,8 +574,20 @@ class ListQueuesTest(QueuesCase):
         self.assertEqual(len(first["QueueUrls"]), 1000)
 
     async def test_the_urls_of_odd_native_names_work(self):
-        names = [" a b ", "%41", "..", "/", "000000000000/b", "?x#y+", "a/b", "b", "x" * 255,
-                 "é\n\0", "\udcff", "\udcff" * 255]
+        names = [
+            " a b ",
+            "%41",
+            "..",
+            "/",
+            "000000000000/b",
+            "?x#y+",
+            "a/b",
+            "b",
+            "x" * 255,
+            "é\n\0",
+            "\udcff",
+            "\udcff" * 255,
+        ]
         for number, name in enumerate(names):
             await self.client.queue(name).enqueue(str(number))
         urls = (await self.sqs("ListQueues"))["QueueUrls"]
@@ -450,8 +602,12 @@ class ListQueuesTest(QueuesCase):
 
     async def test_only_the_name_in_a_url_counts(self):
         await self.sqs("CreateQueue", QueueName="b", tags={"is": "b"})
-        for url in ("b", "https://sqs.eu-west-1.amazonaws.com/123456789012/b/", "http://h/queue/b",
-                    "http://h/proxy/000000000000/%62"):
+        for url in (
+            "b",
+            "https://sqs.eu-west-1.amazonaws.com/123456789012/b/",
+            "http://h/queue/b",
+            "http://h/proxy/000000000000/%62",
+        ):
             self.assertEqual(await self.sqs("ListQueueTags", QueueUrl=url), {"Tags": {"is": "b"}})
         await self.client.queue("?").enqueue("x")
         for name in ("a/b", "", "B", "\ud800", "b" * 256):
@@ -492,29 +648,48 @@ class RemovingTest(QueuesCase):
         self.assertEqual(await self.sqs("DeleteQueue", "q.fifo"), {})
         self.assertEqual(await self.client.queues(), [("dead.fifo", 1)])
         self.assertIsNone(await self.client.kv_get("q.fifo/sqs"))
-        for operation in ("DeleteQueue", "PurgeQueue", "GetQueueAttributes", "ListQueueTags",
-                          "ReceiveMessage"):
+        for operation in (
+            "DeleteQueue",
+            "PurgeQueue",
+            "GetQueueAttributes",
+            "ListQueueTags",
+            "ReceiveMessage",
+        ):
             await self.refused("QueueDoesNotExist", operation, "q.fifo")
 
     async def test_a_queue_that_is_deleted_while_a_consumer_waits_is_created_clean(self):
         await self.create("dead")
-        await self.sqs("CreateQueue", QueueName="q", tags={"a": "1"}, Attributes={
-            "DelaySeconds": "9", "MessageRetentionPeriod": "60", "RedrivePolicy": redrive("dead")})
+        await self.sqs(
+            "CreateQueue",
+            QueueName="q",
+            tags={"a": "1"},
+            Attributes={
+                "DelaySeconds": "9",
+                "MessageRetentionPeriod": "60",
+                "RedrivePolicy": redrive("dead"),
+            },
+        )
         await self.client.queue("q").configure(max_messages=1)
         consumer = await self.waiting(self.receive("q", WaitTimeSeconds=20))
         await self.sqs("DeleteQueue", "q")
         self.assertEqual((await self.listed(), await self.settings("q")), (["dead"], {}))
         await self.create("q")
-        self.assertEqual((await self.tags("q"), await self.settings("q")),
-                         ({}, await self.settings("dead")))
+        self.assertEqual(
+            (await self.tags("q"), await self.settings("q")), ({}, await self.settings("dead"))
+        )
         await self.sqs("SendMessage", "q", MessageBody="new")
         self.assertEqual([message["Body"] for message in await consumer], ["new"])
 
     async def test_a_new_fifo_queue_does_not_know_the_old_deduplication_ids(self):
         for _ in range(2):
             await self.create("q.fifo")
-            await self.sqs("SendMessage", "q.fifo", MessageBody="x", MessageGroupId="g",
-                           MessageDeduplicationId="1")
+            await self.sqs(
+                "SendMessage",
+                "q.fifo",
+                MessageBody="x",
+                MessageGroupId="g",
+                MessageDeduplicationId="1",
+            )
             self.assertEqual(len(await self.receive("q.fifo")), 1)
             await self.sqs("DeleteQueue", "q.fifo")
 
@@ -539,7 +714,8 @@ class RemovingTest(QueuesCase):
         send = {"MessageBody": "x"}
         await self.sqs("SendMessage", "q", **send)
         self.before_next_store(
-            lambda: self.refused("QueueDoesNotExist", "SendMessage", "q", **send))
+            lambda: self.refused("QueueDoesNotExist", "SendMessage", "q", **send)
+        )
         await self.sqs("DeleteQueue", "q")
         self.assertEqual(await self.client.queues(), [])
         await self.create("q")
@@ -556,8 +732,10 @@ class RemovingTest(QueuesCase):
     async def test_a_topic_is_not_deleted(self):
         await self.create("topic")
         await self.client.queue("q").subscribe("topic")
-        self.assertIn("raftnet unsubscribe",
-                      await self.refused("UnsupportedOperation", "DeleteQueue", "topic"))
+        self.assertIn(
+            "raftnet unsubscribe",
+            await self.refused("UnsupportedOperation", "DeleteQueue", "topic"),
+        )
         await self.client.queue("q").unsubscribe("topic")
         await self.sqs("DeleteQueue", "topic")
         self.assertEqual(await self.listed(), [])
@@ -570,5 +748,7 @@ class RemovingTest(QueuesCase):
             self.before_next_store(lambda name=name: self.create(name))
             await self.sqs("DeleteQueue", name)
             self.assertIsNone(await self.client.kv_get(f"{name}/sqs"))
-            self.assertEqual(await self.client.queues(), [("model", 0)] if name == "native" else
-                             [("model", 0), ("native", 1)])
+            self.assertEqual(
+                await self.client.queues(),
+                [("model", 0)] if name == "native" else [("model", 0), ("native", 1)],
+            )

@@ -44,10 +44,18 @@ class RepeatsTest(MessageCase):
         return await self.respond("ReceiveMessage", body, "i")
 
     async def two_waiting_attempts(self):
-        tasks = [asyncio.create_task(self.receive("q", invocation="i", WaitTimeSeconds=20,
-                                                  arrives=arrives)) for arrives in (False, True)]
-        await self.until(lambda: self.cluster.waits() and [
-            receive.attempts for receive in self.repeats._running.values()] == [2])
+        tasks = [
+            asyncio.create_task(
+                self.receive("q", invocation="i", WaitTimeSeconds=20, arrives=arrives)
+            )
+            for arrives in (False, True)
+        ]
+        await self.until(
+            lambda: (
+                self.cluster.waits()
+                and [receive.attempts for receive in self.repeats._running.values()] == [2]
+            )
+        )
         self.assertEqual(len(self.cluster.waits()), 1)
         return tasks
 
@@ -63,10 +71,14 @@ class RepeatsTest(MessageCase):
         await self.fill(*"abcdef")
         await self.client.queue("r").enqueue("r")
         for queue, fields, body in (
-                ("q", {"invocation": "i"}, "a"), ("r", {"invocation": "i"}, "r"),
-                ("q", {"invocation": "j"}, "b"), ("q", {}, "c"), ("q", {}, "d"),
-                ("q", {"ReceiveRequestAttemptId": "k"}, "e"),       # only for FIFO queues
-                ("q", {"ReceiveRequestAttemptId": "k"}, "f")):
+            ("q", {"invocation": "i"}, "a"),
+            ("r", {"invocation": "i"}, "r"),
+            ("q", {"invocation": "j"}, "b"),
+            ("q", {}, "c"),
+            ("q", {}, "d"),
+            ("q", {"ReceiveRequestAttemptId": "k"}, "e"),  # only for FIFO queues
+            ("q", {"ReceiveRequestAttemptId": "k"}, "f"),
+        ):
             self.assertEqual((await self.receive(queue, **fields))[0]["Body"], body)
 
     async def test_a_retry_gets_only_messages_that_are_still_in_flight(self):
@@ -89,12 +101,15 @@ class RepeatsTest(MessageCase):
         first = await self.receive(FIFO, invocation="i", MaxNumberOfMessages=2, **fields)
         with mock.patch.object(receiving, "time", mock.Mock(time=lambda: 2e9)):
             self.assertEqual(
-                await self.receive(FIFO, invocation="j", MaxNumberOfMessages=2, **fields), first)
+                await self.receive(FIFO, invocation="j", MaxNumberOfMessages=2, **fields), first
+            )
         self.assertEqual(await self.receive(FIFO, **fields), first[:1])
-        self.assertEqual(await self.bodies(FIFO, invocation="i", ReceiveRequestAttemptId="l"),
-                         ["c"])
-        await self.refused("InvalidParameterValue", "ReceiveMessage", FIFO,
-                           ReceiveRequestAttemptId="a b")
+        self.assertEqual(
+            await self.bodies(FIFO, invocation="i", ReceiveRequestAttemptId="l"), ["c"]
+        )
+        await self.refused(
+            "InvalidParameterValue", "ReceiveMessage", FIFO, ReceiveRequestAttemptId="a b"
+        )
 
     async def test_an_answer_that_does_not_arrive_uses_no_delivery(self):
         await self.fill("a", "b")
@@ -102,13 +117,17 @@ class RepeatsTest(MessageCase):
             self.assertEqual(await self.bodies(invocation=invocation, arrives=False), ["a", "b"])
             self.assertEqual((await self.counts(), self.repeats._kept), ((2, 0, 0), {}))
         (message,) = await self.receive("q", AttributeNames=["ApproximateReceiveCount"])
-        self.assertEqual((message["Body"], message["Attributes"]),
-                         ("a", {"ApproximateReceiveCount": "1"}))
+        self.assertEqual(
+            (message["Body"], message["Attributes"]), ("a", {"ApproximateReceiveCount": "1"})
+        )
 
     async def test_messages_return_only_if_no_attempts_answer_arrives(self):
         await self.fill("a")
-        for arrivals, counts in (((False, False), (1, 0, 0)), ((True, False), (0, 1, 0)),
-                                 ((False, True), (0, 1, 0))):
+        for arrivals, counts in (
+            ((False, False), (1, 0, 0)),
+            ((True, False), (0, 1, 0)),
+            ((False, True), (0, 1, 0)),
+        ):
             first, second = await self.unconfirmed(), await self.unconfirmed()
             self.assertEqual(first.body, second.body)
             await first.told(arrivals[0])
@@ -157,8 +176,10 @@ class RepeatsTest(MessageCase):
 
     async def test_a_fault_after_the_lease_returns_the_messages(self):
         await self.fill("a")
-        with mock.patch.object(receiving, "unwrap", side_effect=KeyError), \
-                self.assertRaises(KeyError):
+        with (
+            mock.patch.object(receiving, "unwrap", side_effect=KeyError),
+            self.assertRaises(KeyError),
+        ):
             await self.receive("q", invocation="i")
         self.assertEqual(await self.counts(), (1, 0, 0))
 
@@ -172,7 +193,7 @@ class RepeatsTest(MessageCase):
                 (first,) = await self.receive(FIFO, **fields)
             with self.later(keep_s - 10):
                 self.assertEqual(await self.receive(FIFO, **fields), [first])
-            with self.later(2 * keep_s):        # the retry has renewed the time
+            with self.later(2 * keep_s):  # the retry has renewed the time
                 (second,) = await self.receive(FIFO, **fields)
             self.assertNotEqual(first["Body"], second["Body"])
             self.repeats._forget(next(iter(self.repeats._kept)))

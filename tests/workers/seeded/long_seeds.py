@@ -1,6 +1,6 @@
 """Simulate pools with many seeds.
 
-    python3 -m tests.workers.seeded.long_seeds [--seed FIRST] [--seeds COUNT]
+python3 -m tests.workers.seeded.long_seeds [--seed FIRST] [--seeds COUNT]
 """
 
 import argparse

@@ -42,9 +42,14 @@ class Store(MemoryClient):
         super().__init__()
 
     def _apply(self, _, bodies):
-        applied = self._machine.apply(encode_entry(
-            self._machine.applied_index + 1, 1, EntryKind.BATCH,
-            commands.encode_batch(int(self._clock.now * 1000), bodies)))
+        applied = self._machine.apply(
+            encode_entry(
+                self._machine.applied_index + 1,
+                1,
+                EntryKind.BATCH,
+                commands.encode_batch(int(self._clock.now * 1000), bodies),
+            )
+        )
         for session, _, reply in applied.completions:
             self._waiting.pop(session)(reply)
         return applied.replies
@@ -56,8 +61,10 @@ class Store(MemoryClient):
     def request(self, session, sent, answer):
         """Execute a session's only request, or repeat its reply."""
         self.expire()
-        reply = self._machine.kept_reply(session, 1) or self._apply(
-            0, [requests.encode_request(session, 1, 0, sent)])[0]
+        reply = (
+            self._machine.kept_reply(session, 1)
+            or self._apply(0, [requests.encode_request(session, 1, 0, sent)])[0]
+        )
         if reply is None:
             self._waiting[session] = answer
         else:
@@ -66,8 +73,14 @@ class Store(MemoryClient):
     def cancel_wait(self, session):
         """Do what the leader does when the session's connection closes."""
         if session in self._waiting:
-            self._apply(0, [requests.encode_request(requests.INTERNAL_SESSION, 1, 0,
-                                                    [commands.encode_cancel(session, 1)])])
+            self._apply(
+                0,
+                [
+                    requests.encode_request(
+                        requests.INTERNAL_SESSION, 1, 0, [commands.encode_cancel(session, 1)]
+                    )
+                ],
+            )
 
     def last_delivery(self, job):
         """Return the number of a job's current delivery, or 0."""
@@ -93,7 +106,7 @@ class Network:
         self.is_lossy = False
         self._clock, self._store, self._chance = clock, store, chance
         self._latency_s = chance.choice([0.0005, 0.002, 0.03])
-        self._leases = {}       # the queue of each lease in flight, by its session
+        self._leases = {}  # the queue of each lease in flight, by its session
 
     def run(self, coroutine, queues, in_pool, on_end, value=None):
         """Run one of the broker's coroutines. `in_pool` delivers each reply."""
@@ -147,7 +160,7 @@ class Network:
             self._leases[session] = returns.queue_of(sent[0])
         send = functools.partial(self._store.request, session, sent)
         reply = await _suspended(send)
-        while self._happens(0.05):      # the reply is lost, and the session asks again
+        while self._happens(0.05):  # the reply is lost, and the session asks again
             await _suspended(lambda answer: self._clock.after(self._chance.random(), answer, None))
             reply = await _suspended(send)
         self._leases.pop(session, None)

@@ -27,10 +27,19 @@ class Pool:
         self._world, self._clock, self._checks = world, world.clock, world.checks
         self._chance = chance = world.chance
         self.network = Network(world.clock, world.store, chance, world.shards)
-        self.core = PoolCore(Settings(
-            world.queues, chance.randint(1, 3), chance.choice([1, 1, 4]), chance.choice([1, 1, 6]),
-            LEASE_S, chance.choice([None, 2.0]), may_burst and chance.random() < 0.5, GRACE_S),
-            self.network)
+        self.core = PoolCore(
+            Settings(
+                world.queues,
+                chance.randint(1, 3),
+                chance.choice([1, 1, 4]),
+                chance.choice([1, 1, 6]),
+                LEASE_S,
+                chance.choice([None, 2.0]),
+                may_burst and chance.random() < 0.5,
+                GRACE_S,
+            ),
+            self.network,
+        )
         self._broker = Broker(self.core, self.network, world.checks, lambda: world.clock.now)
         self._jobs_max = chance.choice([math.inf, math.inf, 3])
         self.processes, self._requests = {}, []
@@ -104,7 +113,7 @@ class Pool:
 
     def _send(self, request):
         def deliver(resume, *arguments):
-            if not (isinstance(request, Lease) and self.core.is_stopping):      # else cancelled
+            if not (isinstance(request, Lease) and self.core.is_stopping):  # else cancelled
                 resume(*arguments)
 
         def on_end():
@@ -112,7 +121,7 @@ class Pool:
             self._checks.answered(request)
 
         if isinstance(request, EndWaits):
-            queues = []     # it waits for no shard
+            queues = []  # it waits for no shard
         elif isinstance(request, Lease | Poll | Cancel | Describe):
             queues = [request.queue]
         else:
@@ -120,8 +129,11 @@ class Pool:
         assert len(set(map(self.network.shard_of, queues))) <= 1, "a request needs two shards"
         self._requests.append(request)
         in_pool = functools.partial(self.in_pool, deliver)
-        self._clock.after(0, in_pool, lambda: self.network.run(
-            self._broker.perform(request), queues, in_pool, on_end))
+        self._clock.after(
+            0,
+            in_pool,
+            lambda: self.network.run(self._broker.perform(request), queues, in_pool, on_end),
+        )
 
     def shut_down(self):
         if not self.core.is_stopping:

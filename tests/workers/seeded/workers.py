@@ -6,8 +6,11 @@ from raftnet.client.values.results import JobResult
 from raftnet.client.workers.attempts import Cause, ending_of
 from raftnet.client.workers.core.jobs import Worker
 
-FATES = ["return"] * 8 + ["result"] * 4 + ["raise", "retry", "reject", "ack", "crash", "hang",
-                                           "runaway"]
+FATES = (
+    ["return"] * 8
+    + ["result"] * 4
+    + ["raise", "retry", "reject", "ack", "crash", "hang", "runaway"]
+)
 ERRORS = {"raise": ValueError("failed"), "retry": Retry(0), "reject": Reject("rejected")}
 
 
@@ -48,11 +51,12 @@ class Process:
             self._report(lambda: self._pool.on_exit(self), self._chance.choice([0.001, 0.1]))
 
     def _soon(self, function, *arguments, within_s=0.001):
-        self._clock.after(self._chance.uniform(0, within_s),
-                          lambda: self.is_alive and function(*arguments))
+        self._clock.after(
+            self._chance.uniform(0, within_s), lambda: self.is_alive and function(*arguments)
+        )
 
     def _report(self, event, delay_s=0.0002):
-        self._reported_at = max(self._reported_at, self._clock.now + delay_s)      # in order
+        self._reported_at = max(self._reported_at, self._clock.now + delay_s)  # in order
         self._clock.at(self._reported_at, self._pool.in_pool, event)
 
     def _name_blocker(self):
@@ -66,12 +70,13 @@ class Process:
         chance, fate = self._chance, self._chance.choice(FATES)
         limit_s = 0.5 if fate == "hang" else self._core.settings.time_limit_s
         self._is_blocked = fate == "hang" and chance.random() < 0.5
-        if not self._world.durations_s:     # all jobs run until the shutdown
+        if not self._world.durations_s:  # all jobs run until the shutdown
             fate, limit_s = "hang", None
         is_async = self._core.settings.concurrency > 1
         self._world.checks.called(job)
-        self._report(lambda: self._core.started(self.worker, job, is_async, limit_s,
-                                                self._clock.now))
+        self._report(
+            lambda: self._core.started(self.worker, job, is_async, limit_s, self._clock.now)
+        )
         if fate == "runaway":
             self._soon(self._world.stop_runaway, job, within_s=1.0)
         elif fate != "hang":
@@ -96,5 +101,6 @@ class Process:
     def _finish(self, job, ending, result=None):
         if job in self.running and not self._is_blocked:
             self.running.remove(job)
-            self._report(lambda: self._core.finished(self.worker, job, self._clock.now, ending, "",
-                                                     result))
+            self._report(
+                lambda: self._core.finished(self.worker, job, self._clock.now, ending, "", result)
+            )

@@ -20,15 +20,15 @@ class World:
         self.chance = chance = random.Random(seed)
         self.clock = Clock()
         self.store = Store(self.clock)
-        self.is_healthy = chance.random() < 0.25       # then no fault can cost a lease
+        self.is_healthy = chance.random() < 0.25  # then no fault can cost a lease
         self.checks = Checks(self.store, self.is_healthy)
-        self.queues = list("abcd"[:chance.randint(1, 4)])
+        self.queues = list("abcd"[: chance.randint(1, 4)])
         self.durations_s = chance.choice([[0.001], [0.001, 0.001, 0.3], [0.001, 0.05, 0.5, 2.5]])
         self.shards = {queue: chance.randrange(2) for queue in self.queues}
         count = chance.randint(2, 4) if seed % 3 == 0 else 1
         self._pools = [Pool(self, may_burst=count == 1) for _ in range(count)]
-        self._first = self._pools[0]        # the only pool that may stop early
-        if seed % 4 == 2:       # these seeds also have longer backlogs of mostly quick jobs
+        self._first = self._pools[0]  # the only pool that may stop early
+        if seed % 4 == 2:  # these seeds also have longer backlogs of mostly quick jobs
             self._first.core.settings.auto_prefetch = True
             self._first.core.settings.prefetch = 1
             self.durations_s += [0.001] * 40
@@ -42,8 +42,11 @@ class World:
     def _run(self):
         chance, core = self.chance, self._first.core
         for queue in self.queues:
-            self.store.queue(queue).configure(delivery_limit=3, backoff=0, **chance.choice(
-                [{}, {}, {}, {"rate": "20/s"}, {"max_leased": 2}]))
+            self.store.queue(queue).configure(
+                delivery_limit=3,
+                backoff=0,
+                **chance.choice([{}, {}, {}, {"rate": "20/s"}, {"max_leased": 2}]),
+            )
             self._submit()
         for pool in self._pools:
             pool.start()
@@ -60,8 +63,9 @@ class World:
         for pool in self._pools:
             pool.shut_down()
         cores = [pool.core for pool in self._pools]
-        self._until(lambda: not any(core.workers or core.jobs for core in cores),
-                    "a shutdown does not end")
+        self._until(
+            lambda: not any(core.workers or core.jobs for core in cores), "a shutdown does not end"
+        )
         for core in cores:
             assert not any(map(any, core.jobs.counts.values())), "a slot has leaked"
         assert not (self.is_healthy and self.checks.seen["STALE"]), "a healthy pool loses a lease"
@@ -80,8 +84,10 @@ class World:
         self.clock.after(0.1, self._tick)
 
     def is_drained(self):
-        return not any(found.ready or found.leased or found.behind
-                       for found in (self.store.queue(queue).describe() for queue in self.queues))
+        return not any(
+            found.ready or found.leased or found.behind
+            for found in (self.store.queue(queue).describe() for queue in self.queues)
+        )
 
     def _is_idle(self):
         return all(pool.is_idle for pool in self._pools) and self.is_drained()
@@ -111,8 +117,10 @@ class World:
 
     def _check_full_pools(self):
         """Beside full pools, a new message must go straight to an idle pool."""
-        self._until(lambda: all(len(pool.core.jobs) == pool.core.capacity()
-                                for pool in self._pools), "a slot has leaked")
+        self._until(
+            lambda: all(len(pool.core.jobs) == pool.core.capacity() for pool in self._pools),
+            "a slot has leaked",
+        )
         idle = Pool(self, may_burst=False)
         idle.start()
         self._let_pass(1)
@@ -136,8 +144,14 @@ class World:
         for pool in self._pools:
             faults += [pool.crash, self._cancel, self._stop, self._stop, pool.change_prefetch]
             if not self.is_healthy:
-                faults += [self._submit, self._submit, pool.stall, pool.outage, self._take_lease,
-                           self._purge_and_stop]
+                faults += [
+                    self._submit,
+                    self._submit,
+                    pool.stall,
+                    pool.outage,
+                    self._take_lease,
+                    self._purge_and_stop,
+                ]
                 pool.network.is_lossy = True
         end = self.clock.now + chance.choice([0.3, 3.0, 6.0])
         for _ in range(chance.randint(0, 12)):
@@ -151,8 +165,9 @@ class World:
     def _submit(self):
         most = 80 if self._first.core.settings.auto_prefetch else 8
         for queue in self.chance.choices(self.queues, k=self.chance.randint(1, most)):
-            self.checks.submitted.append(self.store.queue(queue).submit(
-                "", group=self.chance.choice([None, None, "g"])))
+            self.checks.submitted.append(
+                self.store.queue(queue).submit("", group=self.chance.choice([None, None, "g"]))
+            )
 
     def _cancel(self):
         if (job := self.chance.choice(self.checks.submitted)).cancel():
@@ -161,8 +176,12 @@ class World:
 
     def _stop(self):
         """Cancel a job with `running`, usually one that a pool has."""
-        held = {job.message.id for pool in self._pools
-                for jobs in pool.core.jobs.by_state for job in jobs}
+        held = {
+            job.message.id
+            for pool in self._pools
+            for jobs in pool.core.jobs.by_state
+            for job in jobs
+        }
         jobs = [job for job in self.checks.submitted if job.id in held] or self.checks.submitted
         self.checks.requested.add((job := self.chance.choice(jobs)).id)
         if job.cancel(running=True):

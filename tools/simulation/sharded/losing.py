@@ -17,10 +17,10 @@ from tools.simulation.promises import InvariantError
 from tools.simulation.sharded.process import Process
 
 _TIMEOUT_S = 8.0
-_START_S = 1_800_000_000    # Unix time at the start of a run
+_START_S = 1_800_000_000  # Unix time at the start of a run
 _NEVER_MS = 10**12
-_WAIT_MS_MAX = 4_000        # for a move of a shard that is to be lost
-_KILL_PERCENT = 1           # of a command's requests
+_WAIT_MS_MAX = 4_000  # for a move of a shard that is to be lost
+_KILL_PERCENT = 1  # of a command's requests
 _STALL_PERCENT = 2
 _STALL_MS_MAX = 6_000
 
@@ -33,7 +33,7 @@ class Loss:
         count = 2 if len(store.shards) > 2 and scheduler.chance(20) else 1
         self._victims = scheduler.random.sample(store.shards, count)
         self._latest_ms = scheduler.now_ms + scheduler.randint(0, _WAIT_MS_MAX)
-        self._emptied = 0           # the set of slots that started empty
+        self._emptied = 0  # the set of slots that started empty
         self.numbers = sorted(shard.number for shard in self._victims)
         self.is_given_up = False
         self.last_error = ""
@@ -47,8 +47,11 @@ class Loss:
     def strike(self) -> str:
         """Lose the shards if one of them is in a move, or the time has come. Otherwise say why."""
         store, scheduler = self._store, self._store.scheduler
-        is_moving = any({parcel.label.source, parcel.label.target} & {*self.numbers}
-                        for shard in store.shards if (parcel := shard.machine.shards.parcel))
+        is_moving = any(
+            {parcel.label.source, parcel.label.target} & {*self.numbers}
+            for shard in store.shards
+            if (parcel := shard.machine.shards.parcel)
+        )
         if not is_moving and scheduler.now_ms < self._latest_ms:
             return "no shard is lost yet"
         store.lost = self._victims
@@ -78,9 +81,12 @@ class Loss:
         store, table = self._store, shard.machine.shards
         parcels = [each.machine.shards.parcel for each in store.shards]
         if shard in store.lost or any(
-                parcel and parcel.label.target == shard.number and parcel.label.slots == gained
-                and all(table.map.epochs[slot] == epoch for slot, epoch in parcel.label.rows)
-                for parcel in parcels):
+            parcel
+            and parcel.label.target == shard.number
+            and parcel.label.slots == gained
+            and all(table.map.epochs[slot] == epoch for slot, epoch in parcel.label.rows)
+            for parcel in parcels
+        ):
             return
         if parcel_before and parcel_before.label.target in self.numbers:
             store.used["slots taken back"] += (gained & parcel_before.label.slots).bit_count()
@@ -90,8 +96,10 @@ class Loss:
             if (parcel := each.machine.shards.parcel) and parcel.label.target in self.numbers:
                 spared |= gained & parcel.label.slots
         if spared:
-            raise InvariantError("a slot starts empty only if its data is lost: slot "
-                                 f"{slots_in(spared)[0]} on shard {shard.number}")
+            raise InvariantError(
+                "a slot starts empty only if its data is lost: slot "
+                f"{slots_in(spared)[0]} on shard {shard.number}"
+            )
         self._emptied |= gained
 
     def restart(self, user: Any) -> None:
@@ -121,7 +129,8 @@ class _GivingUp(Process):
         yield self.sleep(0, 300)
         try:
             yield from Recovery(store, [], lambda: _START_S + self.scheduler.now_ms / 1000).give_up(
-                self._loss.numbers)
+                self._loss.numbers
+            )
             yield from store.sync()
             self._loss.is_given_up |= not store.unsynced()
         except (NoAnswerError, RefusedError) as error:

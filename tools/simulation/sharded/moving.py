@@ -12,9 +12,9 @@ from tools.simulation.promises import InvariantError
 from tools.simulation.sharded.process import Process
 
 _TIMEOUT_S = 8.0
-_LOOK_MS = 40               # between two looks for nodes that need a mover
-_KILL_PERCENT = 2           # of an operator's requests
-_STALL_PERCENT = 8          # of a mover's requests
+_LOOK_MS = 40  # between two looks for nodes that need a mover
+_KILL_PERCENT = 2  # of an operator's requests
+_STALL_PERCENT = 8  # of a mover's requests
 _STALL_MS_MAX = 3_000
 
 
@@ -22,7 +22,7 @@ def form(process: Process) -> Steps[None]:
     """Add all shards to the first, and deal the slots."""
     for shard in process.store.shards[1:]:
         while True:
-            with suppress(RaftnetError):        # until both clusters have formed and upgraded
+            with suppress(RaftnetError):  # until both clusters have formed and upgraded
                 yield from Store(process.router()).add(list(shard.nodes))
                 break
             yield process.sleep(100, 200)
@@ -49,8 +49,10 @@ class Operator(Process):
                 yield from store.look_and_sync()
             else:
                 roots = choose([user.roots for user in self.store.users] + [self.store.roots])
-                yield from moves.move(self.random.sample(roots, self.random.randint(1, len(roots))),
-                                      self.random.randint(1, len(self.store.shards)))
+                yield from moves.move(
+                    self.random.sample(roots, self.random.randint(1, len(roots))),
+                    self.random.randint(1, len(self.store.shards)),
+                )
 
     def before_request(self) -> Iterator[int]:
         """Die now and then."""

@@ -23,7 +23,7 @@ from raftnet.errors import NoAnswerError, RaftnetError, RefusedError
 from raftnet.wire.frames import LENGTH_COUNTS_FROM
 from tools.simulation.caller import Connection
 
-_ANSWER_WAIT_MS = 1_500     # then another node is tried
+_ANSWER_WAIT_MS = 1_500  # then another node is tried
 _BACKOFF_MS = 60
 
 
@@ -50,7 +50,7 @@ class Process:
         self._connections: dict[Nodes, Connection] = {}
         self._steps: Any = None
         self._turns: Any = None
-        self._attempt = 0       # a timer of an earlier attempt is ignored
+        self._attempt = 0  # a timer of an earlier attempt is ignored
 
     def connect_to(self, addresses: list[str]) -> None:
         """Begin as a new client, without a map."""
@@ -120,7 +120,8 @@ class Process:
         nodes, limit_ms = request.nodes, round(1000 * (self._timeout_s + request.wait_s))
         if type(request) is Command:
             session = self._sessions.pop(nodes, None) or ClientSession(
-                self.random.randbytes(16), request_ids=self.request_ids)
+                self.random.randbytes(16), request_ids=self.request_ids
+            )
             session.submit(request.command)
             yield from self._finish(nodes, session, limit_ms)
             self._sessions[nodes] = session
@@ -129,8 +130,13 @@ class Process:
             return (yield round(1000 * request.wait_s))
         if request.address and not self.reaches(self.store.node_at(request.address)):
             raise NoAnswerError(f"{request.address}: connection refused", True)
-        exchange = Read(request.kind, request.body, request.reply_kind, next(self.request_ids),
-                        request.of_leader)
+        exchange = Read(
+            request.kind,
+            request.body,
+            request.reply_kind,
+            next(self.request_ids),
+            request.of_leader,
+        )
         yield from self._finish(nodes, exchange, limit_ms)
         return request.read(self._caller, exchange.answer)
 
@@ -153,8 +159,9 @@ class Process:
             self.scheduler.after(wanted, self._advance)
             return
         self._turns = wanted
-        self.scheduler.after(wanted.limit_ms,
-                             lambda: self._advance() if self._turns is wanted else None)
+        self.scheduler.after(
+            wanted.limit_ms, lambda: self._advance() if self._turns is wanted else None
+        )
         self._try()
 
     # --- frames
@@ -168,7 +175,7 @@ class Process:
             if not self.reaches(node):
                 self._later(_BACKOFF_MS, self._try)
                 return
-            self._connections[nodes] = Connection(self, node)       # type: ignore[arg-type]
+            self._connections[nodes] = Connection(self, node)  # type: ignore[arg-type]
             node.client_opened(self._connections[nodes])
         self._flush(self._connections[nodes], exchange)
         self._later(_ANSWER_WAIT_MS + 4 * self.network.profile.round_trip_ms, self._elsewhere)
@@ -177,8 +184,12 @@ class Process:
         output, node = exchange.output(0.0), connection.node
         while output:
             end = LENGTH_COUNTS_FROM + int.from_bytes(output[:LENGTH_COUNTS_FROM])
-            self.network.send(self.name, node.address, output[:end],
-                              lambda got: node.client_frame(connection, connection.life, got))
+            self.network.send(
+                self.name,
+                node.address,
+                output[:end],
+                lambda got: node.client_frame(connection, connection.life, got),
+            )
             output = output[end:]
 
     def _later(self, delay_ms: int, event: Callable[[], None]) -> None:
@@ -187,6 +198,7 @@ class Process:
         def happen() -> None:
             if self.is_running and attempt == self._attempt:
                 event()
+
         self.scheduler.after(delay_ms, happen)
 
     def _elsewhere(self, address: str = "") -> None:
@@ -215,8 +227,9 @@ class Process:
         if refusal.code in RETRY_HERE:
             self._later(self.random.randint(1, _BACKOFF_MS), self._try)
         elif refusal.code in RETRY_ELSEWHERE:
-            self._later(self.random.randint(1, _BACKOFF_MS),
-                        lambda: self._elsewhere(refusal.leader))
+            self._later(
+                self.random.randint(1, _BACKOFF_MS), lambda: self._elsewhere(refusal.leader)
+            )
         else:
             self._advance(RefusedError(refusal.code, refusal.text))
 

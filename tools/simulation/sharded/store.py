@@ -42,23 +42,43 @@ from tools.simulation.sharded.users import (
 from tools.simulation.trace import Trace
 
 # The members stay the same, and all clocks run at the same speed, so that users can check times.
-FAULTS = ("crash", "power loss", "all crash", "pause", "isolate", "one way", "slow link",
-          "slow disk", "hung disk", "full disk", "failing disk", "left behind")
-STORE_DURATION_MS = 12_000      # of the faults
+FAULTS = (
+    "crash",
+    "power loss",
+    "all crash",
+    "pause",
+    "isolate",
+    "one way",
+    "slow link",
+    "slow disk",
+    "hung disk",
+    "full disk",
+    "failing disk",
+    "left behind",
+)
+STORE_DURATION_MS = 12_000  # of the faults
 _USERS = (QueueUser, QueueUser, KeyUser, StreamUser, WatchUser)
-_AGE_MS_MAX = 5_000         # one shard may be started so much later than another
-_LIMIT_MS = 60_000          # to form the store, and to finish after the faults
+_AGE_MS_MAX = 5_000  # one shard may be started so much later than another
+_LIMIT_MS = 60_000  # to form the store, and to finish after the faults
 _STEP_MS = 100
 
 
 class _Shard(SimulatedCluster):
     """A cluster without clients of its own. `machine` has applied all committed entries."""
 
-    def __init__(self, store: "SimulatedStore", number: int, count: int, profile: Profile,
-                 tiny_pages: bool) -> None:
+    def __init__(
+        self, store: "SimulatedStore", number: int, count: int, profile: Profile, tiny_pages: bool
+    ) -> None:
         self._store, self.number = store, number
-        super().__init__(store.seed * 256 + number, count, 0, profile, workers=0,
-                         tiny_pages=tiny_pages, beside=store)
+        super().__init__(
+            store.seed * 256 + number,
+            count,
+            0,
+            profile,
+            workers=0,
+            tiny_pages=tiny_pages,
+            beside=store,
+        )
         self.machine = Machine(self.config.machine, self.config.wire)
         start_ms = self.scheduler.randint(0, _AGE_MS_MAX)
         for node in self.nodes.values():
@@ -81,31 +101,44 @@ class SimulatedStore:
     """`count` shards of `nodes` nodes each. The seed draws what `profile` and `network` omit.
     With `loses_shards`, the run goes on with the loss of some shards."""
 
-    def __init__(self, seed: int, count: int = 3, nodes: int = 3, profile: Profile | None = None,
-                 network: NetworkProfile | None = None, echo: Callable[[str], None] | None = None,
-                 tiny_pages: bool = False, loses_shards: bool = False) -> None:
+    def __init__(
+        self,
+        seed: int,
+        count: int = 3,
+        nodes: int = 3,
+        profile: Profile | None = None,
+        network: NetworkProfile | None = None,
+        echo: Callable[[str], None] | None = None,
+        tiny_pages: bool = False,
+        loses_shards: bool = False,
+    ) -> None:
         self.seed = seed
         self.scheduler, self.trace = Scheduler(seed), Trace(echo)
         self.profile = profile or self._draw_profile()
         self.profile.network = network or self.profile.network
         self.network = SimulatedNetwork(self.scheduler, self.profile.network)
         self.used: Counter[str] = Counter()
-        self.is_ending = False          # of a phase: users and operators stop
+        self.is_ending = False  # of a phase: users and operators stop
         self.will_lose = loses_shards and count > 1
         self.loss: Loss | None = None
         self.lost: list[_Shard] = []
-        self.shards = [_Shard(self, number, nodes, self.profile, tiny_pages)
-                       for number in range(1, count + 1)]
-        self.users: list[User] = [kind(self, f"user{number}", self.any_shard())
-                                  for number, kind in enumerate(_USERS)]
+        self.shards = [
+            _Shard(self, number, nodes, self.profile, tiny_pages) for number in range(1, count + 1)
+        ]
+        self.users: list[User] = [
+            kind(self, f"user{number}", self.any_shard()) for number, kind in enumerate(_USERS)
+        ]
         self.roots = tuple(root for user in self.users for root in user.roots)
 
     def _draw_profile(self) -> Profile:
         randint, chance = self.scheduler.randint, self.scheduler.chance
         delay = randint(0, 15) if chance(40) else 1
         loss, duplicate, reorder = (randint(0, 4) if chance(40) else 0 for _ in range(3))
-        return Profile(NetworkProfile(delay, randint(0, delay), loss, duplicate, reorder),
-                       randint(2_000, 12_000), tuple(name for name in FAULTS if chance(60)))
+        return Profile(
+            NetworkProfile(delay, randint(0, delay), loss, duplicate, reorder),
+            randint(2_000, 12_000),
+            tuple(name for name in FAULTS if chance(60)),
+        )
 
     def any_shard(self) -> list[str]:
         """Return the addresses of a random shard."""
@@ -182,15 +215,16 @@ class SimulatedStore:
         chunk_bytes = self.scheduler.random.choice((150, 400, 2_000, wire.CHUNK_BYTES))
         with ExitStack() as stack:
             for module in (routing, moves, routes):
-                stack.enter_context(patch.object(module, "clock",
-                                                 lambda: self.scheduler.now_ms / 1000))
+                stack.enter_context(
+                    patch.object(module, "clock", lambda: self.scheduler.now_ms / 1000)
+                )
             for module in (wire, wiremoves, parcels, shardsection):
                 stack.enter_context(patch.object(module, "CHUNK_BYTES", chunk_bytes))
             yield
 
     def _await(self, what_is_missing: Callable[[], str]) -> None:
         first = self.shards[0]
-        end_ms = self.scheduler.now_ms + _LIMIT_MS * first.slowness ** 2
+        end_ms = self.scheduler.now_ms + _LIMIT_MS * first.slowness**2
         while missing := what_is_missing():
             if self.scheduler.now_ms >= end_ms:
                 raise InvariantError(f"liveness: {missing}")
@@ -211,8 +245,10 @@ class SimulatedStore:
         table, executor = shard.machine.shards, shard.machine.executor
         for name in (*executor.queues.by_name, *executor.kv.by_key):
             if not table.owns(name):
-                raise InvariantError(f"a shard holds only names that it owns: shard {shard.number} "
-                                     f"has {name.decode()}")
+                raise InvariantError(
+                    f"a shard holds only names that it owns: shard {shard.number} "
+                    f"has {name.decode()}"
+                )
         if table.has_changed or table.parcel is not parcel_before:
             table.has_changed = False
             self.used["moves"] += table.parcel is not None and parcel_before is None
@@ -225,10 +261,13 @@ class SimulatedStore:
         owned, in_parcels = 0, self.loss.held() if self.loss else 0
         for table in tables:
             if both := owned & table.owned:
-                raise InvariantError(f"a slot has at most one owner: slot {slots_in(both)[0]} is "
-                                     f"on shard {table.number} and on another")
+                raise InvariantError(
+                    f"a slot has at most one owner: slot {slots_in(both)[0]} is "
+                    f"on shard {table.number} and on another"
+                )
             owned |= table.owned
             in_parcels |= table.parcel.label.slots if table.parcel else 0
         if lost := ALL_SLOTS & ~owned & ~in_parcels:
-            raise InvariantError(f"a slot has an owner or is in a parcel: slot {slots_in(lost)[0]} "
-                                 "has neither")
+            raise InvariantError(
+                f"a slot has an owner or is in a parcel: slot {slots_in(lost)[0]} has neither"
+            )

@@ -30,9 +30,9 @@ from tools.simulation.promises import InvariantError
 from tools.simulation.sharded.process import Process, Turns
 
 _PATIENCE_S = 3_600.0
-_HOUR_MS = 3_600_000        # longer than any run
+_HOUR_MS = 3_600_000  # longer than any run
 _TTL_MS = 4_000
-_CLOCK_ERROR_MS = 50        # a time limit may seem to end so much early
+_CLOCK_ERROR_MS = 50  # a time limit may seem to end so much early
 _THINK_MS = 120
 
 MESSAGES = "each message is delivered once, in order"
@@ -105,8 +105,9 @@ class User(Process):
 
     def dequeue(self, queue: bytes, count: int, wait_ms: int = 0) -> Steps[list[bytes]]:
         """Return the bodies of up to `count` messages."""
-        status, payload = yield from self.do(commands.encode_dequeue(queue, count, wait_ms),
-                                             wait_ms / 1000)
+        status, payload = yield from self.do(
+            commands.encode_dequeue(queue, count, wait_ms), wait_ms / 1000
+        )
         return [body for _, body in commands.decode_messages(payload)] if not status else []
 
 
@@ -116,7 +117,8 @@ class QueueUser(User):
     def __init__(self, store: Any, name: str, addresses: list[str]) -> None:
         super().__init__(store, name, addresses)
         *queues, self._topic = self.roots = tuple(
-            f"{name}-{part}".encode() for part in ("a", "b", "topic"))
+            f"{name}-{part}".encode() for part in ("a", "b", "topic")
+        )
         self._ready: dict[bytes, deque[bytes]] = {queue: deque() for queue in self.roots}
         self._queues = queues
         self._dedup_ids: dict[tuple[bytes, bytes], int] = {}
@@ -126,32 +128,45 @@ class QueueUser(User):
     def work(self) -> Steps[None]:
         """Configure the queues first."""
         for queue in self._queues:
-            yield from self.do(queuecommands.encode_configure(
-                queue, {Setting.DEDUP_WINDOW_MS: _HOUR_MS}))
+            yield from self.do(
+                queuecommands.encode_configure(queue, {Setting.DEDUP_WINDOW_MS: _HOUR_MS})
+            )
         yield from super().work()
 
     def calls(self) -> list[Callable[[], Any]]:
         """Return the calls to choose from."""
-        return [*[self._enqueue] * 4, self._dequeue, self._lease, self._lease, self._ack,
-                self._publish, self._subscribe]
+        return [
+            *[self._enqueue] * 4,
+            self._dequeue,
+            self._lease,
+            self._lease,
+            self._ack,
+            self._publish,
+            self._subscribe,
+        ]
 
     def forget(self, root: bytes) -> None:
         """Expect that this queue is new."""
         self._ready[root].clear()
         self._dedup_ids = {key: each for key, each in self._dedup_ids.items() if key[0] != root}
-        self._receipts = [receipt for receipt in self._receipts
-                          if slot_of_delivery(receipt[1]) != slot_of(root)]
+        self._receipts = [
+            receipt for receipt in self._receipts if slot_of_delivery(receipt[1]) != slot_of(root)
+        ]
         self._is_subscribed &= root != self._topic
 
     def _enqueue(self) -> Steps[None]:
         queue, body = self.random.choice(self._queues), self.body()
         dedup_id = self.random.choice((body, body, b"%d" % self.random.randint(1, self._count)))
-        _, payload = yield from self.do(queuecommands.encode_enqueue_with(
-            queue, [body], dedup_ids=[dedup_id]))
+        _, payload = yield from self.do(
+            queuecommands.encode_enqueue_with(queue, [body], dedup_ids=[dedup_id])
+        )
         ((message_id, is_duplicate),) = queueresults.decode_enqueue_with_result(payload)
         earlier = self._dedup_ids.get((queue, dedup_id))
-        self.expect("a deduplication id counts once", (message_id, is_duplicate),
-                    (earlier or message_id, earlier is not None))
+        self.expect(
+            "a deduplication id counts once",
+            (message_id, is_duplicate),
+            (earlier or message_id, earlier is not None),
+        )
         if not is_duplicate:
             self.expect_rising((queue, "id"), message_id)
             self._dedup_ids[queue, dedup_id] = message_id
@@ -164,8 +179,9 @@ class QueueUser(User):
     def _dequeue(self) -> Steps[None]:
         queue, count = self.random.choice(self.roots), self.random.randint(1, 2)
         wait_ms = 0 if self._ready[queue] else self.random.choice((0, 300))
-        self.expect(MESSAGES, (yield from self.dequeue(queue, count, wait_ms)),
-                    self._taken(queue, count))
+        self.expect(
+            MESSAGES, (yield from self.dequeue(queue, count, wait_ms)), self._taken(queue, count)
+        )
 
     def _lease(self) -> Steps[None]:
         queue = self.random.choice(self._queues)
@@ -180,8 +196,11 @@ class QueueUser(User):
         receipts, self._receipts = self._receipts, []
         if receipts:
             _, payload = yield from self.do(queuecommands.encode_ack(receipts))
-            self.expect("a receipt is valid until its lease ends",
-                        queueresults.decode_outcomes_result(payload), [0] * len(receipts))
+            self.expect(
+                "a receipt is valid until its lease ends",
+                queueresults.decode_outcomes_result(payload),
+                [0] * len(receipts),
+            )
 
     def _publish(self) -> Steps[None]:
         body = self.body()
@@ -190,8 +209,11 @@ class QueueUser(User):
 
     def _subscribe(self) -> Steps[None]:
         yield from self._drain(self._topic)
-        if (yield from self.do_if_together(topics.encode_subscribe(
-                self._queues[0], self._topic, not self._is_subscribed))):
+        if (
+            yield from self.do_if_together(
+                topics.encode_subscribe(self._queues[0], self._topic, not self._is_subscribed)
+            )
+        ):
             self._is_subscribed = not self._is_subscribed
             self.store.used["links"] += self._is_subscribed
 
@@ -218,13 +240,22 @@ class KeyUser(User):
 
     def calls(self) -> list[Callable[[], Any]]:
         """Return the calls to choose from."""
-        return [self._set, self._set, self._delete, self._get, self._set_two, self._hold,
-                self._hold, self.check_all]
+        return [
+            self._set,
+            self._set,
+            self._delete,
+            self._get,
+            self._set_two,
+            self._hold,
+            self._hold,
+            self.check_all,
+        ]
 
     def forget(self, root: bytes) -> None:
         """Expect that the keys of this root are gone."""
-        self._values = {key: value for key, value in self._values.items()
-                        if slot_of(key) != slot_of(root)}
+        self._values = {
+            key: value for key, value in self._values.items() if slot_of(key) != slot_of(root)
+        }
         if root == self._lock:
             self._locked_until_ms = 0
 
@@ -246,8 +277,13 @@ class KeyUser(User):
 
     def _set_two(self) -> Steps[None]:
         values = dict.fromkeys(self.random.sample(self._keys, 2), self.body())
-        if (yield from self.do_if_together(commands.encode_execute(
-                [kvcommands.encode_kv_put(*item) for item in values.items()]))):
+        if (
+            yield from self.do_if_together(
+                commands.encode_execute(
+                    [kvcommands.encode_kv_put(*item) for item in values.items()]
+                )
+            )
+        ):
             self._values |= values
 
     def _hold(self) -> Steps[None]:
@@ -263,8 +299,9 @@ class KeyUser(User):
         found: list[tuple[bytes, bytes]] = []
         more, limit = True, self.random.choice((1, 2, 10))
         while more:
-            more, page = yield from self.call(keys.page(
-                self._prefix, found[-1][0] if found else b"", limit, None))
+            more, page = yield from self.call(
+                keys.page(self._prefix, found[-1][0] if found else b"", limit, None)
+            )
             found += [(key, value) for key, _, value in page]
         self.expect("a listing has each name once", found, sorted(self._values.items()))
 
@@ -280,8 +317,9 @@ class StreamUser(User):
 
     def forget(self, root: bytes) -> None:
         """Begin with an empty queue and a new session."""
-        self._session = ClientSession(slot_session(self._slot, self.random.randbytes(10)),
-                                      request_ids=self.request_ids)
+        self._session = ClientSession(
+            slot_session(self._slot, self.random.randbytes(10)), request_ids=self.request_ids
+        )
         self._sent: list[bytes] = []
 
     def calls(self) -> list[Callable[[], Any]]:
@@ -346,7 +384,7 @@ class WatchUser(User):
             try:
                 yield Turns(nodes, watch, lambda: bool(is_done() or watch.gone), _HOUR_MS)
             except RefusedError as error:
-                if error.code == ErrorCode.BAD_REQUEST:     # the network has doubled the WATCH
+                if error.code == ErrorCode.BAD_REQUEST:  # the network has doubled the WATCH
                     self.disconnect(nodes, watch)
                 elif self.routes.should_follow(error):
                     nodes = yield from self.router().follow([slot], nodes)
@@ -362,8 +400,11 @@ class WatchUser(User):
             if watch.gone and not watch.changes:
                 yield from self._list_again()
                 events = [watch.take() for _ in range(len(watch.listing))]
-                self.expect(invariant, [(event.type, event.value) for event in events],
-                            [(GONE, b""), ("put", self._unseen[-1])])
+                self.expect(
+                    invariant,
+                    [(event.type, event.value) for event in events],
+                    [(GONE, b""), ("put", self._unseen[-1])],
+                )
                 self._unseen.clear()
                 self.store.used["watches that were told of a gap"] += 1
             while watch.changes:
@@ -371,8 +412,11 @@ class WatchUser(User):
 
     def _list_again(self) -> Any:
         listing = self._watch.list_again()
-        found = yield from self.call(Question(
-            Kind.READ, requests.encode_read(0, next(listing)), Kind.READ_REPLY, _whole_read))
+        found = yield from self.call(
+            Question(
+                Kind.READ, requests.encode_read(0, next(listing)), Kind.READ_REPLY, _whole_read
+            )
+        )
         with suppress(StopIteration):
             listing.send(found)
 

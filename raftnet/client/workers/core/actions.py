@@ -25,10 +25,10 @@ class Lease:
 
     queue: str
     count: int
-    waits: bool                 # whether the request waits for a message if the queue has none
-    removed: int                # how many jobs had left the pool when the lease was created
-    is_extra: bool = False      # whether the messages become extras (see prefetching.py)
-    partner: "Settle | None" = None     # the acknowledgement that directly follows a waiting lease
+    waits: bool  # whether the request waits for a message if the queue has none
+    removed: int  # how many jobs had left the pool when the lease was created
+    is_extra: bool = False  # whether the messages become extras (see prefetching.py)
+    partner: "Settle | None" = None  # the acknowledgement that directly follows a waiting lease
 
 
 @dataclass(slots=True, eq=False)
@@ -40,11 +40,11 @@ class Settle:
     """
 
     route: Hashable
-    ending: Ending | None       # None if the jobs have settled their messages themselves
+    ending: Ending | None  # None if the jobs have settled their messages themselves
     jobs: list[Job]
     sent_at: float
-    leases: list[Lease] | None = None       # None unless `route` is a shard
-    replacements: list[Job] = field(default_factory=list)       # the jobs that leases have brought
+    leases: list[Lease] | None = None  # None unless `route` is a shard
+    replacements: list[Job] = field(default_factory=list)  # the jobs that leases have brought
     is_answered: bool = False
 
 

@@ -25,18 +25,18 @@ from raftnet.client.workers.core.jobs import (
 )
 from raftnet.config import MachineConfig
 
-QUICK_S = 0.003         # a job that ran for longer than this never waits
-IDLE_WAIT_S = 0.003     # the longest wait if a worker may be idle meanwhile
-PAUSE_S = 0.1           # after an idle wait has timed out, there is none for this long
+QUICK_S = 0.003  # a job that ran for longer than this never waits
+IDLE_WAIT_S = 0.003  # the longest wait if a worker may be idle meanwhile
+PAUSE_S = 0.1  # after an idle wait has timed out, there is none for this long
 PREFETCH_WAIT_S = 0.02  # the longest wait while prefetched messages are ready or on their way
 # A prefetch wait also needs a fast network, or else round trips limit the pool. The network
 # is fast if an acknowledgement within the last _RECENT_S took at most SLOW_S.
 SLOW_S = 0.01
 _RECENT_S = 1.0
-_SMALL_BATCH_MAX = 8    # up to this size, a batch waits for more than half of the pool's jobs
+_SMALL_BATCH_MAX = 8  # up to this size, a batch waits for more than half of the pool's jobs
 _RECEIPTS_MAX = MachineConfig().receipts_per_command_max
-_RESULTS_MAX = 100      # the most jobs with results in one request
-_REQUESTS_MAX = 32      # the most requests in flight on one route; each needs a session
+_RESULTS_MAX = 100  # the most jobs with results in one request
+_REQUESTS_MAX = 32  # the most requests in flight on one route; each needs a session
 
 # The values of `Batching._waiting_since` that are no times.
 _NO_JOBS = math.inf
@@ -54,12 +54,12 @@ class Batching:
         self._settings = settings
         self._jobs = jobs
         self._shards = shards
-        self._batches: dict[Hashable, OrderedDict[_Kind, list[Job]]] = {}       # by route
-        self._in_flight = Counter[Hashable]()       # the number of requests, by route
+        self._batches: dict[Hashable, OrderedDict[_Kind, list[Job]]] = {}  # by route
+        self._in_flight = Counter[Hashable]()  # the number of requests, by route
         # When the first waiting job has finished, or _OVERDUE if any job must not wait.
         self._waiting_since = _NO_JOBS
-        self._no_idle_wait_until = -math.inf        # see PAUSE_S
-        self._network_is_fast_until = -math.inf     # see SLOW_S
+        self._no_idle_wait_until = -math.inf  # see PAUSE_S
+        self._network_is_fast_until = -math.inf  # see SLOW_S
 
     def add(self, job: Job, now: float, has_moved: bool = False) -> None:
         """Put a job that has its ending into a batch.
@@ -69,14 +69,14 @@ class Batching:
         self._jobs.move(job, FINISHED)
         queue = job.message.queue
         ending = job.ending
-        if job.outcome is not None:     # the job has settled its message itself
+        if job.outcome is not None:  # the job has settled its message itself
             ending = None
 
         goes_to_shard = ending == ACK and not has_moved
         if goes_to_shard:
             route = self._shards.shard_of(queue)
         elif has_moved or self._shards.is_sharded or ending == CANCELLED:
-            route = queue       # the request then has only the jobs of this queue
+            route = queue  # the request then has only the jobs of this queue
         else:
             route = ""
         if route not in self._batches:
@@ -155,6 +155,6 @@ class Batching:
         if now < self._no_idle_wait_until:
             return now
         due_at = self._waiting_since + IDLE_WAIT_S
-        if now >= due_at:       # too few jobs have followed, so waiting does not pay for a while
+        if now >= due_at:  # too few jobs have followed, so waiting does not pay for a while
             self._no_idle_wait_until = now + PAUSE_S
         return due_at

@@ -55,12 +55,12 @@ class PoolCore:
         self.settings = settings
         self.jobs = Jobs(settings.queues)
         self.workers: list[Worker] = []
-        self.completed = 0          # the number of jobs whose messages were acknowledged
-        self.ended = 0              # the number of attempts that have ended in any way
-        self.busy_s = 0.0           # the total duration of those attempts
+        self.completed = 0  # the number of jobs whose messages were acknowledged
+        self.ended = 0  # the number of attempts that have ended in any way
+        self.busy_s = 0.0  # the total duration of those attempts
         self.is_stopping = False
         self._shards = shards
-        self._outbox: list[Action] = []         # shared with the parts below, so never replaced
+        self._outbox: list[Action] = []  # shared with the parts below, so never replaced
         self.leasing = Leasing(settings, self.jobs, shards, self._outbox)
         self.prefetching = Prefetching(settings, self.jobs, self._outbox)
         self.stopping = Stopping(self.jobs, self.workers, self._outbox)
@@ -68,9 +68,9 @@ class PoolCore:
         self._suspects = Suspects(settings, self.workers)
         self._batching = Batching(settings, self.jobs, shards)
         self._extend_all_at = 0.0
-        self._extend_at = 0.0                   # the same, or earlier for the failed routes
-        self._failed_routes: set[str] = set()   # whose last Extend has failed
-        self._extending: set[str] = set()       # the routes with an Extend in flight
+        self._extend_at = 0.0  # the same, or earlier for the failed routes
+        self._failed_routes: set[str] = set()  # whose last Extend has failed
+        self._extending: set[str] = set()  # the routes with an Extend in flight
 
     @property
     def wake_at(self) -> float:
@@ -78,9 +78,16 @@ class PoolCore:
         refill_at = self.leasing.wake_at
         if self.is_stopping:
             refill_at = math.inf
-        return min(self._batching.wake_at, self.stopping.wake_at, self._extend_at,
-                   self.polling.wake_at, self.polling.held_until, self._suspects.wake_at,
-                   self.prefetching.wake_at, refill_at)
+        return min(
+            self._batching.wake_at,
+            self.stopping.wake_at,
+            self._extend_at,
+            self.polling.wake_at,
+            self.polling.held_until,
+            self._suspects.wake_at,
+            self.prefetching.wake_at,
+            refill_at,
+        )
 
     def capacity(self) -> int:
         """Return how many messages the pool should hold, which is its number of slots.
@@ -107,11 +114,11 @@ class PoolCore:
             self.stopping.scan(now)
         if now >= self.prefetching.wake_at:
             self.prefetching.check(now)
-            self.leasing.wake_at = now      # former extras may be a surplus
+            self.leasing.wake_at = now  # former extras may be a surplus
         self._start_jobs(now)
 
         for settle in self._batching.take(now, hurries=self.is_stopping):
-            goes_to_shard = not isinstance(settle.route, str)       # true only for acknowledgements
+            goes_to_shard = not isinstance(settle.route, str)  # true only for acknowledgements
             if goes_to_shard:
                 settle.leases = self.leasing.replace(settle, self.capacity())
                 if self.settings.auto_prefetch and not self.is_stopping:
@@ -133,7 +140,7 @@ class PoolCore:
 
     def _start_jobs(self, now: float) -> None:
         """Give the READY jobs to workers in order, until one of the jobs has to wait."""
-        self.polling.held_until = math.inf      # `holds` sets it again if a job still has to wait
+        self.polling.held_until = math.inf  # `holds` sets it again if a job still has to wait
         if self.jobs.by_state[SUSPECTED] or self._suspects.draining:
             self._start_suspects(now)
         ready = self.jobs.by_state[READY]
@@ -144,7 +151,7 @@ class PoolCore:
                 self._drop(job, now)
             elif needs_poll and self.polling.holds(job, now):
                 return
-            elif job.crashes:       # a poll has found that its last attempt crashed
+            elif job.crashes:  # a poll has found that its last attempt crashed
                 self.jobs.move(job, SUSPECTED)
                 self._start_suspects(now)
             else:
@@ -241,8 +248,9 @@ class PoolCore:
         if not worker.jobs:
             self._outbox.append(Order("retire", worker))
 
-    def started(self, worker: Worker, job: Job, is_async: bool, limit_s: float | None,
-                now: float) -> None:
+    def started(
+        self, worker: Worker, job: Job, is_async: bool, limit_s: float | None, now: float
+    ) -> None:
         """Note that the function is being called, or has returned a coroutine that starts now."""
         self.jobs.move(job, RUNNING)
         job.started = now
@@ -262,13 +270,21 @@ class PoolCore:
         """Note that a job has settled its own message. The job is still running."""
         job.ending = ending
         job.outcome = outcome
-        if ending.verb == "release" and not ending.reason:      # a failure always has a reason
+        if ending.verb == "release" and not ending.reason:  # a failure always has a reason
             job.cause = Cause.RELEASED_ITSELF
         job.message.note_end()
 
-    def finished(self, worker: Worker, job: Job, now: float, ending: Ending = ACK, trace: str = "",
-                 result: JobResult | None = None, has_exited: bool = False,
-                 cause: Cause = Cause.RETURNED) -> None:
+    def finished(
+        self,
+        worker: Worker,
+        job: Job,
+        now: float,
+        ending: Ending = ACK,
+        trace: str = "",
+        result: JobResult | None = None,
+        has_exited: bool = False,
+        cause: Cause = Cause.RETURNED,
+    ) -> None:
         """Note that a job's function has returned or raised an exception.
 
         `ending` is how the worker wants the message to be settled, and `cause` is why. `trace` is
@@ -302,7 +318,7 @@ class PoolCore:
                 continue
             if worker.is_killed and job.stopped_for is not None:
                 cause = job.stopped_for
-            else:       # the pool has not killed the worker
+            else:  # the pool has not killed the worker
                 cause = Cause.CRASHED
             self._end_attempt(worker, job, now, cause, job.ending_for(cause, how), result=None)
 
@@ -315,8 +331,15 @@ class PoolCore:
         if job.is_cancelled:
             self._drop(job, now)
 
-    def _end_attempt(self, worker: Worker, job: Job, now: float, cause: Cause, ending: Ending,
-                     result: JobResult | None) -> None:
+    def _end_attempt(
+        self,
+        worker: Worker,
+        job: Job,
+        now: float,
+        cause: Cause,
+        ending: Ending,
+        result: JobResult | None,
+    ) -> None:
         """Take a started job from its worker, record its ending and cause, and put it in a batch.
 
         A cancel overrides every ending except a success. A job that has settled its own message
@@ -324,7 +347,7 @@ class PoolCore:
         """
         assert job.started is not None
         del worker.jobs[job.message.delivery]
-        if job.crashes or job.is_cancelled:     # no other job is in these sets
+        if job.crashes or job.is_cancelled:  # no other job is in these sets
             worker.suspects.discard(job)
             worker.closed_by.discard(job)
 
@@ -337,12 +360,12 @@ class PoolCore:
         if job.is_cancelled and ending != ACK:
             cause = Cause.CANCELLED
             ending = ending_of(cause)
-        if job.outcome is None:     # the usual case: the pool has yet to settle the message
+        if job.outcome is None:  # the usual case: the pool has yet to settle the message
             job.cause = cause
             job.ending = ending
             job.result = result
         elif job.cause is None and cause is not Cause.RETURNED:
-            ending_as_sent = checked_ending(*ending)        # sending shortens a long reason
+            ending_as_sent = checked_ending(*ending)  # sending shortens a long reason
             if job.ending == ending_as_sent:
                 # The job has settled its message with this same ending, so `cause` explains it.
                 job.cause = cause
@@ -423,7 +446,7 @@ class PoolCore:
             worker.closed_by.add(job)
             self.stopping.stop(worker, job, Cause.CANCELLED, now + self.settings.grace_s)
             return
-        is_in_table = job in self.jobs.by_state[job.state]      # it may have left during the poll
+        is_in_table = job in self.jobs.by_state[job.state]  # it may have left during the poll
         if is_in_table and job.state in (READY, SUSPECTED):
             self._drop(job, now)
 

@@ -11,8 +11,8 @@ import math
 
 from raftnet.client.workers.core.jobs import FINISHED, READY, Jobs
 
-FULL_S = 0.5        # how long a full pool keeps its waiting leases
-_RETRY_S = 10.0     # until the next attempt to end them, because an attempt fails in an outage
+FULL_S = 0.5  # how long a full pool keeps its waiting leases
+_RETRY_S = 10.0  # until the next attempt to end them, because an attempt fails in an outage
 
 
 class Fullness:
@@ -21,9 +21,9 @@ class Fullness:
     def __init__(self, jobs: Jobs) -> None:
         # Since when the pool has been full without starting a job; infinite if it has room.
         self.since = math.inf
-        self.wake_at = math.inf     # when `should_end_waits` has to be called again
+        self.wake_at = math.inf  # when `should_end_waits` has to be called again
         self._jobs = jobs
-        self._ended_at = -math.inf      # when `should_end_waits` last returned True
+        self._ended_at = -math.inf  # when `should_end_waits` last returned True
 
     def should_end_waits(self, capacity: int, now: float) -> bool:
         """Update `since`, and return whether to end the pool's waiting leases now."""

@@ -27,15 +27,15 @@ from raftnet.wire.queueresults import Outcome
 class State(enum.IntEnum):
     """The state of a job. The order matters, because states are compared and used in slices."""
 
-    EARLY = 0           # leased with an acknowledgement; READY once that Settle is answered
-    READY = 1           # waits for a worker
-    SUSPECTED = 2       # may have caused a crash, and waits for a worker (see suspects.py)
-    SENT = 3            # a worker has the job, but has not called the function yet
+    EARLY = 0  # leased with an acknowledgement; READY once that Settle is answered
+    READY = 1  # waits for a worker
+    SUSPECTED = 2  # may have caused a crash, and waits for a worker (see suspects.py)
+    SENT = 3  # a worker has the job, but has not called the function yet
     RUNNING = 4
-    STOPPING = 5        # was told to stop; its worker is killed unless the job ends in time
-    FINISHED = 6        # has its ending, and waits for its batch (see batching.py)
-    SETTLING = 7        # is part of a Settle that is in flight
-    REQUEUING = 8       # is a surplus message on its way back to the queue (see leasing.py)
+    STOPPING = 5  # was told to stop; its worker is killed unless the job ends in time
+    FINISHED = 6  # has its ending, and waits for its batch (see batching.py)
+    SETTLING = 7  # is part of a Settle that is in flight
+    REQUEUING = 8  # is a surplus message on its way back to the queue (see leasing.py)
 
 
 EARLY, READY, SUSPECTED, SENT, RUNNING, STOPPING, FINISHED, SETTLING, REQUEUING = State
@@ -47,13 +47,13 @@ class Settings:
 
     queues: list[str]
     processes: int
-    concurrency: int        # the number of jobs that each worker runs at once
-    prefetch: int           # the number of messages to hold for each worker; may change at any time
+    concurrency: int  # the number of jobs that each worker runs at once
+    prefetch: int  # the number of messages to hold for each worker; may change at any time
     lease_s: float
     time_limit_s: float | None
-    burst: bool             # whether the pool exits when there is nothing to do
-    grace_s: float          # the time that a cancelled job gets to stop
-    auto_prefetch: bool = field(default=False, kw_only=True)       # --prefetch auto
+    burst: bool  # whether the pool exits when there is nothing to do
+    grace_s: float  # the time that a cancelled job gets to stop
+    auto_prefetch: bool = field(default=False, kw_only=True)  # --prefetch auto
 
 
 class Shards(Protocol):
@@ -69,12 +69,12 @@ class Shards(Protocol):
 class Worker:
     """The core's view of a worker process."""
 
-    jobs_left: float        # how many more jobs the worker may be given; may be infinite
-    jobs_taken: int = 0     # how many jobs it has been given so far
-    jobs: dict[int, "Job"] = field(default_factory=dict)    # its current jobs, by delivery number
-    probed_until: float = math.inf      # its deadline for naming the job that blocks its event loop
+    jobs_left: float  # how many more jobs the worker may be given; may be infinite
+    jobs_taken: int = 0  # how many jobs it has been given so far
+    jobs: dict[int, "Job"] = field(default_factory=dict)  # its current jobs, by delivery number
+    probed_until: float = math.inf  # its deadline for naming the job that blocks its event loop
     is_killed: bool = False
-    suspects: set["Job"] = field(default_factory=set)       # its jobs that may have caused a crash
+    suspects: set["Job"] = field(default_factory=set)  # its jobs that may have caused a crash
     # Its cancelled jobs, and its suspects that run alone. While there are any, the worker gets no
     # new job, because the worker may soon be killed or crash.
     closed_by: set["Job"] = field(default_factory=set)
@@ -85,36 +85,36 @@ class Job:
     """One delivery of a message."""
 
     message: LeasedMessage
-    state: State                        # only `Jobs.move` changes it
-    is_pinned: bool = False             # a pinned job is never requeued as a surplus
-    stale_extensions: int = 0           # how often an Extend was answered with STALE
-    is_polled: bool = False             # whether a Poll that included this job has ended
-    crashes: int = 0                    # how many of the latest attempts in a row have crashed
-    policy: Policy = DEFAULT_POLICY     # the worker reports it when the job starts
+    state: State  # only `Jobs.move` changes it
+    is_pinned: bool = False  # a pinned job is never requeued as a surplus
+    stale_extensions: int = 0  # how often an Extend was answered with STALE
+    is_polled: bool = False  # whether a Poll that included this job has ended
+    crashes: int = 0  # how many of the latest attempts in a row have crashed
+    policy: Policy = DEFAULT_POLICY  # the worker reports it when the job starts
 
     # For stopping the job (see stopping.py):
     is_cancelled: bool = False
-    soft_at: float = math.inf           # when the soft limit expires
-    limit_at: float = math.inf          # when the time limit expires
-    is_async: bool = False              # it runs in an asyncio task, which the worker can cancel
-    stopped_for: Cause | None = None    # why it must stop; becomes `cause` if its worker is killed
-    kill_at: float = math.inf           # when the grace time ends
+    soft_at: float = math.inf  # when the soft limit expires
+    limit_at: float = math.inf  # when the time limit expires
+    is_async: bool = False  # it runs in an asyncio task, which the worker can cancel
+    stopped_for: Cause | None = None  # why it must stop; becomes `cause` if its worker is killed
+    kill_at: float = math.inf  # when the grace time ends
 
     # For settling the message, and for the log:
-    task: str = ""                      # the task's name, if the pool runs an app
-    started: float | None = None        # when the function was called
+    task: str = ""  # the task's name, if the pool runs an app
+    started: float | None = None  # when the function was called
     duration_s: float = 0.0
-    ending: Ending | None = None        # how the message is settled
+    ending: Ending | None = None  # how the message is settled
     # Why the job has this ending, if the pool knows. The cause is no field of Ending, because
     # batches are grouped by their endings, and pools of earlier releases unpickle that class.
     cause: Cause | None = None
-    chose_ending: bool = False          # the function chose the ending, for example with Retry
+    chose_ending: bool = False  # the function chose the ending, for example with Retry
     result: JobResult | None = None
     # Whether the job is a child of a gather, whose parent the pool may have to wake. It is cleared
     # when the pool finds that the parent is not waiting.
     is_child: bool = False
-    trace: str = ""                     # the traceback of the function's exception
-    outcome: Outcome | None = None      # the cluster's answer, once the message is settled
+    trace: str = ""  # the traceback of the function's exception
+    outcome: Outcome | None = None  # the cluster's answer, once the message is settled
 
     @property
     def is_acknowledged(self) -> bool:
@@ -128,8 +128,9 @@ class Job:
 
     def ending_for(self, cause: Cause, error: Exception | None = None) -> Ending:
         """Return how to settle the message if the pool itself ends the attempt."""
-        return ending_of(cause, error, self.policy, attempt=self.message.deliveries,
-                         seed=self.message.delivery)
+        return ending_of(
+            cause, error, self.policy, attempt=self.message.deliveries, seed=self.message.delivery
+        )
 
 
 class Jobs:

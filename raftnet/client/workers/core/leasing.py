@@ -39,10 +39,10 @@ from raftnet.client.workers.core.jobs import (
 from raftnet.client.workers.core.stalls import Stalls
 from raftnet.config import MachineConfig
 
-SURPLUS_S = 0.2             # the longest time for which a message without a slot is kept
-_RECHECK_S = 1.0            # how often a burst asks its empty queues again while jobs run
+SURPLUS_S = 0.2  # the longest time for which a message without a slot is kept
+_RECHECK_S = 1.0  # how often a burst asks its empty queues again while jobs run
 _COUNT_MAX = MachineConfig().dequeue_count_max
-_REPLACING_MAX = 16         # the most queues that one acknowledgement leases from
+_REPLACING_MAX = 16  # the most queues that one acknowledgement leases from
 
 
 @dataclass(slots=True)
@@ -72,9 +72,10 @@ class _Consumer:
 class Leasing:
     """Decides which leases a pool sends, and which messages it requeues."""
 
-    def __init__(self, settings: Settings, jobs: Jobs, shards: Shards,
-                 outbox: list[Action]) -> None:
-        self.wake_at = 0.0      # when `refill` is due; an event that frees or fills slots resets it
+    def __init__(
+        self, settings: Settings, jobs: Jobs, shards: Shards, outbox: list[Action]
+    ) -> None:
+        self.wake_at = 0.0  # when `refill` is due; an event that frees or fills slots resets it
         self.fullness = Fullness(jobs)
         self._settings = settings
         self._jobs = jobs
@@ -83,9 +84,9 @@ class Leasing:
         self._stalls = Stalls(shards)
         # The first queue has the next turn. After its turn, a queue is moved to the end.
         self._consumers = {queue: _Consumer() for queue in settings.queues}
-        self._reserving: list[Lease] = []       # the reserving leases in flight
-        self._requeue_at = math.inf             # when the surplus is requeued
-        self._recheck_at = math.inf             # see _RECHECK_S
+        self._reserving: list[Lease] = []  # the reserving leases in flight
+        self._requeue_at = math.inf  # when the surplus is requeued
+        self._recheck_at = math.inf  # see _RECHECK_S
         if settings.burst:
             self._recheck_at = 0.0
 
@@ -130,11 +131,12 @@ class Leasing:
             self._end_waits()
         if occupied > capacity or self._requeue_at < math.inf:
             self._requeue_surplus(capacity, now)
-        self.wake_at = min(self._stalls.wake_at, self._recheck_at, self._requeue_at,
-                           self.fullness.wake_at)
+        self.wake_at = min(
+            self._stalls.wake_at, self._recheck_at, self._requeue_at, self.fullness.wake_at
+        )
 
     def _end_waits(self) -> None:
-        if self._settings.burst:        # its waits are short, and end by themselves
+        if self._settings.burst:  # its waits are short, and end by themselves
             return
         queues = [queue for queue, consumer in self._consumers.items() if consumer.awaited]
         if queues:
@@ -172,7 +174,7 @@ class Leasing:
                     # may be requeued.
                     continue
                 free -= count
-            self._consumers[queue] = self._consumers.pop(queue)     # the queue has had its turn
+            self._consumers[queue] = self._consumers.pop(queue)  # the queue has had its turn
         return has_asked
 
     def _busy_queues(self) -> list[str]:
@@ -215,8 +217,13 @@ class Leasing:
         """Return how many leases a queue may have in flight, if so many queues share the pool."""
         return max(1, self._settings.processes // competitors)
 
-    def leased(self, lease: Lease, messages: list[LeasedMessage], has_more: bool = False,
-               is_held_back: bool = False) -> None:
+    def leased(
+        self,
+        lease: Lease,
+        messages: list[LeasedMessage],
+        has_more: bool = False,
+        is_held_back: bool = False,
+    ) -> None:
         """Answer a Lease.
 
         If a burst got no message, `has_more` says that the queue has ready messages by now, and
@@ -238,7 +245,7 @@ class Leasing:
         for message in messages:
             if lease.partner is None or lease.partner.is_answered:
                 self._jobs.add(Job(message, READY, is_pinned))
-            else:       # the lease did not have to wait, and its slot is not free yet
+            else:  # the lease did not have to wait, and its slot is not free yet
                 consumer.is_quiet = False
                 job = Job(message, EARLY, is_pinned)
                 self._jobs.add(job)
@@ -268,8 +275,8 @@ class Leasing:
         wanted = len(jobs)
         if stalled:
             wanted -= sum(job.message.queue in stalled for job in jobs)
-        free = capacity - self._occupied_slots() + wanted       # once these jobs have left
-        if wanted == 1:     # for speed: one message needs no count of the queues
+        free = capacity - self._occupied_slots() + wanted  # once these jobs have left
+        if wanted == 1:  # for speed: one message needs no count of the queues
             share = 1
         else:
             active_queues = max(1, self._count_active_queues())
@@ -288,21 +295,25 @@ class Leasing:
                 leases.append(Lease(queue, count, waits=False, removed=self._jobs.removed))
                 free -= count
                 wanted -= count
-            elif (self._needs_waiting_lease(consumer)
-                  and len(consumer.leases) < self._leases_max(len(self._consumers))):
+            elif self._needs_waiting_lease(consumer) and len(consumer.leases) < self._leases_max(
+                len(self._consumers)
+            ):
                 # This queue has the turn, and lacks a waiting lease. Only `refill` sends those, so
                 # leave the remaining slots to it.
                 break
             if not wanted or len(leases) == _REPLACING_MAX:
                 break
-        for lease in leases:        # these queues have had their turn
+        for lease in leases:  # these queues have had their turn
             self._consumers[lease.queue] = self._consumers.pop(lease.queue)
         return leases
 
     def _may_wait_early(self, consumer: _Consumer, free: int) -> bool:
         """Return whether one more waiting lease of the pool's only queue covers its free slots."""
-        return (len(self._consumers) == 1 and free == consumer.awaited + 1
-                and len(consumer.leases) < self._leases_max(competitors=1))
+        return (
+            len(self._consumers) == 1
+            and free == consumer.awaited + 1
+            and len(consumer.leases) < self._leases_max(competitors=1)
+        )
 
     def queues_with_backlog(self, jobs: list[Job]) -> list[str]:
         """Return the queues of these jobs that probably have more messages."""
@@ -322,7 +333,7 @@ class Leasing:
         consumer = self._consumers[lease.queue]
         is_empty_in_burst = not messages and self._settings.burst
         if messages is None or is_empty_in_burst:
-            self._consumers = {lease.queue: consumer} | self._consumers     # move it to the front
+            self._consumers = {lease.queue: consumer} | self._consumers  # move it to the front
             return
         consumer.is_quiet = not messages
         if messages:
@@ -346,9 +357,12 @@ class Leasing:
         if surplus <= 0:
             self._requeue_at = math.inf
             return
-        candidates = (job for job in reversed(self._jobs.by_state[READY])
-                      if not job.is_pinned and job not in self._jobs.extras)
-        if not self._jobs.by_state[SETTLING]:       # otherwise a slot is about to be free
+        candidates = (
+            job
+            for job in reversed(self._jobs.by_state[READY])
+            if not job.is_pinned and job not in self._jobs.extras
+        )
+        if not self._jobs.by_state[SETTLING]:  # otherwise a slot is about to be free
             self._requeue_at = min(self._requeue_at, self.fullness.since + SURPLUS_S)
         if now >= self._requeue_at:
             self._requeue(list(islice(candidates, min(surplus, _COUNT_MAX))))
@@ -378,8 +392,8 @@ class Leasing:
 
     def requeued(self, requeue: Requeue) -> None:
         """Answer a Requeue. A message that an older cluster could not take back is READY again."""
-        for job in reversed(requeue.jobs):      # the oldest job first
-            job.is_pinned = True        # if it stays, do not try to requeue it again
+        for job in reversed(requeue.jobs):  # the oldest job first
+            job.is_pinned = True  # if it stays, do not try to requeue it again
             if job.message.settled:
                 self._jobs.move(job, state=None)
             else:

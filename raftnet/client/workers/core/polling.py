@@ -15,21 +15,21 @@ from collections.abc import Iterator
 from raftnet.client.workers.core.actions import Action, Cancel, Poll
 from raftnet.client.workers.core.jobs import FINISHED, READY, Job, Jobs
 
-POLL_S = 0.5        # the time between two polls of a queue
-HOLD_S = 1.0        # the longest hold of a message, so that one shard cannot delay the others
+POLL_S = 0.5  # the time between two polls of a queue
+HOLD_S = 1.0  # the longest hold of a message, so that one shard cannot delay the others
 
 
 class Polling:
     """Sends the Poll and Cancel requests. Each queue has at most one of each in flight."""
 
     def __init__(self, jobs: Jobs, outbox: list[Action]) -> None:
-        self.wake_at = math.inf             # when the next polls are due; infinite in an idle pool
-        self.held_until = math.inf          # when the hold of the first READY job ends
-        self.due: dict[str, None] = {}      # an ordered set of queues to poll even without a job
+        self.wake_at = math.inf  # when the next polls are due; infinite in an idle pool
+        self.held_until = math.inf  # when the hold of the first READY job ends
+        self.due: dict[str, None] = {}  # an ordered set of queues to poll even without a job
         self._jobs = jobs
         self._outbox = outbox
-        self._poll_sent_at: dict[str, float] = {}       # for each queue with a Poll in flight
-        self._cancelling: set[str] = set()              # the queues with a Cancel in flight
+        self._poll_sent_at: dict[str, float] = {}  # for each queue with a Poll in flight
+        self._cancelling: set[str] = set()  # the queues with a Cancel in flight
 
     def tick(self, now: float) -> None:
         """Send the polls if they are due, and schedule the next polls unless the pool is idle."""
@@ -77,8 +77,11 @@ class Polling:
             self.due[poll.queue] = None
         if not ids:
             return []
-        jobs = [job for job in self._unfinished_jobs()
-                if job.message.id in ids and job.message.queue == poll.queue]
+        jobs = [
+            job
+            for job in self._unfinished_jobs()
+            if job.message.id in ids and job.message.queue == poll.queue
+        ]
         other_ids = ids.difference(job.message.id for job in jobs)
         if other_ids:
             self._send_cancel(poll.queue, sorted(other_ids))

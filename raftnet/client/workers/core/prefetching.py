@@ -13,38 +13,38 @@ from dataclasses import dataclass
 from raftnet.client.workers.core.actions import Action, Describe, Lease, Settle
 from raftnet.client.workers.core.jobs import SETTLING, Job, Jobs, Settings
 
-AHEAD_S = 0.03          # how much work the extras hold, for each job that can run at once
-EXTRA_MAX = 32          # the most extras for each process
-STUCK_S = 0.1           # a queue loses its extras if none of its jobs ends for this long
-_DESCRIBE_S = 1.0       # how often a queue's limits are read
-_SAMPLE = 8             # the jobs in the moving average; this many must end before the first extra
-_BYTE_S = 1e-8          # added to a job's cost for each byte, so that few large messages are held
+AHEAD_S = 0.03  # how much work the extras hold, for each job that can run at once
+EXTRA_MAX = 32  # the most extras for each process
+STUCK_S = 0.1  # a queue loses its extras if none of its jobs ends for this long
+_DESCRIBE_S = 1.0  # how often a queue's limits are read
+_SAMPLE = 8  # the jobs in the moving average; this many must end before the first extra
+_BYTE_S = 1e-8  # added to a job's cost for each byte, so that few large messages are held
 
 
 @dataclass(slots=True)
 class _Pace:
     """How quickly the recent jobs of a queue have ended."""
 
-    average_cost_s: float           # a moving average; a job's cost is its duration and its size
+    average_cost_s: float  # a moving average; a job's cost is its duration and its size
     last_ended_at: float = 0.0
     jobs_ended: int = 0
-    describe_at: float = 0.0        # when to read the queue's limits again
-    is_unlimited: bool = False      # whether the last Describe found no limit
+    describe_at: float = 0.0  # when to read the queue's limits again
+    is_unlimited: bool = False  # whether the last Describe found no limit
 
 
 class Prefetching:
     """Decides how many extras each queue gets. The extras themselves are in `Jobs.extras`."""
 
     def __init__(self, settings: Settings, jobs: Jobs, outbox: list[Action]) -> None:
-        self.wake_at = math.inf                 # when `check` is due
+        self.wake_at = math.inf  # when `check` is due
         self._settings = settings
         self._jobs = jobs
         self._outbox = outbox
-        self._paces: dict[str, _Pace] = {}      # only for the queues with quick jobs
-        self._requested = Counter[str]()        # the extras that requests in flight ask for
+        self._paces: dict[str, _Pace] = {}  # only for the queues with quick jobs
+        self._requested = Counter[str]()  # the extras that requests in flight ask for
         # For each request in flight: how many more extras it asks for than it acknowledges.
         self._growth: dict[Settle, int] = {}
-        self._describing: set[str] = set()      # the queues with a Describe in flight
+        self._describing: set[str] = set()  # the queues with a Describe in flight
 
     def finished(self, job: Job, now: float) -> None:
         """Add a finished job to its queue's pace. Only a quick job creates a new pace."""
@@ -85,7 +85,8 @@ class Prefetching:
             count = min(self._allowed_extras(queue) - held[queue], free)
             if count > 0:
                 leases.append(
-                    Lease(queue, count, waits=False, removed=self._jobs.removed, is_extra=True))
+                    Lease(queue, count, waits=False, removed=self._jobs.removed, is_extra=True)
+                )
                 self._requested[queue] += count
                 free -= count
         self._growth[settle] = max(0, spare - free)

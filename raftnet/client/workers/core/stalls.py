@@ -13,8 +13,8 @@ from collections.abc import Hashable, Iterable
 
 from raftnet.client.workers.core.jobs import Shards
 
-CHECK_S = 0.25          # the time between two checks
-_UNSHARDED_S = 2.0      # the same without shards, in case the cluster becomes a shard
+CHECK_S = 0.25  # the time between two checks
+_UNSHARDED_S = 2.0  # the same without shards, in case the cluster becomes a shard
 
 
 class Stalls:
@@ -24,7 +24,7 @@ class Stalls:
         # The keys are the stalled queues. A value is True if a check has found the queue stalled,
         # and False if the queue only counts as stalled because its shard is doubted.
         self.stalled: dict[str, bool] = {}
-        self.wake_at = 0.0      # when `check` is due
+        self.wake_at = 0.0  # when `check` is due
         self._shards = shards
         # The stalled queues, and the queues that were busy at the last check without a reply since.
         self._unanswered: set[str] = set()
@@ -56,7 +56,7 @@ class Stalls:
 
     def answered(self, queue: str) -> None:
         """Note a reply about this queue, which ends its stall and the doubt about its shard."""
-        if not self._unanswered:        # for speed, because this runs for every job
+        if not self._unanswered:  # for speed, because this runs for every job
             return
         self._unanswered.discard(queue)
         self.stalled.pop(queue, None)

@@ -15,16 +15,16 @@ from raftnet.client.workers.attempts import Cause
 from raftnet.client.workers.core.actions import Action, Order
 from raftnet.client.workers.core.jobs import RUNNING, SENT, STOPPING, Job, Jobs, Worker
 
-CANCEL_S = 1.0          # the grace time of an async job after its time limit
-_PROBE_S = 2.0          # how long a worker gets to answer a probe
-_SCAN_S = 0.01          # the shortest time between two scans of all running jobs
+CANCEL_S = 1.0  # the grace time of an async job after its time limit
+_PROBE_S = 2.0  # how long a worker gets to answer a probe
+_SCAN_S = 0.01  # the shortest time between two scans of all running jobs
 
 
 class Stopping:
     """Keeps the deadlines of the workers' jobs, and acts when they pass."""
 
     def __init__(self, jobs: Jobs, workers: list[Worker], outbox: list[Action]) -> None:
-        self.wake_at = math.inf     # when `scan` is due
+        self.wake_at = math.inf  # when `scan` is due
         self._jobs = jobs
         self._workers = workers
         self._outbox = outbox
@@ -77,7 +77,7 @@ class Stopping:
                 if job.stopped_for is not None and job.kill_at <= now:
                     self._on_end_of_grace(worker, job, job.stopped_for, now)
                 deadlines += (job.soft_at, job.limit_at, job.kill_at)
-            if worker.probed_until <= now:      # the worker has not answered its probe
+            if worker.probed_until <= now:  # the worker has not answered its probe
                 self.kill(worker, Cause.TIME_LIMIT)
             deadlines.append(worker.probed_until)
         next_deadline = min(deadline for deadline in deadlines if deadline > now)
@@ -94,7 +94,7 @@ class Stopping:
             # to tell it. `limit_at` stays set: a later scan repeats this, but probes or kills once.
             self._probe_or_kill(worker, now)
             return
-        job.limit_at = math.inf     # so that later scans do not tell the job again
+        job.limit_at = math.inf  # so that later scans do not tell the job again
         kill_at = now
         if job.is_async:
             kill_at += CANCEL_S
@@ -103,7 +103,7 @@ class Stopping:
     def _on_end_of_grace(self, worker: Worker, job: Job, cause: Cause, now: float) -> None:
         """Kill the worker of a job that was stopped for `cause`, and is still running."""
         if cause is Cause.TIME_LIMIT and job.is_cancelled:
-            cause = Cause.CANCELLED     # a probe would delay the cancel
+            cause = Cause.CANCELLED  # a probe would delay the cancel
         if cause is Cause.CANCELLED:
             # This cause is for the worker's other jobs. A cancelled job always ends as CANCELLED.
             self.kill(worker, Cause.BESIDE_CANCELLED)
@@ -148,5 +148,5 @@ class Stopping:
                 job.stopped_for = cause
             else:
                 job.stopped_for = Cause.BYSTANDER
-            job.kill_at = -math.inf     # so that no later `stop` replaces the cause
+            job.kill_at = -math.inf  # so that no later `stop` replaces the cause
         self._outbox.append(Order("kill", worker))

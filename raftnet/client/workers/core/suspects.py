@@ -21,8 +21,8 @@ class Suspects:
     """Chooses the worker for the first waiting suspect."""
 
     def __init__(self, settings: Settings, workers: list[Worker]) -> None:
-        self.draining: Worker | None = None     # this worker must get no other job
-        self.wake_at = math.inf                 # when the suspect stops waiting for the drain
+        self.draining: Worker | None = None  # this worker must get no other job
+        self.wake_at = math.inf  # when the suspect stops waiting for the drain
         self._settings = settings
         self._workers = workers
 
@@ -32,7 +32,7 @@ class Suspects:
         A job that should run alone waits for a drain. After DRAIN_S, it starts beside the worker's
         remaining jobs.
         """
-        drain_until = min(self.wake_at, now + DRAIN_S)      # a running drain keeps its deadline
+        drain_until = min(self.wake_at, now + DRAIN_S)  # a running drain keeps its deadline
         self.stop_draining()
         candidates = [worker for worker in self._workers if self._has_room(worker, job)]
         if not candidates:
@@ -59,8 +59,10 @@ class Suspects:
             return False
         if len(worker.jobs) >= self._settings.concurrency:
             return False
-        return all(len(worker.suspects) < self._suspects_max(suspect)
-                   for suspect in (job, *worker.suspects))
+        return all(
+            len(worker.suspects) < self._suspects_max(suspect)
+            for suspect in (job, *worker.suspects)
+        )
 
     def _suspects_max(self, job: Job) -> int:
         """Return how many suspects may run in this suspect's worker, including itself."""

@@ -60,14 +60,28 @@ class WorkerPool:
     `run` returns after a signal, or after `stop`, which any thread may call. `signal` is the number
     of the first signal, or 0."""
 
-    def __init__(self, messages: Any, function: Function | str, processes: int = 4,
-                 lease_s: Time = 30.0, prefetch: int | Literal["auto"] = 1, grace_s: Time = 8.0, *,
-                 time_limit_s: Time | None = None, concurrency: int = 1,
-                 max_jobs: int | None = None, setup: Function | str | None = None,
-                 burst: bool = False, start_limit_s: Time | None = None, reload: bool = False,
-                 client_for: Callable[[Endpoint], ClientBase] | None = None,
-                 tracebacks: bool = True, preload: bool = False, history_s: Time | None = None,
-                 history_size: int | str | None = None) -> None:
+    def __init__(
+        self,
+        messages: Any,
+        function: Function | str,
+        processes: int = 4,
+        lease_s: Time = 30.0,
+        prefetch: int | Literal["auto"] = 1,
+        grace_s: Time = 8.0,
+        *,
+        time_limit_s: Time | None = None,
+        concurrency: int = 1,
+        max_jobs: int | None = None,
+        setup: Function | str | None = None,
+        burst: bool = False,
+        start_limit_s: Time | None = None,
+        reload: bool = False,
+        client_for: Callable[[Endpoint], ClientBase] | None = None,
+        tracebacks: bool = True,
+        preload: bool = False,
+        history_s: Time | None = None,
+        history_size: int | str | None = None,
+    ) -> None:
         if flag(preload, "preload"):
             check_can_fork()
         self._client, queues = _client_and_queues(messages)
@@ -89,20 +103,21 @@ class WorkerPool:
             client_for=client_for,
             tracebacks=flag(tracebacks, "tracebacks"),
             preload=bool(preload),
-            retention=_checked_retention(history_s, history_size))
+            retention=_checked_retention(history_s, history_size),
+        )
         self._reloads = flag(reload, "reload")
         self._is_stopped = False
-        self._is_hurried = False        # after a second signal, running jobs get no grace time
-        self._has_ended = False         # the pool's thread has finished
+        self._is_hurried = False  # after a second signal, running jobs get no grace time
+        self._has_ended = False  # the pool's thread has finished
         self._running: _Running | None = None
-        self._error: BaseException | None = None        # from the pool's thread, for `run` to raise
+        self._error: BaseException | None = None  # from the pool's thread, for `run` to raise
 
     def stop(self) -> None:
         """Start no more jobs, and shut down. A signal handler may call this too."""
         self._is_stopped = True
         if self._running is not None:
             loop, supervisor = self._running
-            with contextlib.suppress(RuntimeError):         # the event loop is already closed
+            with contextlib.suppress(RuntimeError):  # the event loop is already closed
                 loop.call_soon_threadsafe(supervisor.stop, self._is_hurried)
 
     def run(self) -> None:
@@ -112,13 +127,17 @@ class WorkerPool:
         # The event loop has its own thread, because the caller may be running one.
         done = Wakeup()
         self._has_ended = False
-        thread = threading.Thread(target=self._run_event_loop, args=(describe_program(), done),
-                                  name="raftnet pool", daemon=True)
+        thread = threading.Thread(
+            target=self._run_event_loop,
+            args=(describe_program(), done),
+            name="raftnet pool",
+            daemon=True,
+        )
         with Signals(self._on_signal):
             try:
                 start_thread(thread)
                 self._wait(done)
-            except BaseException:       # raised by the program's own signal handler
+            except BaseException:  # raised by the program's own signal handler
                 self.stop()
                 # A thread that starts only now finds the pool stopped, and runs no job.
                 if thread.ident is not None:
@@ -150,8 +169,9 @@ class WorkerPool:
             self._has_ended = True
             done.set()
 
-    async def _supervise(self, program: Program, log: PoolLog,
-                         sources: Sources | None = None) -> None:
+    async def _supervise(
+        self, program: Program, log: PoolLog, sources: Sources | None = None
+    ) -> None:
         supervisor = Supervisor(self._options, program, Cluster(self._client, log), log, sources)
         self._running = _Running(asyncio.get_running_loop(), supervisor)
         if self._is_stopped:
@@ -165,7 +185,7 @@ class WorkerPool:
         the next change. An unreachable cluster ends only the first run."""
         sources = Sources()
         while not self._is_stopped:
-            is_restart = bool(sources)      # only an earlier run can have reported files
+            is_restart = bool(sources)  # only an earlier run can have reported files
             sources.refresh()
             run = asyncio.create_task(self._supervise(program, pool_log, sources))
             has_changed = await self._watch_sources(run, sources, pool_log)
@@ -178,12 +198,13 @@ class WorkerPool:
                 pool_log.warn(f"{error}; waiting for a source file to change")
                 while not sources.changed() and not self._is_stopped:
                     await asyncio.sleep(POLL_S)
-            elif error or not has_changed:      # any other error, a stop, or the end of a burst
-                run.result()        # raises the error, if there is one
+            elif error or not has_changed:  # any other error, a stop, or the end of a burst
+                run.result()  # raises the error, if there is one
                 return
 
-    async def _watch_sources(self, run: asyncio.Task[None], sources: Sources,
-                             pool_log: PoolLog) -> bool:
+    async def _watch_sources(
+        self, run: asyncio.Task[None], sources: Sources, pool_log: PoolLog
+    ) -> bool:
         """Wait until `run` has ended, and stop it if a source file changes. Returns whether a file
         has changed."""
         changed_path = ""
@@ -239,7 +260,7 @@ def _checked_prefetch(prefetch: int | str) -> int:
 
 def _checked_grace(time: Time) -> float:
     seconds = to_seconds(time, "grace_s")
-    if not seconds >= 0:        # also refuses NaN
+    if not seconds >= 0:  # also refuses NaN
         raise MalformedError(f"grace_s must be {FORMS}, not {time!r}")
     return seconds
 
@@ -248,8 +269,9 @@ def _checked_retention(time: Time | None, size: int | str | None) -> Retention |
     """Return the limits of the history, or None if it is off."""
     if time is None:
         if size is not None:
-            raise MalformedError("the history has a size, but is off: add --history 7d, or "
-                                 'history_s="7d" in Python')
+            raise MalformedError(
+                'the history has a size, but is off: add --history 7d, or history_s="7d" in Python'
+            )
         return None
     kept_ms = bounded_milliseconds(time, "history_s", "ttl_ms_max")
     if not kept_ms:
@@ -262,8 +284,9 @@ def _checked_retention(time: Time | None, size: int | str | None) -> Retention |
         except MalformedError as error:
             raise MalformedError(f"the history's size: {error}") from error
     if not isinstance(size, int) or size < SIZE_MIN:
-        raise MalformedError("the history's size must be a number of bytes of at least 1M, not "
-                             f"{size!r:.100}")
+        raise MalformedError(
+            f"the history's size must be a number of bytes of at least 1M, not {size!r:.100}"
+        )
     return Retention(kept_ms, size)
 
 

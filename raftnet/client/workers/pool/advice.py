@@ -15,11 +15,11 @@ from raftnet.client.workers.core.jobs import Settings
 from raftnet.client.workers.pool.cluster import Cluster
 from raftnet.errors import RaftnetError
 
-CHECK_S = 10.0              # the time between two checks for a backlog
-CHECKS = 7                  # this many checks in a row span a minute
+CHECK_S = 10.0  # the time between two checks for a backlog
+CHECKS = 7  # this many checks in a row span a minute
 _SHORT_JOB_S = 0.005
-_WAITING_SHARE = 0.4        # jobs that use less than this share of the available CPU mostly wait
-_CONCURRENCY_MIN = 20       # the range of the suggested --concurrency
+_WAITING_SHARE = 0.4  # jobs that use less than this share of the available CPU mostly wait
+_CONCURRENCY_MIN = 20  # the range of the suggested --concurrency
 _CONCURRENCY_MAX = 200
 
 
@@ -33,8 +33,10 @@ def advice(settings: Settings, job_s: float, cpu_share: float, cores: int) -> st
     elif cpu_share * processes < _WAITING_SHARE * min(processes, cores):
         if settings.concurrency < _CONCURRENCY_MAX:
             concurrency = min(max(_CONCURRENCY_MIN, 4 * settings.concurrency), _CONCURRENCY_MAX)
-            return ("its jobs mostly wait: if they can run side by side in one process, try "
-                    f"--concurrency {concurrency}")
+            return (
+                "its jobs mostly wait: if they can run side by side in one process, try "
+                f"--concurrency {concurrency}"
+            )
     elif processes < cores:
         return f"its jobs mostly compute: try --processes {cores}"
     return "it is fully used: start a pool on another machine"
@@ -68,7 +70,7 @@ class Advisor:
                 checks_in_a_row += 1
             else:
                 checks_in_a_row = 0
-            if checks_in_a_row <= 1:        # measure from the first check that finds a backlog
+            if checks_in_a_row <= 1:  # measure from the first check that finds a backlog
                 ended_before = core.ended
                 busy_s_before = core.busy_s
                 self._cpu_s = 0.0
@@ -85,7 +87,8 @@ class Advisor:
         busiest = queue_name(max(counts, key=lambda queue: sum(counts[queue])))
         try:
             description = await self._cluster.try_once(
-                lambda caller: describe(caller, busiest, local=None))
+                lambda caller: describe(caller, busiest, local=None)
+            )
         except RaftnetError:
             return False
         return description.ready > len(core.jobs) and not description.bound

@@ -45,15 +45,21 @@ from raftnet.errors import RaftnetError, RefusedError
 from raftnet.wire.queuecommands import Setting
 from raftnet.wire.queueresults import Outcome
 
-_HELD_BACK_S = 0.5          # how long a burst waits before it checks that messages are still ready
+_HELD_BACK_S = 0.5  # how long a burst waits before it checks that messages are still ready
 _RECEIPTS_MAX = MachineConfig().receipts_per_command_max
 
 
 class Broker:
     """The requests of one pool. `clock` returns the core's time."""
 
-    def __init__(self, core: PoolCore, cluster: Cluster, log: PoolLog,
-                 clock: Callable[[], float], history: History | None = None) -> None:
+    def __init__(
+        self,
+        core: PoolCore,
+        cluster: Cluster,
+        log: PoolLog,
+        clock: Callable[[], float],
+        history: History | None = None,
+    ) -> None:
         self.sweeping = Sweeping(cluster)
         self.publisher = Publisher(core, cluster, clock)
         self._core = core
@@ -104,8 +110,9 @@ class Broker:
         name = self._encoded_names[lease.queue]
         if lease.waits and not self._core.settings.burst:
             # Unlike `lease`, this call does not wait again after an EndWaits.
-            return leases.lease_once(caller, name, self._lease_s, lease.count, WAIT_PIECE_S,
-                                     consumer=None)
+            return leases.lease_once(
+                caller, name, self._lease_s, lease.count, WAIT_PIECE_S, consumer=None
+            )
         wait_s = _HELD_BACK_S if lease.waits else 0
         return leases.lease(caller, name, self._lease_s, lease.count, wait_s, consumer=None)
 
@@ -117,13 +124,14 @@ class Broker:
         counts_crashes = self._core.settings.concurrency > 1
         try:
             requested_ids, removed = await self._cluster.try_once(
-                lambda caller: polls.read(caller, poll, counts_crashes))
+                lambda caller: polls.read(caller, poll, counts_crashes)
+            )
         except RaftnetError as error:
             removed = []
             if may_heal(error):
-                requested_ids = None        # the core polls again
+                requested_ids = None  # the core polls again
             else:
-                requested_ids = set()       # a retry cannot help, so assume that there are none
+                requested_ids = set()  # a retry cannot help, so assume that there are none
         self._core.polled(poll, requested_ids, removed, self._clock())
 
     async def _cancel(self, cancel: Cancel) -> None:
@@ -136,21 +144,23 @@ class Broker:
         is_unlimited = False
         with contextlib.suppress(RaftnetError):
             description = await self._cluster.try_once(self._describe_call(queue))
-            is_unlimited = not (description.bound
-                                or description.settings.get(Setting.RATE_PER_DAY)
-                                or description.settings.get(Setting.LEASED_MAX))
+            is_unlimited = not (
+                description.bound
+                or description.settings.get(Setting.RATE_PER_DAY)
+                or description.settings.get(Setting.LEASED_MAX)
+            )
         self._core.prefetching.described(queue, is_unlimited)
 
     async def _extend(self, extend: Extend) -> None:
         stale = []
         try:
             for start in range(0, len(extend.jobs), _RECEIPTS_MAX):
-                stale += await self._extend_batch(extend.jobs[start:start + _RECEIPTS_MAX])
+                stale += await self._extend_batch(extend.jobs[start : start + _RECEIPTS_MAX])
         except RaftnetError as error:
             if is_shut_out(error):
                 self._log.warn(f"leases are no longer extended: {error}")
                 for job in extend.jobs:
-                    job.message.note_end()      # it counts as settled, so no Extend includes it
+                    job.message.note_end()  # it counts as settled, so no Extend includes it
             else:
                 self._core.extension_failed(extend, self._clock())
         for job in self._core.extended(extend, stale):

@@ -25,9 +25,9 @@ from raftnet.client.workers.pool.log import PoolLog
 from raftnet.errors import ErrorCode, NoAnswerError, RefusedError
 from raftnet.wire.slots import slot_of
 
-_CLOSE_S = 5.0              # how long `close` waits; this is long enough for a failover
-_CLOSE_CHECK_S = 0.2        # how often `close` checks whether any node is reachable
-_CONNECT_S = 1.0            # after this time, an answer from any shard is enough to start
+_CLOSE_S = 5.0  # how long `close` waits; this is long enough for a failover
+_CLOSE_CHECK_S = 0.2  # how often `close` checks whether any node is reachable
+_CONNECT_S = 1.0  # after this time, an answer from any shard is enough to start
 
 # A function that builds a request. It is called again for each retry.
 Call = Callable[[CallerState], Operation[Any]]
@@ -37,12 +37,12 @@ class Cluster:
     """An asyncio connection to the cluster of `client`, for the event loop of one pool."""
 
     def __init__(self, client: ClientBase, log: PoolLog) -> None:
-        self.timeout_s: float | None = None     # the time limit of a call, if the user has set one
+        self.timeout_s: float | None = None  # the time limit of a call, if the user has set one
         has_own_timeout = not client._nodes.timeouts.follows
         if has_own_timeout:
             self.timeout_s = client.timeout_s
-        self._nodes = copy.copy(client._nodes)      # the copy is bound to the same cluster id
-        self._nodes.redirected = None               # do not report redirects to the leader
+        self._nodes = copy.copy(client._nodes)  # the copy is bound to the same cluster id
+        self._nodes.redirected = None  # do not report redirects to the leader
         self._runner = AsyncRunner(self._nodes, self.timeout_s, resume=None)
         self._routes = self._runner._routes
         self.client_state = self._runner._client_state
@@ -77,7 +77,7 @@ class Cluster:
         try:
             while True:
                 done, _ = await asyncio.wait([request], timeout=_CONNECT_S)
-                if done or self.is_sharded:     # the pool has a map, so some shard has answered
+                if done or self.is_sharded:  # the pool has a map, so some shard has answered
                     break
             if request.done():
                 request.result()
@@ -154,10 +154,11 @@ class Cluster:
             try:
                 with contextlib.suppress(NoAnswerError):
                     await self._runner._perform(
-                        self._runner._router().view(routes.nodes_of(number), OTHER_SHARD_S))
+                        self._runner._router().view(routes.nodes_of(number), OTHER_SHARD_S)
+                    )
             except RefusedError:
                 continue
-            return True     # this shard is intact, or only unreachable
+            return True  # this shard is intact, or only unreachable
         return False
 
     async def close(self, limit_s: float = _CLOSE_S) -> None:

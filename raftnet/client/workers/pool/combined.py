@@ -18,7 +18,7 @@ from raftnet.errors import MalformedError, NoAnswerError
 from raftnet.wire.commands import Status
 from raftnet.wire.slots import slot_of, subjects_of
 
-Result = tuple[int, bytes]      # a command's status and payload
+Result = tuple[int, bytes]  # a command's status and payload
 _MOVED: Result = (Status.MOVED, b"")
 
 
@@ -30,22 +30,24 @@ class Combined(NamedTuple):
     @property
     def fits(self) -> bool:
         """Whether a session sends all commands in one request."""
-        return (len(self.commands) <= FRAME_COMMANDS_MAX
-                and sum(map(len, self.commands)) <= FRAME_COMMAND_BYTES_MAX)
+        return (
+            len(self.commands) <= FRAME_COMMANDS_MAX
+            and sum(map(len, self.commands)) <= FRAME_COMMAND_BYTES_MAX
+        )
 
     async def send(self, runner: AsyncRunner, resumes: Resumes) -> list[Result]:
         """Return the result of each command. Errors and resumption are as for a single command,
         but if this call is cancelled, the leases that it has taken are left to expire."""
         routes = runner._routes
-        if not routes.is_needed:        # no shards are known
+        if not routes.is_needed:  # no shards are known
             return await self._send(runner, routes.home, self.commands, resumes)
 
-        owners = []     # for each command, the shards that own its queues and keys
+        owners = []  # for each command, the shards that own its queues and keys
         for command in self.commands:
             subjects = subjects_of(command[OPERATION_AT:])
             owners.append({routes.owner_of(slot_of(subject)) for subject in subjects})
         results = [_MOVED] * len(owners)
-        if len(owners[0]) != 1:     # the first command spans several shards, so nothing is sent
+        if len(owners[0]) != 1:  # the first command spans several shards, so nothing is sent
             return results
 
         (shard,) = owners[0]
@@ -56,11 +58,12 @@ class Combined(NamedTuple):
             results[index] = answer
         return results
 
-    async def _send(self, runner: AsyncRunner, nodes: Nodes, commands: list[bytes],
-                    resumes: Resumes) -> list[Result]:
+    async def _send(
+        self, runner: AsyncRunner, nodes: Nodes, commands: list[bytes], resumes: Resumes
+    ) -> list[Result]:
         """Send commands to one shard. `resumes` decides whether to keep waiting after a timeout."""
         link = runner._for_this_loop.at(nodes)
-        slot = link.take(writes=True)       # holds a session, which is ours until we give it back
+        slot = link.take(writes=True)  # holds a session, which is ours until we give it back
         session = slot.session
         session.submit_many(commands)
         try:

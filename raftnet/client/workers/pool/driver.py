@@ -37,9 +37,15 @@ class Driver:
     `on_end` is called with an error that ends the pool, or with None when a pool with `--burst` has
     nothing left to do. Without a `retention`, the pool keeps no history."""
 
-    def __init__(self, settings: Settings, cluster: Cluster, log: PoolLog, stores_tracebacks: bool,
-                 on_end: Callable[[BaseException | None], None],
-                 retention: Retention | None = None) -> None:
+    def __init__(
+        self,
+        settings: Settings,
+        cluster: Cluster,
+        log: PoolLog,
+        stores_tracebacks: bool,
+        on_end: Callable[[BaseException | None], None],
+        retention: Retention | None = None,
+    ) -> None:
         self.core = PoolCore(settings, cluster)
         self.advisor = Advisor(self.core, cluster)
         self._log = log
@@ -58,8 +64,8 @@ class Driver:
         self._requests: dict[asyncio.Task[None] | None, Request] = {}
         # Attempts that ended with their process. The next process reports them to the app.
         self._aborted: list[channel.Aborted] = []
-        self._timer: asyncio.TimerHandle | None = None      # for the next turn
-        self._is_turn_due = False       # a report has already scheduled a turn
+        self._timer: asyncio.TimerHandle | None = None  # for the next turn
+        self._is_turn_due = False  # a report has already scheduled a turn
         self._is_closed = False
 
     async def serve(self, process: WorkerProcess) -> WorkerDiedError:
@@ -81,12 +87,15 @@ class Driver:
         """Remember which of a dead process's jobs have used an attempt, to tell the app later."""
         for job in jobs:
             if not job.task or job.outcome is not None:
-                continue        # it is no task, or it has settled its message itself
+                continue  # it is no task, or it has settled its message itself
             # A job without an ending has not started, and a release uses no attempt.
             if job.ending is not None and job.ending.verb != "release":
                 message = job.message
-                self._aborted.append(channel.Aborted(
-                    job.task, message.id, message.queue, message.deliveries, job.ending.reason))
+                self._aborted.append(
+                    channel.Aborted(
+                        job.task, message.id, message.queue, message.deliveries, job.ending.reason
+                    )
+                )
 
     def on_report(self, process: WorkerProcess, report: Any) -> None:
         """Pass a worker's report to the core, and schedule a turn if the core may have to act.
@@ -110,14 +119,14 @@ class Driver:
                     if result_fields:
                         result = JobResult(*result_fields)
                 core.finished(worker, job, now, result=result, has_exited=kind == channel.EXITED)
-            else:       # STARTED or STARTED_ASYNC; only a task has details
+            else:  # STARTED or STARTED_ASYNC; only a task has details
                 job.task, limit_s, *policy_fields = details or ("", core.settings.time_limit_s)
                 if policy_fields:
                     job.policy = Policy(*policy_fields)
                 core.started(worker, job, kind == channel.STARTED_ASYNC, limit_s, now)
                 if job.stopped_for is None and not job.message.lost:
                     # An ordinary start needs no turn, but it may bring the next deadline forward.
-                    if limit_s or policy_fields:        # a policy may have a soft limit
+                    if limit_s or policy_fields:  # a policy may have a soft limit
                         self._set_timer(core.stopping.wake_at)
                     return
         elif not self._on_other_report(process, report, now):
@@ -153,18 +162,20 @@ class Driver:
             process.pause(pause_s)
         return False
 
-    def _on_failure(self, worker: Worker, job: Job, report: channel.Failed | channel.Finished,
-                    now: float) -> None:
+    def _on_failure(
+        self, worker: Worker, job: Job, report: channel.Failed | channel.Finished, now: float
+    ) -> None:
         """End a job that has failed. Finished is the older form of Failed. A worker sends it only
         if raftnet was downgraded while this pool was running."""
         if isinstance(report, channel.Failed):
             self.core.finished(worker, job, now, report.ending, report.trace, cause=report.cause)
             is_retry = report.is_retry
         else:
-            self.core.finished(worker, job, now, report.ending, report.trace, report.result,
-                               cause=Cause.RAISED)
+            self.core.finished(
+                worker, job, now, report.ending, report.trace, report.result, cause=Cause.RAISED
+            )
             is_retry = type(report) is channel.Retried
-        if is_retry:        # `raise Retry from error` has a traceback, but is the function's choice
+        if is_retry:  # `raise Retry from error` has a traceback, but is the function's choice
             job.chose_ending = True
         if job.trace and self._stores_tracebacks:
             self._tracebacks.add(job)
@@ -209,8 +220,11 @@ class Driver:
 
     def _tasks_in_flight(self, *kinds: type) -> list[asyncio.Task[None]]:
         """Return the asyncio tasks that are sending a request of one of these kinds."""
-        return [task for task, request in self._requests.items()
-                if task is not None and not task.done() and isinstance(request, kinds)]
+        return [
+            task
+            for task, request in self._requests.items()
+            if task is not None and not task.done() and isinstance(request, kinds)
+        ]
 
     def shut_down(self, grace_s: float) -> None:
         """Stop leasing, and stop all jobs within `grace_s`. If a cancelled lease still receives

@@ -23,7 +23,7 @@ from raftnet.client.workers.pool.process import (
 )
 from raftnet.errors import MalformedError
 
-_UNKNOWN_STATUS = 255       # of a worker that has outlived its template, as in multiprocessing
+_UNKNOWN_STATUS = 255  # of a worker that has outlived its template, as in multiprocessing
 
 
 def check_can_fork() -> None:
@@ -42,7 +42,7 @@ def check_can_fork() -> None:
 class _Fork:
     """A child of the template, with the pool's ends of its pipes. This class imitates Popen."""
 
-    stdin = None        # it has sys.path already, so `supervise` must write nothing
+    stdin = None  # it has sys.path already, so `supervise` must write nothing
 
     def __init__(self, pid: int, stdin_pipe: IO[bytes], status_pipe: IO[bytes]) -> None:
         self.pid = pid
@@ -67,14 +67,18 @@ class TemplateProcess(WorkerProcess):
     """The template. `on_report` gets its log records and its imports. It is killed if it takes
     longer than `limit_s` to fork a worker, or to report a worker's exit."""
 
-    def __init__(self, startup: Startup, on_report: Callable[[WorkerProcess, Any], None],
-                 limit_s: float | None) -> None:
+    def __init__(
+        self,
+        startup: Startup,
+        on_report: Callable[[WorkerProcess, Any], None],
+        limit_s: float | None,
+    ) -> None:
         super().__init__(startup, jobs_max=0, on_report=self._take_report)
         self._on_other_report = on_report
         self._limit_s = limit_s
         self._has_hung = False
         self._forking = asyncio.Lock()
-        self._answers = asyncio.Queue[Forked | None]()      # None when the socket has closed
+        self._answers = asyncio.Queue[Forked | None]()  # None when the socket has closed
 
     @property
     def has_ended(self) -> bool:
@@ -115,7 +119,8 @@ class TemplateProcess(WorkerProcess):
                 stdin_reader, stdin_writer = _pipe(closes_reader=theirs, closes_writer=on_error)
                 status_reader, status_writer = _pipe(closes_reader=on_error, closes_writer=theirs)
                 pid = await self._request_fork(
-                    [worker_socket.fileno(), stdin_reader.fileno(), status_writer.fileno()])
+                    [worker_socket.fileno(), stdin_reader.fileno(), status_writer.fileno()]
+                )
                 on_error.pop_all()
         return _Fork(pid, stdin_writer, status_reader)
 
@@ -148,8 +153,13 @@ class TemplateProcess(WorkerProcess):
 class ForkedProcess(WorkerProcess):
     """A worker that `template` forks."""
 
-    def __init__(self, template: TemplateProcess, startup: Startup, jobs_max: float,
-                 on_report: Callable[[WorkerProcess, Any], None]) -> None:
+    def __init__(
+        self,
+        template: TemplateProcess,
+        startup: Startup,
+        jobs_max: float,
+        on_report: Callable[[WorkerProcess, Any], None],
+    ) -> None:
         super().__init__(startup, jobs_max, on_report)
         self._template = template
 
@@ -161,13 +171,16 @@ class ForkedProcess(WorkerProcess):
         return await self._template.fork(worker_socket)
 
     async def _kill_and_wait(self) -> None:
-        with self._template.expecting_answer():     # only the template can report the exit status
+        with self._template.expecting_answer():  # only the template can report the exit status
             await super()._kill_and_wait()
 
 
-def _pipe(closes_reader: contextlib.ExitStack,
-          closes_writer: contextlib.ExitStack) -> tuple[IO[bytes], IO[bytes]]:
+def _pipe(
+    closes_reader: contextlib.ExitStack, closes_writer: contextlib.ExitStack
+) -> tuple[IO[bytes], IO[bytes]]:
     """Return the two ends of a new pipe, and add each to its stack."""
     reader, writer = os.pipe()
-    return (closes_reader.enter_context(os.fdopen(reader, "rb", buffering=0)),
-            closes_writer.enter_context(os.fdopen(writer, "wb", buffering=0)))
+    return (
+        closes_reader.enter_context(os.fdopen(reader, "rb", buffering=0)),
+        closes_writer.enter_context(os.fdopen(writer, "wb", buffering=0)),
+    )

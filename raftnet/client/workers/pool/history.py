@@ -28,16 +28,16 @@ from raftnet.errors import RaftnetError
 from raftnet.wire import envelope
 from raftnet.wire.queueresults import Outcome
 
-INTERVAL_S = 2.0            # how long records are collected before a write
-LAST_WRITE_S = 3.0          # how long a pool that has settled all messages waits for its writes
-WARN_INTERVAL_S = 600.0     # between two warnings about missing records
-_QUEUE_INTERVAL_S = 0.1     # a pool writes less often if many of its queues have records
-_PAUSE_S_MAX = 0.01         # after a conflict; it is random, so that the pools do not meet again
-_BATCH_CHARACTERS = 64 * 1024   # of the JSON of a batch, estimated
-_RECORD_CHARACTERS = 100        # of a record, beside its message, reason and steps
+INTERVAL_S = 2.0  # how long records are collected before a write
+LAST_WRITE_S = 3.0  # how long a pool that has settled all messages waits for its writes
+WARN_INTERVAL_S = 600.0  # between two warnings about missing records
+_QUEUE_INTERVAL_S = 0.1  # a pool writes less often if many of its queues have records
+_PAUSE_S_MAX = 0.01  # after a conflict; it is random, so that the pools do not meet again
+_BATCH_CHARACTERS = 64 * 1024  # of the JSON of a batch, estimated
+_RECORD_CHARACTERS = 100  # of a record, beside its message, reason and steps
 _STEP_CHARACTERS = 100
-_REQUEST_BYTES = 512 * 1024     # a request of this size takes no further batch
-_UNWRITTEN_MAX = 500            # batches of one queue; further records are dropped
+_REQUEST_BYTES = 512 * 1024  # a request of this size takes no further batch
+_UNWRITTEN_MAX = 500  # batches of one queue; further records are dropped
 
 
 class Retention(NamedTuple):
@@ -51,23 +51,24 @@ class Retention(NamedTuple):
 class _Unwritten:
     """The records of one queue that wait for its next write."""
 
-    batches: list[bytes] = field(default_factory=list)      # the full ones, encoded
-    records: list[Record] = field(default_factory=list)     # of the next batch
-    characters: int = 0                                     # of `records`
+    batches: list[bytes] = field(default_factory=list)  # the full ones, encoded
+    records: list[Record] = field(default_factory=list)  # of the next batch
+    characters: int = 0  # of `records`
 
 
 class History:
     """The records of one pool. `clock` returns the core's time."""
 
-    def __init__(self, retention: Retention, cluster: Cluster, log: PoolLog,
-                 clock: Callable[[], float]) -> None:
+    def __init__(
+        self, retention: Retention, cluster: Cluster, log: PoolLog, clock: Callable[[], float]
+    ) -> None:
         self._retention = retention
         self._cluster = cluster
         self._log = log
         self._clock = clock
         self._pool_name = default_consumer()
-        self._summaries: dict[Job, Summary] = {}        # of jobs that are still in the pool
-        self._unwritten: dict[str, _Unwritten] = {}     # by queue
+        self._summaries: dict[Job, Summary] = {}  # of jobs that are still in the pool
+        self._unwritten: dict[str, _Unwritten] = {}  # by queue
         self._tasks: dict[str, asyncio.Task[None]] = {}
         self._warned_at = -math.inf
         self._finishing = asyncio.Event()
@@ -81,7 +82,7 @@ class History:
         clock_start = time.time() - self._clock()
         for job in jobs:
             summary = self._summaries.pop(job, None)
-            if job.task == NOTICE:      # it has a failed job's arguments, and would read "done"
+            if job.task == NOTICE:  # it has a failed job's arguments, and would read "done"
                 continue
             if job.started is not None and _is_final(job):
                 ended = clock_start + job.started + job.duration_s
@@ -94,7 +95,7 @@ class History:
         if outcome == "failed":
             reason = reason_of(job)
         body = message.data
-        if body.startswith(envelope.MARK):      # SQS's attributes would displace the body
+        if body.startswith(envelope.MARK):  # SQS's attributes would displace the body
             body = envelope.unwrap(body).body
         record = Record(
             id=message.id,
@@ -108,7 +109,8 @@ class History:
             pool=self._pool_name,
             sent_ms=round(1000 * (message.sent or 0)),
             ended_ms=round(1000 * ended),
-            duration_us=round(1_000_000 * job.duration_s))
+            duration_us=round(1_000_000 * job.duration_s),
+        )
         if summary is None:
             return record
         if outcome == "done" and not summary.has_run:
@@ -122,8 +124,12 @@ class History:
                 self._tasks[queue] = asyncio.create_task(self._keep_writing(queue))
         unwritten = self._unwritten[queue]
         unwritten.records.append(record)
-        unwritten.characters += (_RECORD_CHARACTERS + len(record.message) + len(record.reason)
-                                 + _STEP_CHARACTERS * len(record.steps))
+        unwritten.characters += (
+            _RECORD_CHARACTERS
+            + len(record.message)
+            + len(record.reason)
+            + _STEP_CHARACTERS * len(record.steps)
+        )
         if unwritten.characters >= _BATCH_CHARACTERS:
             self._close_batch(queue, unwritten)
 
@@ -152,9 +158,15 @@ class History:
         kept_ms, bytes_max = self._retention
         try:
             while batches:
-                await self._cluster.try_once(partial(
-                    history.append, queue=queue, values=_take_request(batches), kept_ms=kept_ms,
-                    pause_s=random.uniform(0, _PAUSE_S_MAX)))
+                await self._cluster.try_once(
+                    partial(
+                        history.append,
+                        queue=queue,
+                        values=_take_request(batches),
+                        kept_ms=kept_ms,
+                        pause_s=random.uniform(0, _PAUSE_S_MAX),
+                    )
+                )
         except RaftnetError as error:
             self._warn(queue, str(error))
         # This also runs while memory is short, so that a lower limit can free memory.

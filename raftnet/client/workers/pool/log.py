@@ -27,15 +27,17 @@ from raftnet.client.workers.channel import Logged
 from raftnet.client.workers.core.jobs import Job
 from raftnet.wire.queueresults import Outcome
 
-_WAITING_MAX = 10_000       # the units that may wait
-_UNIT_CHARACTERS = 2_048    # each full block of this many characters costs a further unit
-_SLOW_FROM = 1_000          # with this many waiting units, worker processes are slowed down
-_SLOW_S = 0.0005            # by this time for each unit that they send
-_BUSY_S = 0.01              # if lines follow each other within this time, they are collected
-_COLLECT_S = 0.05           # for this long, and then handled together
-_HEADINGS = ("Traceback (most recent call last):",
-             "The above exception was the direct cause of the following exception:",
-             "During handling of the above exception, another exception occurred:")
+_WAITING_MAX = 10_000  # the units that may wait
+_UNIT_CHARACTERS = 2_048  # each full block of this many characters costs a further unit
+_SLOW_FROM = 1_000  # with this many waiting units, worker processes are slowed down
+_SLOW_S = 0.0005  # by this time for each unit that they send
+_BUSY_S = 0.01  # if lines follow each other within this time, they are collected
+_COLLECT_S = 0.05  # for this long, and then handled together
+_HEADINGS = (
+    "Traceback (most recent call last):",
+    "The above exception was the direct cause of the following exception:",
+    "During handling of the above exception, another exception occurred:",
+)
 
 # A record, its Logged.files (None unless it is forwarded), and its units. It is a plain tuple for
 # speed, because every job may log a line.
@@ -47,12 +49,12 @@ class PoolLog:
 
     def __init__(self) -> None:
         self._logger = logging.getLogger(NAME)
-        self._records: queue.SimpleQueue[_Waiting | None] = queue.SimpleQueue()     # None ends it
+        self._records: queue.SimpleQueue[_Waiting | None] = queue.SimpleQueue()  # None ends it
         # Each of these two totals is changed by only one thread, so they need no lock.
         self._added_units = 0
         self._handled_units = 0
-        self._slow_until = 0.0      # the end of the latest pause of a worker process
-        self._dropped = 0           # the dropped records that are not reported yet
+        self._slow_until = 0.0  # the end of the latest pause of a worker process
+        self._dropped = 0  # the dropped records that are not reported yet
         self._closing = threading.Event()
         self._thread = threading.Thread(target=self._handle, name="raftnet log", daemon=True)
         self._thread.start()
@@ -71,7 +73,7 @@ class PoolLog:
         outcome = _outcome(job)
         is_plain_success = outcome == "done" and not job.result and not job.trace
         if is_plain_success and not self._logger.isEnabledFor(logging.INFO):
-            return      # an optimisation: `_add` would discard the line
+            return  # an optimisation: `_add` would discard the line
 
         reason = job.ending.reason
         if outcome == "done" and job.result is not None and job.result.failed:
@@ -121,8 +123,9 @@ class PoolLog:
         self._closing.set()
         self._thread.join(END_S)
 
-    def _add(self, level: int, text: str, trace: str = "",
-             job_fields: dict[str, Any] | None = None) -> None:
+    def _add(
+        self, level: int, text: str, trace: str = "", job_fields: dict[str, Any] | None = None
+    ) -> None:
         """Queue one of the pool's own lines, or drop it if there is no room."""
         if not self._logger.isEnabledFor(level):
             return
@@ -133,8 +136,9 @@ class PoolLog:
         extra = None
         if job_fields:
             extra = {"job": job_fields, "plain_text": text, "traceback": trace}
-        record = self._logger.makeRecord(NAME, level, __file__, 0, _indented(text, trace), (), None,
-                                         extra=extra)
+        record = self._logger.makeRecord(
+            NAME, level, __file__, 0, _indented(text, trace), (), None, extra=extra
+        )
         self._put(record, files=None, units=1 + len(trace) // _UNIT_CHARACTERS)
 
     def _put(self, record: logging.LogRecord, files: list[str] | None, units: int) -> None:
@@ -153,7 +157,7 @@ class PoolLog:
         previous_created = 0.0
         while (waiting := self._records.get()) is not None:
             record, files, units = waiting
-            with contextlib.suppress(Exception):        # a broken handler must not end the log
+            with contextlib.suppress(Exception):  # a broken handler must not end the log
                 if files is None:
                     self._logger.handle(record)
                 else:
@@ -192,7 +196,7 @@ def _handle_forwarded(record: logging.LogRecord, files: list[str]) -> None:
     if not handlers and not files and logging.lastResort is not None:
         handlers = [logging.lastResort]
     for handler in handlers:
-        is_disabled = record.levelno <= logging.root.manager.disable        # by logging.disable()
+        is_disabled = record.levelno <= logging.root.manager.disable  # by logging.disable()
         if is_disabled or record.levelno < handler.level:
             continue
         if getattr(handler, "baseFilename", None) not in files:
@@ -239,7 +243,7 @@ def _outcome(job: Job) -> str:
     """Return the log's word for what has happened to a job's message."""
     assert job.ending is not None
     if job.outcome is None:
-        return "unconfirmed"        # the request was refused, or the pool ended before the answer
+        return "unconfirmed"  # the request was refused, or the pool ended before the answer
     if job.ending == CANCELLED:
         return "cancelled"
     if job.outcome == Outcome.STALE:
@@ -247,7 +251,7 @@ def _outcome(job: Job) -> str:
     if job.outcome == Outcome.DEAD_LETTERED:
         return "dead-lettered"
     if job.task and job.is_waiting:
-        return "waiting"        # the task has released its message, to continue later
+        return "waiting"  # the task has released its message, to continue later
     if job.ending.verb == "ack":
         return "done"
     return "retry"

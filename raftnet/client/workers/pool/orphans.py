@@ -10,7 +10,7 @@ from collections.abc import Collection
 
 from raftnet.client.core.clocks import clock
 
-_PATIENCE_S = 10.0      # how long other code gets to wait for its own child
+_PATIENCE_S = 10.0  # how long other code gets to wait for its own child
 # Find a zombie without blocking, and without reaping it. Not every system has these flags.
 _PEEK_FLAGS = getattr(os, "WEXITED", 0) | getattr(os, "WNOHANG", 0) | getattr(os, "WNOWAIT", 0)
 
@@ -20,8 +20,8 @@ class Orphans:
 
     def __init__(self) -> None:
         self._is_init = os.getpid() == 1 and hasattr(os, "waitid")
-        self._groups: set[int] = set()      # the process groups of all workers so far
-        self._seen_pid = 0                  # a zombie that other code may still wait for
+        self._groups: set[int] = set()  # the process groups of all workers so far
+        self._seen_pid = 0  # a zombie that other code may still wait for
         self._seen_since = 0.0
 
     def reap(self, workers: Collection[int]) -> None:
@@ -32,15 +32,15 @@ class Orphans:
         try:
             while (zombie := os.waitid(os.P_ALL, 0, _PEEK_FLAGS)) is not None:
                 if zombie.si_pid in workers or not self._is_orphan(zombie.si_pid):
-                    return      # waitid would only find the same zombie again
+                    return  # waitid would only find the same zombie again
                 os.waitpid(zombie.si_pid, os.WNOHANG)
-        except ChildProcessError:           # there is no child, or it was reaped meanwhile
+        except ChildProcessError:  # there is no child, or it was reaped meanwhile
             return
 
     def _is_orphan(self, pid: int) -> bool:
         """Return whether a zombie is a worker's descendant, or has been left alone for long."""
         group = os.getpgid(pid)
-        if group in self._groups and group != pid:      # a worker itself leads its group
+        if group in self._groups and group != pid:  # a worker itself leads its group
             return True
         if pid != self._seen_pid:
             self._seen_pid = pid

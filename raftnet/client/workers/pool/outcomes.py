@@ -10,7 +10,7 @@ from raftnet.client.workers.attempts import Cause
 from raftnet.client.workers.core.jobs import Job
 from raftnet.wire.queueresults import Outcome
 
-_TICK_FIELD = b', "tick": "'        # a schedule's message has this field near its end
+_TICK_FIELD = b', "tick": "'  # a schedule's message has this field near its end
 _TICK_TAIL_BYTES = 40
 _SHUTDOWNS = (Cause.SHUTDOWN, Cause.INTERRUPTED)
 
@@ -38,7 +38,7 @@ def outcome_of(job: Job) -> str:
         return "cancelled"
     if job.outcome == Outcome.DEAD_LETTERED:
         return "failed"
-    if job.outcome != Outcome.DONE:     # the lease has expired, or the request was refused
+    if job.outcome != Outcome.DONE:  # the lease has expired, or the request was refused
         return "interrupted"
 
     if verb == "ack":

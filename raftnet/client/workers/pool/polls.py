@@ -16,15 +16,16 @@ from raftnet.errors import RaftnetError
 from raftnet.wire.listings import Listed, Query, State
 from raftnet.wire.reservedkeys import JobKeys
 
-_FEW = 8                    # up to this many histories are read one by one
+_FEW = 8  # up to this many histories are read one by one
 _NO_LIMIT = 0xFFFF_FFFF
 # An older crash is ignored. A workflow's wait leaves no event in its history, so the last event may
 # be a crash of long ago.
 _SUSPECTED_MS = 86_400_000
 
 
-def read(caller: CallerState, poll: Poll,
-         counts_crashes: bool) -> Steps[tuple[set[int], list[Job]]]:
+def read(
+    caller: CallerState, poll: Poll, counts_crashes: bool
+) -> Steps[tuple[set[int], list[Job]]]:
     """Return the ids that have a request to cancel, and the jobs that were cancelled after they
     lost their lease. With `counts_crashes`, also set `crashes` of newly redelivered jobs."""
     requested_ids = yield from cancelling.requested(poll.queue)
@@ -60,11 +61,19 @@ def _count_crashes(queue: str, jobs: dict[int, Job]) -> Steps[None]:
     """Set `crashes` of each job from its message's history. `jobs` is keyed by message id."""
     ids: list[int | None] = list(jobs)
     if len(jobs) > _FEW:
-        ids = [None]        # one search of all leased messages
+        ids = [None]  # one search of all leased messages
     for message_id in ids:
         now_ms, listed = yield from messages.listing(
-            queue_name(queue), _NO_LIMIT, local=None, state="leased", id=message_id, find=CRASH,
-            after=None, preview=None, requests_max=None)
+            queue_name(queue),
+            _NO_LIMIT,
+            local=None,
+            state="leased",
+            id=message_id,
+            find=CRASH,
+            after=None,
+            preview=None,
+            requests_max=None,
+        )
         for message in listed:
             if message.id in jobs:
                 jobs[message.id].crashes = _crashes_in_a_row(message, now_ms)

@@ -21,7 +21,7 @@ from raftnet.client.workers.core.jobs import Worker
 from raftnet.client.workers.pool import spawning
 from raftnet.errors import MalformedError, RaftnetError
 
-_EXIT_S = 3.0               # how long a process without jobs gets to exit by itself
+_EXIT_S = 3.0  # how long a process without jobs gets to exit by itself
 _READ_BYTES = 1 << 14
 
 
@@ -37,9 +37,10 @@ class WorkerProcess(asyncio.BufferedProtocol):
     """One worker process, which takes at most `jobs_max` jobs, and the asyncio protocol of its
     socket. `on_report` is called with each of its reports except Loaded."""
 
-    def __init__(self, startup: Startup, jobs_max: float,
-                 on_report: Callable[["WorkerProcess", Any], None]) -> None:
-        self.worker = Worker(jobs_max)      # the core's record of this process
+    def __init__(
+        self, startup: Startup, jobs_max: float, on_report: Callable[["WorkerProcess", Any], None]
+    ) -> None:
+        self.worker = Worker(jobs_max)  # the core's record of this process
         self.pid = 0
         # Whether it has sent Described, which the first process does after its imports and setup.
         self.is_described = False
@@ -52,13 +53,13 @@ class WorkerProcess(asyncio.BufferedProtocol):
         self._popen: spawning.Spawned | None = None
         self._is_killed = False
         self._transport: Any = None
-        self._resuming: asyncio.TimerHandle | None = None       # ends a pause
-        self._buffer = memoryview(bytearray(_READ_BYTES))       # for each read of the socket
-        self._received = bytearray()        # the bytes that are not decoded yet
+        self._resuming: asyncio.TimerHandle | None = None  # ends a pause
+        self._buffer = memoryview(bytearray(_READ_BYTES))  # for each read of the socket
+        self._received = bytearray()  # the bytes that are not decoded yet
         # The report that the process is ready, or None if its socket closes first.
         self._loaded: asyncio.Future[channel.Loaded | None] = self._loop.create_future()
-        self._closed = asyncio.Event()      # the socket is closed
-        self._exited = asyncio.Event()      # the process has ended, and its group was killed
+        self._closed = asyncio.Event()  # the socket is closed
+        self._exited = asyncio.Event()  # the process has ended, and its group was killed
 
     # --- the process
 
@@ -73,7 +74,7 @@ class WorkerProcess(asyncio.BufferedProtocol):
         Raises MalformedError if it cannot load the function, and WorkerDiedError if it ends. If it
         is still in its imports or setup after `limit_s`, it is killed."""
         await self._spawn()
-        if self._is_killed:     # while it was being forked
+        if self._is_killed:  # while it was being forked
             self.kill()
         await self._loop.create_connection(lambda: self, sock=self._socket)
         self.send(self._startup)
@@ -81,8 +82,10 @@ class WorkerProcess(asyncio.BufferedProtocol):
         if not done and not self.is_described:
             self.kill()
             await self.wait()
-            raise WorkerKilledError(f"the worker process was not ready after {limit_s:g} s (the "
-                                    "start limit), and was killed")
+            raise WorkerKilledError(
+                f"the worker process was not ready after {limit_s:g} s (the "
+                "start limit), and was killed"
+            )
         loaded = await asyncio.shield(self._loaded)
         if loaded is None:
             died = await self.wait()
@@ -100,12 +103,15 @@ class WorkerProcess(asyncio.BufferedProtocol):
                 self._popen = await self._create(worker_socket)
                 on_error.pop_all()
         except OSError as error:
-            raise WorkerDiedError(f"cannot start a worker process ({error.strerror}): use fewer "
-                                  "processes, or raise the system's limit") from error
+            raise WorkerDiedError(
+                f"cannot start a worker process ({error.strerror}): use fewer "
+                "processes, or raise the system's limit"
+            ) from error
         self.pid = self._popen.pid
         self._socket = pool_socket
-        threading.Thread(target=self._reap, args=(self._popen,), name="raftnet reaper",
-                         daemon=True).start()
+        threading.Thread(
+            target=self._reap, args=(self._popen,), name="raftnet reaper", daemon=True
+        ).start()
 
     async def _create(self, worker_socket: socket.socket) -> spawning.Spawned:
         return spawning.spawn(worker_socket)
@@ -128,11 +134,11 @@ class WorkerProcess(asyncio.BufferedProtocol):
         """Carry out an order of the core."""
         verb, _, job, cause = order
         if job is not None:
-            if cause is None:       # "start"
+            if cause is None:  # "start"
                 self.send(channel.fields_of(job.message))
                 if not self.worker.jobs_left:
                     self.leaving.set()
-            else:                   # "stop"
+            else:  # "stop"
                 self.send(channel.Stop(job.message.delivery, cause))
         elif verb == "probe":
             self.send(channel.PROBE)
@@ -157,7 +163,7 @@ class WorkerProcess(asyncio.BufferedProtocol):
     def _reap(self, popen: spawning.Spawned) -> None:
         """Wait for the end of the process. This runs in a separate thread."""
         spawning.supervise(popen)
-        with contextlib.suppress(RuntimeError):     # the event loop is already closed
+        with contextlib.suppress(RuntimeError):  # the event loop is already closed
             self._loop.call_soon_threadsafe(self._on_exit)
 
     def _on_exit(self) -> None:
@@ -207,7 +213,7 @@ class WorkerProcess(asyncio.BufferedProtocol):
         """Send a value. If the process has died, the value is lost and it gets no more jobs."""
         if not self._transport.is_closing():
             self._transport.write(channel.encode(value))
-        if self._transport.is_closing():        # perhaps because this write has failed
+        if self._transport.is_closing():  # perhaps because this write has failed
             self.worker.jobs_left = 0
 
     def pause(self, seconds: float) -> None:

@@ -33,7 +33,7 @@ from raftnet.client.workers.pool.outcomes import failure_of, outcome_of
 from raftnet.errors import RaftnetError
 from raftnet.wire.queueresults import Outcome
 
-_DONE = Outcome.DONE        # an optimisation: looking up a member of an enum is slow
+_DONE = Outcome.DONE  # an optimisation: looking up a member of an enum is slow
 
 
 class Publisher:
@@ -50,20 +50,23 @@ class Publisher:
             "concurrency": core.settings.concurrency,
         }
         self._queues: dict[str, QueueFigures] = {}
-        self._published: set[str] = set()       # the queues whose keys are written at all
+        self._published: set[str] = set()  # the queues whose keys are written at all
         # The durations of the jobs that have ended since the last tick, by queue, task and outcome.
         # They are tallied in bulk, to keep `add` fast.
         self._ended: defaultdict[tuple[str, str, str], list[float]] = defaultdict(list)
         self._ticking: asyncio.Task[None] | None = None
-        self._writes: dict[Hashable, asyncio.Task[None]] = {}       # the latest of each shard
+        self._writes: dict[Hashable, asyncio.Task[None]] = {}  # the latest of each shard
 
     def start(self, has_app: bool) -> None:
         """Start counting and writing. Jobs that end before this call are not counted, nor are
         those of a queue whose name is too long for a key."""
         fallback_name = UNKNOWN if has_app else FUNCTION
         ids = KeyIds.random()
-        self._queues = {name: QueueFigures(name, ids, fallback_name)
-                        for name in self._core.settings.queues if can_have_figures(name)}
+        self._queues = {
+            name: QueueFigures(name, ids, fallback_name)
+            for name in self._core.settings.queues
+            if can_have_figures(name)
+        }
         if has_app:
             self._published.update(self._queues)
         self._ticking = asyncio.create_task(self._run())
@@ -100,7 +103,7 @@ class Publisher:
         self._tally_ended_jobs()
         self._note_running_jobs()
 
-        due: defaultdict[Hashable, list[QueueFigures]] = defaultdict(list)      # by shard
+        due: defaultdict[Hashable, list[QueueFigures]] = defaultdict(list)  # by shard
         for name, queue in self._queues.items():
             is_due = second is None or queue.is_due(second)
             if name in self._published and is_due:
@@ -123,21 +126,25 @@ class Publisher:
 
     def _note_running_jobs(self) -> None:
         """Update each queue's running jobs, and start publishing it if one has lost its lease."""
-        running: defaultdict[str, list[RunningJob]] = defaultdict(list)     # by queue
+        running: defaultdict[str, list[RunningJob]] = defaultdict(list)  # by queue
         for worker in self._core.workers:
             for job in worker.jobs.values():
                 if job.started is None:
                     continue
                 message = job.message
-                running[message.queue].append(RunningJob(
-                    message.id, job.task, message.deliveries, job.started, _state_of(job)))
+                running[message.queue].append(
+                    RunningJob(
+                        message.id, job.task, message.deliveries, job.started, _state_of(job)
+                    )
+                )
                 if message.lost:
                     self._published.add(message.queue)
         for name, queue in self._queues.items():
             queue.note_running(running[name])
 
-    async def _write(self, queues: list[QueueFigures], is_last: bool,
-                     earlier: asyncio.Task[None] | None) -> None:
+    async def _write(
+        self, queues: list[QueueFigures], is_last: bool, earlier: asyncio.Task[None] | None
+    ) -> None:
         """Write the queues of one shard, after that shard's `earlier` write has ended."""
         if earlier is not None:
             await earlier

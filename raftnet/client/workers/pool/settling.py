@@ -47,8 +47,16 @@ _QueueSettings = dict[Setting, int]
 class Settler:
     """Carries out the core's Settle requests. `clock` returns the core's time."""
 
-    def __init__(self, core: PoolCore, cluster: Cluster, log: PoolLog, clock: Callable[[], float],
-                 publisher: Publisher, sweeping: Sweeping, history: History | None) -> None:
+    def __init__(
+        self,
+        core: PoolCore,
+        cluster: Cluster,
+        log: PoolLog,
+        clock: Callable[[], float],
+        publisher: Publisher,
+        sweeping: Sweeping,
+        history: History | None,
+    ) -> None:
         self._core = core
         self._cluster = cluster
         self._log = log
@@ -73,7 +81,7 @@ class Settler:
                     await self._wake_parents(children)
             elif settle.ending == CANCELLED:
                 await self._remove_cancelled(jobs)
-            elif settle.ending is not None:     # with None, the jobs have settled their messages
+            elif settle.ending is not None:  # with None, the jobs have settled their messages
                 await self._give_back(settle.ending, jobs)
         except RefusedError as error:
             # A request with leases does not follow a move. The core sends its jobs again.
@@ -88,7 +96,8 @@ class Settler:
         for queue in dict.fromkeys(job.message.queue for job in jobs if _has_backoff(job)):
             with contextlib.suppress(RaftnetError):
                 description = await self._cluster.try_once(
-                    partial(describe, queue=self._encoded_names[queue], local=None))
+                    partial(describe, queue=self._encoded_names[queue], local=None)
+                )
                 settings_by_queue[queue] = description.settings
         self._conclude(settle, settings_by_queue)
 
@@ -123,11 +132,11 @@ class Settler:
         except RefusedError as error:
             if error.code == ErrorCode.MOVED or not results:
                 raise
-            if is_too_old(error):       # the cluster cannot store results yet
+            if is_too_old(error):  # the cluster cannot store results yet
                 for job in jobs:
                     job.result = None
                 await self._acknowledge(jobs)
-            elif len(jobs) > 1:         # a receipt is stale, or the results are too large together
+            elif len(jobs) > 1:  # a receipt is stale, or the results are too large together
                 for job in jobs:
                     await self._acknowledge([job])
             elif error.code == ErrorCode.FULL:
@@ -151,8 +160,9 @@ class Settler:
             job.result = _NO_ROOM
             await self._acknowledge([job])
 
-    async def _send_with_leases(self, ack: Command[list[Outcome]], settle: Settle | None,
-                                waits_for_memory: bool) -> list[Outcome]:
+    async def _send_with_leases(
+        self, ack: Command[list[Outcome]], settle: Settle | None, waits_for_memory: bool
+    ) -> list[Outcome]:
         """Send an acknowledgement, and return the outcome for each message.
 
         If they fit, the same request has the leases that replace the jobs, and asks for each child
@@ -172,21 +182,26 @@ class Settler:
         # Both loops are empty if the acknowledgement was sent alone.
         ack_status, ack_payload = results[0]
         lease_results = results[1:]
-        awaited_results = results[1 + len(settle.leases):]
+        awaited_results = results[1 + len(settle.leases) :]
         for lease, (status, payload) in zip(settle.leases, lease_results, strict=False):
             messages = read_leased(status, payload, lease_s=self._lease_s, queue=lease.queue)
             if messages or status == Status.EMPTY:
                 self._core.leasing.replaced(settle, lease, messages)
             else:
-                self._core.leasing.replaced(settle, lease, None)        # the lease was refused
+                self._core.leasing.replaced(settle, lease, None)  # the lease was refused
         check_status(ack_status, ack_payload, ack.command[OPERATION_AT])
         for child, (status, _) in zip(children, awaited_results, strict=False):
-            child.is_child = status != Status.EMPTY     # without the key, no parent needs waking
+            child.is_child = status != Status.EMPTY  # without the key, no parent needs waking
         return ack.read(ack_status, ack_payload)
 
     def _encode_lease(self, lease: Lease) -> bytes:
-        command = encode_lease(self._encoded_names[lease.queue], self._lease_ms, lease.count,
-                               wait_ms=0, consumer=self._consumer)
+        command = encode_lease(
+            self._encoded_names[lease.queue],
+            self._lease_ms,
+            lease.count,
+            wait_ms=0,
+            consumer=self._consumer,
+        )
         if self._cluster.client_state.takes_newest:
             return newest_form(command)
         return command
@@ -194,8 +209,9 @@ class Settler:
     async def _wake_parents(self, children: list[Job]) -> None:
         """Wake the parents of the children that have ended for good. If this fails, a parent wakes
         by its timer."""
-        ended = [job for job in children
-                 if job.is_acknowledged or job.outcome == Outcome.DEAD_LETTERED]
+        ended = [
+            job for job in children if job.is_acknowledged or job.outcome == Outcome.DEAD_LETTERED
+        ]
         for jobs in by_route(ended, self._cluster).values():
             with contextlib.suppress(RaftnetError):
                 keys = [_awaited_key(job) for job in jobs]
@@ -226,7 +242,8 @@ class Settler:
             await self._give_back_together(ending, together)
         for job in alone:
             job.outcome, warning = await self._cluster.perform(
-                partial(failures.settle, message=job.message, ending=ending))
+                partial(failures.settle, message=job.message, ending=ending)
+            )
             if warning:
                 self._log.warn(warning)
 
@@ -235,7 +252,8 @@ class Settler:
         messages = [job.message for job in jobs]
         try:
             outcomes = await self._cluster.perform(
-                partial(leases.settle, receipts=messages, ending=ending))
+                partial(leases.settle, receipts=messages, ending=ending)
+            )
         except RefusedError as error:
             if ending.verb != "reject" or not is_too_old(error):
                 raise

@@ -23,8 +23,10 @@ _IMPORT = "from raftnet.client.workers import worker; "
 _PATH_FROM_STDIN = "import pickle, sys; sys.path[:] = pickle.load(sys.stdin.buffer); "
 WORKER = f"{_PATH_FROM_STDIN}{_IMPORT}worker.main()"
 TEMPLATE = f"{_PATH_FROM_STDIN}from raftnet.client.workers.worker import template; template.main()"
-_SOCKET_FROM_STDIN = ("import pickle, socket, sys; sys.argv.append("
-                      "str(socket.fromshare(pickle.load(sys.stdin.buffer)).detach())); ")
+_SOCKET_FROM_STDIN = (
+    "import pickle, socket, sys; sys.argv.append("
+    "str(socket.fromshare(pickle.load(sys.stdin.buffer)).detach())); "
+)
 
 
 class Spawned(Protocol):
@@ -50,7 +52,8 @@ class _FrozenWorker:
     def __init__(self, worker_socket: socket.socket) -> None:
         program = f"{_IMPORT}worker.main_if_frozen(theirs)"
         process = multiprocessing.get_context("spawn").Process(
-            target=exec, args=(program, {"theirs": worker_socket}))
+            target=exec, args=(program, {"theirs": worker_socket})
+        )
         process.start()
         self.pid = process.pid or 0
         self.returncode: int | None = None
@@ -67,7 +70,7 @@ def spawn(worker_socket: socket.socket, program: str = WORKER) -> Spawned:
     interpreter waits until `supervise` has sent it sys.path."""
     if getattr(sys, "frozen", False):
         return _FrozenWorker(worker_socket)
-    flags = subprocess._args_from_interpreter_flags()   # type: ignore[attr-defined]
+    flags = subprocess._args_from_interpreter_flags()  # type: ignore[attr-defined]
     if sys.platform == "win32":
         return _spawn_on_windows(worker_socket, flags)
     # With a resource tracker of its own, a worker would delete the program's shared memory at exit.
@@ -76,11 +79,13 @@ def spawn(worker_socket: socket.socket, program: str = WORKER) -> Spawned:
     if tracker:
         descriptors.append(tracker.getfd())
     command = [get_executable(), *flags, "-P", "-c", program, *map(str, descriptors)]
-    return subprocess.Popen(command, stdin=subprocess.PIPE, pass_fds=descriptors,
-                            start_new_session=True)
+    return subprocess.Popen(
+        command, stdin=subprocess.PIPE, pass_fds=descriptors, start_new_session=True
+    )
 
 
 if sys.platform == "win32":
+
     def _spawn_on_windows(worker_socket: socket.socket, flags: list[str]) -> Spawned:
         """Share the socket with the new process, because an inherited one does not always work.
         That needs the interpreter's own pid, so the launcher of a virtual environment is bypassed,
@@ -92,8 +97,11 @@ if sys.platform == "win32":
             environment = os.environ | {"__PYVENV_LAUNCHER__": python}
             python = sys._base_executable
         process = subprocess.Popen(
-            [python, *flags, "-P", "-c", _SOCKET_FROM_STDIN + WORKER], env=environment,
-            stdin=subprocess.PIPE, creationflags=subprocess.CREATE_NEW_PROCESS_GROUP)
+            [python, *flags, "-P", "-c", _SOCKET_FROM_STDIN + WORKER],
+            env=environment,
+            stdin=subprocess.PIPE,
+            creationflags=subprocess.CREATE_NEW_PROCESS_GROUP,
+        )
         assert process.stdin is not None
         try:
             pickle.dump(worker_socket.share(process.pid), process.stdin)

@@ -40,12 +40,12 @@ from raftnet.client.workers.pool.process import (
 from raftnet.errors import ErrorCode, MalformedError, RaftnetError, RefusedError
 
 _SUPERVISOR_REPORTS = {channel.Imported, channel.Usage, Described, Deployed}
-_REAP_S = 1.0               # how often orphans are reaped
-_STARTS_MAX = 5             # the attempts to start a new pool's process, if it is killed each time
-SLOW_START_S = 20.0         # a process that is still starting after this time is reported
-_SLOW_AGAIN_S = 180.0       # the time between further reports
-_ALIVE_S = 10.0             # a process that ends earlier, without a job, has died at its start
-FAILING_S = 300.0           # the pool ends if all processes have died at their start for so long
+_REAP_S = 1.0  # how often orphans are reaped
+_STARTS_MAX = 5  # the attempts to start a new pool's process, if it is killed each time
+SLOW_START_S = 20.0  # a process that is still starting after this time is reported
+_SLOW_AGAIN_S = 180.0  # the time between further reports
+_ALIVE_S = 10.0  # a process that ends earlier, without a job, has died at its start
+FAILING_S = 300.0  # the pool ends if all processes have died at their start for so long
 
 
 @dataclasses.dataclass
@@ -60,7 +60,7 @@ class Options(Settings):
     client_for: Callable[[Endpoint], ClientBase] | None
     tracebacks: bool
     preload: bool
-    retention: Retention | None     # of the history; None if the pool keeps none
+    retention: Retention | None  # of the history; None if the pool keeps none
 
 
 class Supervisor:
@@ -68,25 +68,31 @@ class Supervisor:
 
     If `sources` is not None, it receives the version of each source file that a worker imports."""
 
-    def __init__(self, options: Options, program: Program, cluster: Cluster, log: PoolLog,
-                 sources: dict[str, object] | None) -> None:
+    def __init__(
+        self,
+        options: Options,
+        program: Program,
+        cluster: Cluster,
+        log: PoolLog,
+        sources: dict[str, object] | None,
+    ) -> None:
         self._sources = sources
         self._options = options
         self._program = program
         self._log = log
         # This driver is replaced when the first process has described its app.
         self._create_driver(cluster, app_queues=[])
-        self._is_serving = False        # the cluster and the queues are final
+        self._is_serving = False  # the cluster and the queues are final
         self._is_deployed = False
         self._processes: list[WorkerProcess] = []
-        self._template: TemplateProcess | None = None       # the newest one that became ready
-        self._template_lock = asyncio.Lock()                # held while a template starts
+        self._template: TemplateProcess | None = None  # the newest one that became ready
+        self._template_lock = asyncio.Lock()  # held while a template starts
         self._template_watches: set[asyncio.Task[None]] = set()
         self._connecting: asyncio.Task[None]
         self._advising: asyncio.Task[None] | None = None
         self._orphans = Orphans()
-        self._tasks: set[asyncio.Task[None]] = set()        # the keepers, and `_connecting`
-        self._ready_count = 0           # the keepers whose first process is ready
+        self._tasks: set[asyncio.Task[None]] = set()  # the keepers, and `_connecting`
+        self._ready_count = 0  # the keepers whose first process is ready
         # By keeper: the time since which all of its processes have died at their start.
         self._failing_since: dict[object, float] = {}
         # A shutdown waits for the cluster's replies until this time, even if its grace time is
@@ -94,7 +100,7 @@ class Supervisor:
         self._settle_until = 0.0
         self._stopping = asyncio.Event()
         self._hurried = asyncio.Event()
-        self._error: BaseException | None = None        # the first error that ends the pool
+        self._error: BaseException | None = None  # the first error that ends the pool
 
     def _create_driver(self, cluster: Cluster, app_queues: list[str]) -> None:
         """Set the pool's cluster and queues, and create a driver for them."""
@@ -102,8 +108,9 @@ class Supervisor:
         self._cluster = cluster
         self._queues = options.queues or app_queues or ["default"]
         settings = dataclasses.replace(options, queues=self._queues)
-        self._driver = Driver(settings, cluster, self._log, options.tracebacks, self._end,
-                              options.retention)
+        self._driver = Driver(
+            settings, cluster, self._log, options.tracebacks, self._end, options.retention
+        )
 
     def stop(self, hurry: bool = False) -> None:
         """Start no more jobs. With `hurry`, do not wait for the running ones either."""
@@ -155,8 +162,10 @@ class Supervisor:
         """Check the connection, unless an app may choose the cluster. Then start one process."""
         for queue in self._options.queues:
             if "," in queue:
-                self._log.warn(f"{queue!r} is the name of one queue: to serve several, repeat -q, "
-                               "or pass a list of names in Python")
+                self._log.warn(
+                    f"{queue!r} is the name of one queue: to serve several, repeat -q, "
+                    "or pass a list of names in Python"
+                )
         try:
             if self._options.client_for is None:
                 await self._cluster.connect(queue_name(self._queues[0]))
@@ -179,9 +188,9 @@ class Supervisor:
             self._is_deployed = True
             if report.error:
                 self._end(RaftnetError(report.error))
-        elif not self._stopping.is_set():       # the report is Described
+        elif not self._stopping.is_set():  # the report is Described
             process.is_described = True
-            self._connecting.cancel()       # it may be running for an earlier, killed process
+            self._connecting.cancel()  # it may be running for an earlier, killed process
             self._connecting = self._start_task(self._answer_described(process, report))
 
     async def _answer_described(self, process: WorkerProcess, app: Described) -> None:
@@ -197,12 +206,12 @@ class Supervisor:
         if options.client_for and app.endpoint:
             cluster = Cluster(options.client_for(app.endpoint), self._log)
         self._create_driver(cluster, app.queues)
-        if options.client_for or not options.queues:    # `_connect` could not check this queue
+        if options.client_for or not options.queues:  # `_connect` could not check this queue
             await self._cluster.connect(queue_name(self._queues[0]))
         self._is_serving = True
 
         has_app = bool(app.queues)
-        if has_app or options.tracebacks:       # without an app, --no-tracebacks also disables this
+        if has_app or options.tracebacks:  # without an app, --no-tracebacks also disables this
             self._driver.publisher.start(has_app)
         self._advising = asyncio.create_task(self._advise())
         if has_app:
@@ -236,11 +245,11 @@ class Supervisor:
         pause_s = PAUSE_S_MIN
         while True:
             has_worked = False
-            if process is not None:     # None after a failed restart
+            if process is not None:  # None after a failed restart
                 forking = asyncio.create_task(self._fork_successor(process, is_first))
                 has_worked = await self._serve_until_exit(process)
                 process = await forking
-            if process is not None:     # the successor is ready
+            if process is not None:  # the successor is ready
                 pause_s = PAUSE_S_MIN
                 continue
             if self._stopping.is_set():
@@ -248,7 +257,7 @@ class Supervisor:
             if has_worked:
                 pause_s = PAUSE_S_MIN
             else:
-                with contextlib.suppress(TimeoutError):     # a stop ends the pause early
+                with contextlib.suppress(TimeoutError):  # a stop ends the pause early
                     await asyncio.wait_for(self._stopping.wait(), pause_s)
                 pause_s = min(2 * pause_s, PAUSE_S_MAX)
             process = await self._restart(is_first)
@@ -271,7 +280,7 @@ class Supervisor:
         self._settle_until = clock() + END_S
         self._processes.remove(process)
         if process.worker.jobs_taken or clock() > ready_at + _ALIVE_S:
-            self._failing_since.pop(asyncio.current_task(), None)       # this start has succeeded
+            self._failing_since.pop(asyncio.current_task(), None)  # this start has succeeded
         return died
 
     async def _restart(self, is_first: bool) -> WorkerProcess | None:
@@ -291,8 +300,10 @@ class Supervisor:
             return
         all_failing_since = max(self._failing_since.values())
         if clock() >= all_failing_since + FAILING_S and not self._driver.core.workers:
-            raise WorkerDiedError(f"no worker process has been able to start for {FAILING_S:g} s, "
-                                  f"so the pool ends: {error}")
+            raise WorkerDiedError(
+                f"no worker process has been able to start for {FAILING_S:g} s, "
+                f"so the pool ends: {error}"
+            )
 
     async def _start_initial(self, is_first: bool) -> WorkerProcess | None:
         """Start a keeper's first process, and retry if it is killed. Other errors end the pool."""
@@ -321,8 +332,9 @@ class Supervisor:
             template = await self._running_template()
             if template is None:
                 return None
-            process: WorkerProcess = ForkedProcess(template, self._startup(is_first), jobs_max,
-                                                   self._on_report)
+            process: WorkerProcess = ForkedProcess(
+                template, self._startup(is_first), jobs_max, self._on_report
+            )
         else:
             process = WorkerProcess(self._startup(is_first), jobs_max, self._on_report)
         if not await self._make_ready(process):
@@ -344,14 +356,14 @@ class Supervisor:
             raise
         finally:
             watching.cancel()
-        self._reap_orphans()        # so that Orphans learns the new process group
+        self._reap_orphans()  # so that Orphans learns the new process group
         return True
 
     def _startup(self, is_first: bool) -> Startup:
         """Return the settings for a new process. A replacement of the first process deploys the
         app only if that is still to be done."""
         options = self._options
-        endpoint = None     # while the app may still choose the cluster
+        endpoint = None  # while the app may still choose the cluster
         if self._is_serving or not options.client_for:
             endpoint = self._cluster.endpoint
         return Startup(
@@ -366,7 +378,8 @@ class Supervisor:
             is_first=is_first and not self._is_deployed,
             reports_imports=self._sources is not None,
             sent_version=channel.VERSION,
-            keeps_history=options.retention is not None)
+            keeps_history=options.retention is not None,
+        )
 
     async def _report_slow_start(self, process: WorkerProcess) -> None:
         """Warn at intervals about a process that is still starting. `_start` cancels this."""
@@ -376,8 +389,9 @@ class Supervisor:
             problem = f"worker process {process.pid} is still in its imports or setup"
             if not process.pid:
                 problem = "the preloaded process has not forked a worker"
-            self._log.warn(f"{problem} after {clock() - began:.0f} s; --start-limit replaces one "
-                           "that hangs")
+            self._log.warn(
+                f"{problem} after {clock() - began:.0f} s; --start-limit replaces one that hangs"
+            )
             await asyncio.sleep(_SLOW_AGAIN_S)
 
     # --- the template
@@ -386,8 +400,9 @@ class Supervisor:
         """Return the template, and start one if necessary. Returns None if the pool stops first."""
         async with self._template_lock:
             if self._template is None or self._template.has_ended:
-                template = TemplateProcess(self._startup(is_first=False), self._on_report,
-                                           self._options.start_limit_s)
+                template = TemplateProcess(
+                    self._startup(is_first=False), self._on_report, self._options.start_limit_s
+                )
                 if not await self._make_ready(template):
                     return None
                 self._processes.remove(template)
@@ -420,7 +435,7 @@ class Supervisor:
                 continue
             if process.worker in self._driver.core.workers:
                 self._driver.core.retire(process.worker)
-            else:       # it is starting, or waits to take over
+            else:  # it is starting, or waits to take over
                 process.kill()
         self._driver.turn()
 
@@ -440,18 +455,19 @@ class Supervisor:
         if self._error is None and not has_burst_ended:
             self._log.tell(f"stopping; running jobs have {self._options.grace_s:g} s to finish")
         for process in self._processes:
-            if process.worker not in core.workers:      # it is still starting
+            if process.worker not in core.workers:  # it is still starting
                 process.kill()
         self._settle_until = clock() + END_S
         finishing = asyncio.create_task(self._finish())
         hurried = asyncio.create_task(self._hurried.wait())
-        await asyncio.wait([finishing, hurried], timeout=self._options.grace_s,
-                           return_when=asyncio.FIRST_COMPLETED)
+        await asyncio.wait(
+            [finishing, hurried], timeout=self._options.grace_s, return_when=asyncio.FIRST_COMPLETED
+        )
 
-        for worker in core.workers:     # including a worker without jobs that is slow to exit
+        for worker in core.workers:  # including a worker without jobs that is slow to exit
             core.stopping.kill(worker, Cause.SHUTDOWN)
         self._driver.turn()
-        if self._processes:     # their jobs can be settled only after they have exited
+        if self._processes:  # their jobs can be settled only after they have exited
             settle_s = END_S
         else:
             settle_s = self._settle_until - clock()

@@ -14,8 +14,8 @@ from raftnet.client.values.receipts import LeasedMessage
 from raftnet.client.workers.pool.cluster import Cluster
 from raftnet.errors import RaftnetError
 
-INTERVAL_S = 0.5            # how long ids are collected before a sweep
-LAST_SWEEP_S = 2.0          # how long a pool that has settled all messages waits for its sweeps
+INTERVAL_S = 0.5  # how long ids are collected before a sweep
+LAST_SWEEP_S = 2.0  # how long a pool that has settled all messages waits for its sweeps
 
 
 class Sweeping:
@@ -24,7 +24,7 @@ class Sweeping:
 
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
-        self._ids: dict[str, list[int]] = {}        # by queue: the jobs for its next sweep
+        self._ids: dict[str, list[int]] = {}  # by queue: the jobs for its next sweep
         self._tasks: dict[str, asyncio.Task[None]] = {}
         self._finishing = asyncio.Event()
 
@@ -55,5 +55,6 @@ class Sweeping:
             ids = self._ids.pop(queue)
             with contextlib.suppress(RaftnetError):
                 await self._cluster.try_once(
-                    functools.partial(remove_leftovers, queue=queue, ids=ids))
+                    functools.partial(remove_leftovers, queue=queue, ids=ids)
+                )
         del self._tasks[queue]

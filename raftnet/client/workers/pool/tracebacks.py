@@ -18,10 +18,10 @@ from raftnet.client.workers.pool.log import PoolLog
 from raftnet.errors import RaftnetError
 from raftnet.wire.kvcommands import NO_CONDITION
 
-KEPT_S = 14 * 86_400        # the time to live of a stored traceback
-REFRESH_S = 60.0            # the same key is written at most this often
-KEYS_MAX = 100              # a pool stores at most this many tracebacks for each queue
-LAST_WRITES_S = 1.0         # how long a pool that has settled all messages waits for its writes
+KEPT_S = 14 * 86_400  # the time to live of a stored traceback
+REFRESH_S = 60.0  # the same key is written at most this often
+KEYS_MAX = 100  # a pool stores at most this many tracebacks for each queue
+LAST_WRITES_S = 1.0  # how long a pool that has settled all messages waits for its writes
 
 
 class Tracebacks:
@@ -32,7 +32,7 @@ class Tracebacks:
         self._log = log
         # The time of the last write, by queue and key.
         self._written: defaultdict[str, dict[bytes, float]] = defaultdict(dict)
-        self._writes: dict[bytes, asyncio.Task[None]] = {}      # the writes in flight, by key
+        self._writes: dict[bytes, asyncio.Task[None]] = {}  # the writes in flight, by key
         self._has_warned = False
 
     def add(self, job: Job) -> None:
@@ -41,10 +41,10 @@ class Tracebacks:
         assert job.ending is not None, "the job has ended"
         queue = job.message.queue
         failure = failure_in(to_bytes(job.ending.reason))
-        if not failure:     # the reason names no file and line
+        if not failure:  # the reason names no file and line
             return
         key = key_of(to_bytes(queue), failure)
-        if not key:     # the queue's name is too long
+        if not key:  # the queue's name is too long
             return
         if key in self._writes or not self._admit(self._written[queue], key):
             return

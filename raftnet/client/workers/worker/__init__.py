@@ -38,7 +38,8 @@ def take_arguments() -> int:
     """
     if len(sys.argv) > 2:
         from multiprocessing import resource_tracker
-        resource_tracker._resource_tracker._fd = int(sys.argv[2])   # type: ignore[attr-defined]
+
+        resource_tracker._resource_tracker._fd = int(sys.argv[2])  # type: ignore[attr-defined]
     return int(sys.argv[1])
 
 
@@ -85,7 +86,7 @@ def serve(channel: Channel, startup: Startup, function: Function) -> None:
     """Connect to the cluster, and run jobs until the pool closes the channel."""
     app = function if isinstance(function, Application) else None
     endpoint = startup.endpoint
-    if startup.is_first:        # the pool answers with the cluster that it has chosen
+    if startup.is_first:  # the pool answers with the cluster that it has chosen
         try:
             channel.send(_describe_app(app, endpoint))
         except MalformedError as error:
@@ -113,8 +114,11 @@ def _import_function(startup: Startup) -> Function:
     """
     sys.argv = startup.program.argv
     pending_setup = startup.setup
-    if (pending_setup is not None and functions.is_in_main(startup.function)
-            and not functions.is_in_main(pending_setup)):
+    if (
+        pending_setup is not None
+        and functions.is_in_main(startup.function)
+        and not functions.is_in_main(pending_setup)
+    ):
         functions.call_setup(pending_setup)
         pending_setup = None
 

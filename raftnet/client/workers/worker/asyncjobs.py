@@ -43,11 +43,11 @@ from raftnet.client.workers.worker.ownership import Job
 # Called with a job's message, its return value and its exception.
 Finish = Callable[[LeasedMessage, object, BaseException | None], None]
 
-_BLOCKED_S = 0.3            # a loop that runs no callback for so long counts as blocked
+_BLOCKED_S = 0.3  # a loop that runs no callback for so long counts as blocked
 _HELPERS_POLL_S = 0.05
-_HELPERS_GRACE_S = 0.5      # for the helpers of a cancelled job that has its process to itself
-_THREAD_WAIT_S = 1.0        # a job that has no thread after this time goes back to its queue
-_SPARE_THREADS = 32         # for `asyncio.to_thread`; asyncio's own executor has at most so many
+_HELPERS_GRACE_S = 0.5  # for the helpers of a cancelled job that has its process to itself
+_THREAD_WAIT_S = 1.0  # a job that has no thread after this time goes back to its queue
+_SPARE_THREADS = 32  # for `asyncio.to_thread`; asyncio's own executor has at most so many
 _NO_STOP = contextlib.nullcontext()
 
 
@@ -58,8 +58,15 @@ class AsyncJobs:
     reports the start of a job and returns its time limit, and `finish` reports the end of a job.
     """
 
-    def __init__(self, channel: Channel, startup: Startup, is_app: bool, is_async: bool,
-                 begin: Callable[[int, LeasedMessage], float | None], finish: Finish) -> None:
+    def __init__(
+        self,
+        channel: Channel,
+        startup: Startup,
+        is_app: bool,
+        is_async: bool,
+        begin: Callable[[int, LeasedMessage], float | None],
+        finish: Finish,
+    ) -> None:
         self._channel = channel
         self._report_start = begin
         self._report_end = finish
@@ -75,7 +82,7 @@ class AsyncJobs:
         self._expirable: dict[int, tuple[Control, asyncio.Task[Any]]] = {}
         # The loop keeps only weak references to tasks, so this set keeps the jobs' tasks alive.
         self._job_tasks: set[asyncio.Task[None]] = set()
-        self._delivery_by_task = weakref.WeakKeyDictionary[Any, int]()      # also of helper tasks
+        self._delivery_by_task = weakref.WeakKeyDictionary[Any, int]()  # also of helper tasks
 
         self._runner = asyncio.Runner(loop_factory=loop_of_imports)
         self.loop = self._runner.get_loop()
@@ -93,7 +100,7 @@ class AsyncJobs:
         if is_app or self._runs_jobs_in_threads:
             max_threads = startup.concurrency + _SPARE_THREADS
         elif startup.time_limit_s or not getattr(self.loop, "_default_executor", None):
-            max_threads = None      # the default of ThreadPoolExecutor
+            max_threads = None  # the default of ThreadPoolExecutor
         else:
             return
         executor = _TrackingExecutor(max_threads, thread_name_prefix=helpers.EXECUTOR)
@@ -151,8 +158,9 @@ class AsyncJobs:
 
     def expire(self, delivery: int) -> None:
         """Cancel a job at its time limit. Any thread may call this."""
+
         def cancel() -> None:
-            if delivery not in self._expirable:     # the job has ended, or has expired already
+            if delivery not in self._expirable:  # the job has ended, or has expired already
                 return
             control, task = self._expirable.pop(delivery)
             control.causes.append(Cause.TIME_LIMIT)
@@ -192,7 +200,7 @@ class AsyncJobs:
             control.ending_without_start = ending_of(Cause.NOT_STARTED)
         if timer is not None:
             timer.cancel()
-        if control.causes:      # the job was told to stop
+        if control.causes:  # the job was told to stop
             await self._await_helpers(job, control.causes, has_failed=error is not None)
         self._report_end(message, value, error)
 
@@ -211,11 +219,12 @@ class AsyncJobs:
         # Without `may_exit`, this waits until the helpers end or the pool kills the process.
         while job.has_running_helpers():
             if may_exit and self.loop.time() > deadline:
-                helpers.end_all()       # exits the process, so it does not return
+                helpers.end_all()  # exits the process, so it does not return
             await asyncio.sleep(_HELPERS_POLL_S)
 
-    def _create_task(self, previous_factory: Any, loop: asyncio.AbstractEventLoop, coroutine: Any,
-                     **options: Any) -> asyncio.Task[Any]:
+    def _create_task(
+        self, previous_factory: Any, loop: asyncio.AbstractEventLoop, coroutine: Any, **options: Any
+    ) -> asyncio.Task[Any]:
         """The loop's task factory: create a task, and record which job has started it."""
         if previous_factory:
             task = previous_factory(loop, coroutine, **options)

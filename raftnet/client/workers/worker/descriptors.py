@@ -43,7 +43,7 @@ def open_descriptors() -> dict[int, os.stat_result]:
         numbers = list(_SEARCHED_WITHOUT_PROC)
     statuses = {}
     for number in numbers:
-        with contextlib.suppress(OSError):      # it is not open
+        with contextlib.suppress(OSError):  # it is not open
             statuses[number] = os.fstat(number)
     return statuses
 
@@ -72,7 +72,7 @@ def _find_suspects(inherited: dict[int, os.stat_result]) -> list[_Suspect]:
         if is_inherited or descriptor in logs:
             continue
         description = None
-        with contextlib.suppress(OSError):      # it has no peer, or a thread has just closed it
+        with contextlib.suppress(OSError):  # it has no peer, or a thread has just closed it
             if stat.S_ISSOCK(status.st_mode):
                 description = _describe_connection(descriptor)
             elif stat.S_ISREG(status.st_mode):
@@ -85,7 +85,7 @@ def _find_suspects(inherited: dict[int, os.stat_result]) -> list[_Suspect]:
 def _log_descriptors() -> set[int]:
     """Return the descriptors of stdout, stderr and all logging handlers."""
     outputs: list[Any] = [sys.stdout, sys.stderr]
-    for reference in list(logging._handlerList):        # type: ignore[attr-defined]
+    for reference in list(logging._handlerList):  # type: ignore[attr-defined]
         handler = reference()
         # The attributes of StreamHandler, SocketHandler and SysLogHandler.
         outputs += [getattr(handler, name, None) for name in ("stream", "sock", "socket")]
@@ -111,10 +111,10 @@ def _describe_connection(descriptor: int) -> str | None:
         peer = borrowed.getpeername()
     finally:
         borrowed.detach()
-        os.set_blocking(descriptor, is_blocking)        # a default timeout has changed it
+        os.set_blocking(descriptor, is_blocking)  # a default timeout has changed it
     if kind == socket.SOCK_DGRAM or not peer:
         return None
-    if not isinstance(peer, tuple):     # a Unix socket
+    if not isinstance(peer, tuple):  # a Unix socket
         return f"the connection to {peer!r}"
     host, port = peer[:2]
     if ":" in str(host):
@@ -155,7 +155,7 @@ def _marking_files(suspects: list[_Suspect]) -> Iterator[None]:
 
 def _is_still_open(suspect: _Suspect) -> bool:
     try:
-        if suspect.is_file and os.get_blocking(suspect.descriptor):     # it lacks the mark
+        if suspect.is_file and os.get_blocking(suspect.descriptor):  # it lacks the mark
             return False
         return os.path.samestat(os.fstat(suspect.descriptor), suspect.status)
     except OSError:
@@ -165,18 +165,18 @@ def _is_still_open(suspect: _Suspect) -> bool:
 def _run_trial(suspects: list[_Suspect]) -> list[_Suspect]:
     """Fork a trial process, and return the suspects that are still in use there."""
     postgres_before = _postgres_descriptors()
-    with mmap.mmap(-1, len(suspects)) as is_in_use:     # shared memory, with a byte for each
+    with mmap.mmap(-1, len(suspects)) as is_in_use:  # shared memory, with a byte for each
         try:
             with warnings.catch_warnings(action="ignore", category=DeprecationWarning):
                 pid = os.fork()
-        except OSError:     # the fork of the first worker will report the problem
+        except OSError:  # the fork of the first worker will report the problem
             return []
         if pid == 0:
             try:
                 is_in_use.write(bytes(_check_in_trial(suspects, postgres_before)))
             finally:
                 os._exit(0)
-        with contextlib.suppress(ChildProcessError):        # the user's code may reap children
+        with contextlib.suppress(ChildProcessError):  # the user's code may reap children
             os.waitpid(pid, 0)
         return [suspect for index, suspect in enumerate(suspects) if is_in_use[index]]
 
@@ -196,8 +196,9 @@ def _check_in_trial(suspects: list[_Suspect], postgres_before: set[int]) -> list
 def _postgres_descriptors() -> set[int]:
     """Return the descriptors of psycopg's connections. In a forked process, the destructor of such
     a connection leaves its descriptor open."""
-    return _descriptors_of(_instances("psycopg", "BaseConnection")
-                           + _instances("psycopg2.extensions", "connection"))
+    return _descriptors_of(
+        _instances("psycopg", "BaseConnection") + _instances("psycopg2.extensions", "connection")
+    )
 
 
 def _instances(module_name: str, class_name: str) -> list[Any]:
@@ -212,6 +213,6 @@ def _instances(module_name: str, class_name: str) -> list[Any]:
 def _descriptors_of(owners: list[Any]) -> set[int]:
     descriptors = set()
     for owner in owners:
-        with contextlib.suppress(Exception):        # it is closed, or has no descriptor
+        with contextlib.suppress(Exception):  # it is closed, or has no descriptor
             descriptors.add(owner.fileno())
     return descriptors

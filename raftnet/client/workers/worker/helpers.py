@@ -8,7 +8,7 @@ from raftnet.client.workers import reporting
 from raftnet.client.workers.sessions import session_members
 from raftnet.client.workers.worker.isolation import flush_output
 
-EXECUTOR = "asyncio"        # the prefix of the default executor's thread names
+EXECUTOR = "asyncio"  # the prefix of the default executor's thread names
 
 
 def has_new_threads(earlier_threads: list[threading.Thread]) -> bool:

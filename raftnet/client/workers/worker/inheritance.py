@@ -24,7 +24,7 @@ from raftnet.client.workers.worker import descriptors
 from raftnet.errors import MalformedError
 
 _BUFFERED_FILES = (io.TextIOWrapper, io.BufferedWriter, io.BufferedRandom)
-_NAMED_MAX = 10     # of the connections and files in a warning
+_NAMED_MAX = 10  # of the connections and files in a warning
 
 _template_files = weakref.WeakSet[Any]()
 _template_finalizers: list[Any] = []
@@ -43,11 +43,11 @@ def prepare(function: Function, concurrency: int, inherited: dict[int, os.stat_r
     _renew_sentry_transport()
     _warn_of_threads()
 
-    _template_finalizers.extend(weakref.finalize._registry)     # type: ignore[attr-defined]
+    _template_finalizers.extend(weakref.finalize._registry)  # type: ignore[attr-defined]
     _template_files.update(_unfrozen_objects(*_BUFFERED_FILES))
-    _flush(_template_files)     # otherwise each worker would write the buffered data
+    _flush(_template_files)  # otherwise each worker would write the buffered data
     _warn_of_descriptors(inherited)
-    gc.freeze()                 # otherwise a worker's garbage collection would copy all objects
+    gc.freeze()  # otherwise a worker's garbage collection would copy all objects
 
 
 def _import_for_jobs(function: Function, concurrency: int) -> None:
@@ -65,15 +65,19 @@ def _refuse_event_loops() -> None:
     gevent = sys.modules.get("gevent.monkey")
     eventlet = sys.modules.get("eventlet.patcher")
     if (gevent and gevent.saved) or (eventlet and eventlet.already_patched):
-        raise MalformedError("with --preload, the workers cannot share the event loop of gevent or "
-                             "eventlet, whose patches the imports have applied: omit --preload")
+        raise MalformedError(
+            "with --preload, the workers cannot share the event loop of gevent or "
+            "eventlet, whose patches the imports have applied: omit --preload"
+        )
     if "asyncio" not in sys.modules:
         return
     for loop in _unfrozen_objects(sys.modules["asyncio"].AbstractEventLoop):
-        if not loop.is_closed() and not loop.is_running():      # a running loop has its own thread
-            raise MalformedError("with --preload, the workers cannot share the asyncio event loop "
-                                 "that the imports have left open: close it, create it in the "
-                                 "first job, or omit --preload")
+        if not loop.is_closed() and not loop.is_running():  # a running loop has its own thread
+            raise MalformedError(
+                "with --preload, the workers cannot share the asyncio event loop "
+                "that the imports have left open: close it, create it in the "
+                "first job, or omit --preload"
+            )
 
 
 def _close_django_connections() -> None:
@@ -86,7 +90,7 @@ def _close_django_connections() -> None:
         return
     connections = sys.modules["django.db"].connections
     connections.close_all()
-    if sys.modules["django"].VERSION >= (5, 1):     # the first version with pools of connections
+    if sys.modules["django"].VERSION >= (5, 1):  # the first version with pools of connections
         for connection in connections.all(initialized_only=True):
             if hasattr(connection, "close_pool"):
                 connection.close_pool()
@@ -100,7 +104,7 @@ def _renew_sentry_transport() -> None:
         return
     if hasattr(sentry, "get_client"):
         client = sentry.get_client()
-    else:       # sentry-sdk 1
+    else:  # sentry-sdk 1
         client = sentry.Hub.current.client
     if client is not None and client.transport is not None:
         client.flush()
@@ -111,19 +115,24 @@ def _renew_sentry_transport() -> None:
 def _close_sentry_connections(transport: Any) -> None:
     """Sentry's threads keep the old transport alive, so its connections would cause a warning."""
     pool: Any = getattr(transport, "_pool", None)
-    if hasattr(pool, "clear"):      # of urllib3
+    if hasattr(pool, "clear"):  # of urllib3
         pool.clear()
-    elif hasattr(pool, "close"):    # of httpcore, for HTTP/2
+    elif hasattr(pool, "close"):  # of httpcore, for HTTP/2
         pool.close()
 
 
 def _warn_of_threads() -> None:
-    names = [repr(thread.name) for thread in threading.enumerate()
-             if thread is not threading.current_thread() and not _belongs_to_sentry(thread)]
+    names = [
+        repr(thread.name)
+        for thread in threading.enumerate()
+        if thread is not threading.current_thread() and not _belongs_to_sentry(thread)
+    ]
     if names:
-        warn("with --preload, the workers lack the threads that the imports have started "
-             f"({', '.join(names)}): start them in each worker, with "
-             "os.register_at_fork(after_in_child=FUNCTION), or omit --preload")
+        warn(
+            "with --preload, the workers lack the threads that the imports have started "
+            f"({', '.join(names)}): start them in each worker, with "
+            "os.register_at_fork(after_in_child=FUNCTION), or omit --preload"
+        )
 
 
 def _warn_of_descriptors(inherited: dict[int, os.stat_result]) -> None:
@@ -133,9 +142,11 @@ def _warn_of_descriptors(inherited: dict[int, os.stat_result]) -> None:
     listed = ", ".join(names[:_NAMED_MAX])
     if len(names) > _NAMED_MAX:
         listed += f" and {len(names) - _NAMED_MAX} more"
-    warn(f"with --preload, the workers share {listed}, which the imports have left open, so jobs "
-         "can get each other's data: close each before the imports end, replace it in each worker "
-         "with os.register_at_fork(after_in_child=FUNCTION), or omit --preload")
+    warn(
+        f"with --preload, the workers share {listed}, which the imports have left open, so jobs "
+        "can get each other's data: close each before the imports end, replace it in each worker "
+        "with os.register_at_fork(after_in_child=FUNCTION), or omit --preload"
+    )
 
 
 def _belongs_to_sentry(thread: threading.Thread) -> bool:
@@ -155,14 +166,14 @@ def renew() -> None:
     for finalizer in _template_finalizers:
         finalizer.atexit = False
     # It would also terminate the template's daemonic child processes.
-    multiprocessing.process._children.clear()       # type: ignore[attr-defined]
+    multiprocessing.process._children.clear()  # type: ignore[attr-defined]
 
 
 def finish_worker() -> None:
     """Do what Python does at its exit, except for destroying the modules.
 
     That would take longer than many jobs, and would close what the other workers still use."""
-    threading._shutdown()       # type: ignore[attr-defined]  # waits for the other threads
+    threading._shutdown()  # type: ignore[attr-defined]  # waits for the other threads
     atexit._run_exitfuncs()
     _flush([*_template_files, *_unfrozen_objects(*_BUFFERED_FILES)])
 
@@ -178,5 +189,5 @@ def _unfrozen_objects(*classes: type) -> list[Any]:
 
 def _flush(files: Iterable[Any]) -> None:
     for file in files:
-        with contextlib.suppress(OSError, ValueError):      # the disk is full, or it is closed
+        with contextlib.suppress(OSError, ValueError):  # the disk is full, or it is closed
             file.flush()

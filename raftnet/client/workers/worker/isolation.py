@@ -23,8 +23,10 @@ from raftnet.client.workers.signals import NUMBERS, Signals
 # import if it finds a thread in that list.
 start_thread = _thread.start_new_thread
 
-DEBUGGING_ADVICE = ("a worker cannot read the keyboard: to debug a task, call it directly or "
-                    "inside `with app.testing():`, or set PYTHONBREAKPOINT to a remote debugger")
+DEBUGGING_ADVICE = (
+    "a worker cannot read the keyboard: to debug a task, call it directly or "
+    "inside `with app.testing():`, or set PYTHONBREAKPOINT to a remote debugger"
+)
 
 
 def isolate(wait_for_pool_death: Callable[[], object]) -> None:
@@ -42,7 +44,7 @@ def isolate(wait_for_pool_death: Callable[[], object]) -> None:
 def _skip_breakpoint(*args: object, **kwargs: object) -> object:
     """Replace `breakpoint()` by a warning, unless the user has chosen a debugger."""
     if os.environ.get("PYTHONBREAKPOINT"):
-        return sys.__breakpointhook__(*args, **kwargs)      # noqa: T100
+        return sys.__breakpointhook__(*args, **kwargs)  # noqa: T100
     warn(f"breakpoint() is skipped, because {DEBUGGING_ADVICE}")
     return None
 
@@ -59,9 +61,10 @@ def take_stdin() -> Callable[[], object]:
         # Also let the kernel send SIGKILL to the process group when the pipe ends, because the
         # waiting thread cannot run while a job holds the GIL.
         import fcntl
+
         with contextlib.suppress(OSError):
             fcntl.fcntl(pipe, fcntl.F_SETSIG, signal.SIGKILL)
-            fcntl.fcntl(pipe, fcntl.F_SETOWN, -os.getpid())     # negative: a process group
+            fcntl.fcntl(pipe, fcntl.F_SETOWN, -os.getpid())  # negative: a process group
             fcntl.fcntl(pipe, fcntl.F_SETFL, os.O_ASYNC)
     return lambda: os.read(pipe, 1)
 
@@ -75,7 +78,7 @@ def leave_parent() -> Callable[[], object]:
     assert parent is not None, "started by multiprocessing"
     if hasattr(os, "setsid"):
         os.setsid()
-        signal.pthread_sigmask(signal.SIG_UNBLOCK, NUMBERS)     # the parent may have blocked them
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, NUMBERS)  # the parent may have blocked them
     return parent.join
 
 
@@ -93,7 +96,7 @@ def _ignore_signals() -> None:
     ignored_signals = Signals(lambda _: None).__enter__()
     if not hasattr(os, "register_at_fork"):
         return
-    saved_masks: dict[int, set[int | signal.Signals]] = {}      # by the thread that is forking
+    saved_masks: dict[int, set[int | signal.Signals]] = {}  # by the thread that is forking
 
     def block() -> None:
         """Block the signals during a fork. The child would ignore them until `restore_handlers`."""

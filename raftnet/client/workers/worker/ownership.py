@@ -27,7 +27,7 @@ class Job:
 
     def __init__(self, delivery: int) -> None:
         self.delivery = delivery
-        self.futures: set[asyncio.Future[Any] | Future[Any]] = set()    # unfinished tasks and calls
+        self.futures: set[asyncio.Future[Any] | Future[Any]] = set()  # unfinished tasks and calls
         self.has_started_process = False
 
     def add(self, future: "asyncio.Future[Any] | Future[Any]") -> None:
@@ -72,7 +72,7 @@ def start_tracking() -> None:
             _thread_owners[thread] = job
         original_start(thread)
 
-    threading.Thread.start = note_and_start     # type: ignore[assignment,method-assign]
+    threading.Thread.start = note_and_start  # type: ignore[assignment,method-assign]
     sys.addaudithook(_note_process)
 
 
@@ -110,4 +110,4 @@ def _is_idle_in_executor(thread: threading.Thread) -> bool:
     waiting_calls = frame.f_locals.get("work_queue")
     if waiting_calls is None or not waiting_calls.empty():
         return False
-    return "work_item" not in frame.f_locals        # `_worker` deletes it after each call
+    return "work_item" not in frame.f_locals  # `_worker` deletes it after each call

@@ -67,23 +67,24 @@ from raftnet.wire.queueresults import Outcome
 if TYPE_CHECKING:
     from raftnet.client.workers.worker.asyncjobs import AsyncJobs
 
-_NAME_MAX = 100             # characters of a task's name in the log
-_USAGE_INTERVAL_S = 5.0     # between two reports of the CPU time
+_NAME_MAX = 100  # characters of a task's name in the log
+_USAGE_INTERVAL_S = 5.0  # between two reports of the CPU time
 _WORKER_MODULES = ("raftnet.client.workers.",)
 
 
 class Runner:
     """Runs the jobs of this process."""
 
-    def __init__(self, channel: Channel, client: Client, function: Function,
-                 startup: Startup) -> None:
+    def __init__(
+        self, channel: Channel, client: Client, function: Function, startup: Startup
+    ) -> None:
         self._channel = channel
         self._client = client
         self._function = function
         self._startup = startup
-        self._pool_speaks_v3 = startup.version >= 3         # or a later version
+        self._pool_speaks_v3 = startup.version >= 3  # or a later version
         self._app: Application | None = None
-        self._is_async = False      # whether the function is async; False for an app
+        self._is_async = False  # whether the function is async; False for an app
         if isinstance(function, Application):
             self._app = function
         else:
@@ -93,10 +94,10 @@ class Runner:
         self._signal_counter: SignalCounter | None = None
         if startup.version >= 2:
             self._signal_counter = SignalCounter()
-        self._async_jobs: AsyncJobs | None = None           # created when it is first needed
-        self._unfinished: dict[int, LeasedMessage] = {}     # by delivery number
+        self._async_jobs: AsyncJobs | None = None  # created when it is first needed
+        self._unfinished: dict[int, LeasedMessage] = {}  # by delivery number
         self._interrupter = Interrupter()
-        self._usage_baseline = _read_clocks()       # the start of the period for the next Usage
+        self._usage_baseline = _read_clocks()  # the start of the period for the next Usage
         self._last_job_ended_at = 0.0
 
         channel.on_stop = self._on_stop
@@ -119,7 +120,7 @@ class Runner:
         for message in self._receive_messages():
             self._call(message)
             if message._control.was_interrupted and has_database_library():
-                return      # the job may have left a transaction open; the pool starts a new worker
+                return  # the job may have left a transaction open; the pool starts a new worker
 
     def close(self) -> None:
         if self._async_jobs is not None and not self._channel.is_forked:
@@ -132,9 +133,15 @@ class Runner:
         if self._async_jobs is None:
             # Imported late, because asyncio is slow to load.
             from raftnet.client.workers.worker.asyncjobs import AsyncJobs
+
             self._async_jobs = AsyncJobs(
-                self._channel, self._startup, is_app=self._app is not None, is_async=self._is_async,
-                begin=self._report_start, finish=self._finish)
+                self._channel,
+                self._startup,
+                is_app=self._app is not None,
+                is_async=self._is_async,
+                begin=self._report_start,
+                finish=self._finish,
+            )
         return self._async_jobs
 
     # --- from the pool
@@ -145,7 +152,7 @@ class Runner:
         An Aborted is not yielded, but passed to the app.
         """
         for value in self._channel:
-            if type(value) is not tuple:        # an Aborted or a PROBE; messages are plain tuples
+            if type(value) is not tuple:  # an Aborted or a PROBE; messages are plain tuples
                 if type(value) is Aborted and self._app is not None:
                     self._app.note_aborted(*value)
                 else:
@@ -174,16 +181,16 @@ class Runner:
     def _on_stop(self, stop: Stop) -> None:
         """Pass the pool's stop request to its job. This runs in the thread that reads the Stop."""
         message = self._unfinished.get(stop.delivery)
-        if message is None:     # the job has ended already
+        if message is None:  # the job has ended already
             return
         if stop.cause is Cause.LOST:
             if not message.settled:
-                message.lost = True     # the job sees this as `cancelled`
+                message.lost = True  # the job sees this as `cancelled`
         elif stop.cause is Cause.TIME_LIMIT:
             # A time limit can interrupt only an asyncio task. Otherwise the pool kills the process.
             if self._async_jobs is not None:
                 self._async_jobs.expire(stop.delivery)
-        else:       # a cancel, a soft limit or a shutdown
+        else:  # a cancel, a soft limit or a shutdown
             message._control.stop(stop.cause)
 
     # --- running a job in the main thread
@@ -196,7 +203,7 @@ class Runner:
         outages.begin_job(message)
         earlier_threads = threading.enumerate()
         try:
-            if self._app:       # an app calls `interruptibly` itself, around the task's function
+            if self._app:  # an app calls `interruptibly` itself, around the task's function
                 value = self._function(message)
             else:
                 value = interruptibly(self._function, message)
@@ -223,12 +230,12 @@ class Runner:
 
         name, policy = self._app.describe(message)
         name = name[:_NAME_MAX]
-        if not name.isprintable():      # the name comes from the message, and is shown in the log
-            escaped_name = ascii(name)[1:-1]        # without the quotes
+        if not name.isprintable():  # the name comes from the message, and is shown in the log
+            escaped_name = ascii(name)[1:-1]  # without the quotes
             name = escaped_name[:_NAME_MAX]
 
         limit_s = policy.time_limit_s or self._startup.time_limit_s
-        if policy.call_limit_s:     # one call's own limit can only shorten the time limit
+        if policy.call_limit_s:  # one call's own limit can only shorten the time limit
             if limit_s:
                 limit_s = min(policy.call_limit_s, limit_s)
             else:
@@ -262,7 +269,7 @@ class Runner:
         if self._startup.keeps_history:
             self._report_summary(message)
 
-        if Cause.TIME_LIMIT in control.causes:      # a failure, even if the job has returned
+        if Cause.TIME_LIMIT in control.causes:  # a failure, even if the job has returned
             self._report_failure(message, error)
             return
         if error is not None:
@@ -293,11 +300,12 @@ class Runner:
         if control.has_run and not control.entries:
             return
         if message._ending is not None and message._ending.verb == "release":
-            return      # the job continues later
+            return  # the job continues later
         steps = steps_of(control.entries or {}, time.time())
         newest = steps[-STEPS_MAX:]
         self._channel.send(
-            Summary(message.delivery, control.has_run, newest, len(steps) - len(newest)))
+            Summary(message.delivery, control.has_run, newest, len(steps) - len(newest))
+        )
 
     def _report_usage(self) -> None:
         """Report the CPU time since the baseline, and start a new period."""
@@ -314,8 +322,9 @@ class Runner:
         report = self._describe_failure(message, error)
         if self._app is not None and message._control.forced_cause is Cause.TIME_LIMIT:
             task_name, _ = self._app.describe(message)
-            self._app.note_aborted(task_name, message.id, message.queue, message.deliveries,
-                                   report.ending.reason)
+            self._app.note_aborted(
+                task_name, message.id, message.queue, message.deliveries, report.ending.reason
+            )
 
         if self._startup.version >= 4:
             self._channel.send(report)
@@ -331,8 +340,13 @@ class Runner:
         """
         control = message._control
         if error is None:
-            return Failed(message.delivery, control.cause, control.ending(message, error=None),
-                          trace="", is_retry=False)
+            return Failed(
+                message.delivery,
+                control.cause,
+                control.ending(message, error=None),
+                trace="",
+                is_retry=False,
+            )
 
         # Drop raftnet's frames, so that the reason and the traceback begin in the user's code. For
         # an app, the frames of raftnet.tasks stay until the ending is made, because `ending_after`
@@ -345,7 +359,7 @@ class Runner:
         _drop_frames(error, TASK_CALLERS)
 
         error_name = type(error).__name__
-        if error_name == "BdbQuit":     # the job has started pdb, which found no input
+        if error_name == "BdbQuit":  # the job has started pdb, which found no input
             warn(isolation.DEBUGGING_ADVICE)
 
         if ending == CANCELLED or control.ending_without_start:
@@ -357,7 +371,7 @@ class Runner:
         is_retry = False
         trace = ""
         if has_trace:
-            is_retry = is_request(error)        # as after `raise Retry() from error`
+            is_retry = is_request(error)  # as after `raise Retry() from error`
             trace = "".join(traceback.format_exception(error))
         return Failed(message.delivery, control.cause, ending, trace, is_retry)
 
@@ -370,7 +384,7 @@ def _is_async(function: Function, concurrency: int) -> bool:
     calling it outside the loop works for both kinds. With more, the jobs have to share the loop, so
     the wrapper is taken to be of the first kind.
     """
-    candidates = [function, type(function).__call__]        # an object may have an async __call__
+    candidates = [function, type(function).__call__]  # an object may have an async __call__
     if concurrency > 1:
         candidates.append(inspect.unwrap(function))
     return any(inspect.iscoroutinefunction(candidate) for candidate in candidates)
@@ -390,7 +404,7 @@ def _drop_frames(error: BaseException, module_prefixes: tuple[str, ...]) -> None
         if not f"{module_name}.".startswith(module_prefixes):
             break
         entry = entry.tb_next
-    BaseException.with_traceback(error, entry)      # an assignment fails if `error` is immutable
+    BaseException.with_traceback(error, entry)  # an assignment fails if `error` is immutable
 
 
 def _read_clocks() -> Usage:

@@ -14,7 +14,7 @@ import socket
 from raftnet.client.workers.interrupting import SIGNAL
 
 _NO_DESCRIPTOR = -1
-_READ_BYTES = 400           # more signals than the socket holds
+_READ_BYTES = 400  # more signals than the socket holds
 
 
 class SignalCounter:
@@ -31,7 +31,7 @@ class SignalCounter:
 
     def count(self) -> int:
         """Return the number of signals so far, without those of the worker's own Interrupter."""
-        with contextlib.suppress(OSError):      # no signal has arrived since the last call
+        with contextlib.suppress(OSError):  # no signal has arrived since the last call
             numbers = self._reader.recv(_READ_BYTES)
             self._count += len(numbers) - numbers.count(SIGNAL)
         return self._count
@@ -59,7 +59,7 @@ class SignalCounter:
         our_descriptor = self._writer.fileno()
         # The only way to read the wake-up descriptor is to replace it.
         previous = signal.set_wakeup_fd(our_descriptor, warn_on_full_buffer=False)
-        if previous not in (_NO_DESCRIPTOR, our_descriptor):        # other code's: put it back
-            with contextlib.suppress(OSError, ValueError):      # the other descriptor is closed
+        if previous not in (_NO_DESCRIPTOR, our_descriptor):  # other code's: put it back
+            with contextlib.suppress(OSError, ValueError):  # the other descriptor is closed
                 signal.set_wakeup_fd(previous)
         return previous == our_descriptor

@@ -25,7 +25,7 @@ class Request(NamedTuple):
     """The file descriptors of a new worker."""
 
     channel: int
-    stdin: int      # a pipe that ends when the pool dies
+    stdin: int  # a pipe that ends when the pool dies
     # A pipe for the worker's exit status. The worker keeps it open too, so that the pool notices
     # the worker's end even if the template has died.
     status: int
@@ -76,7 +76,7 @@ def _run_worker(channel: Channel, request: Request, function: Function) -> None:
 
 
 def _report_exit(status_pipe: int, exit_status: int) -> None:
-    with contextlib.suppress(BrokenPipeError):      # the pool reads only the first report
+    with contextlib.suppress(BrokenPipeError):  # the pool reads only the first report
         os.write(status_pipe, EXIT_STATUS.pack(exit_status))
 
 
@@ -85,7 +85,7 @@ class _Forker:
 
     def __init__(self, channel: Channel) -> None:
         self._channel = channel
-        self._status_pipes: dict[int, int] = {}     # by the worker's pid
+        self._status_pipes: dict[int, int] = {}  # by the worker's pid
         # A worker's exit ends the wait in `serve`, because Python writes each signal to this pipe.
         self._wakeup_reader, self._wakeup_writer = os.pipe()
         os.set_blocking(self._wakeup_writer, False)

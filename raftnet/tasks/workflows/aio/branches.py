@@ -43,7 +43,8 @@ _SETTLE_ITERATIONS_MAX = 100
 
 # The branches of the calling run. A new asyncio task inherits the value from its creator.
 current_branches: contextvars.ContextVar["Branches | None"] = contextvars.ContextVar(
-    "raftnet branches", default=None)
+    "raftnet branches", default=None
+)
 
 
 class _TaskFactory:
@@ -76,12 +77,12 @@ class Branches:
     def __init__(self, run_state: RunState, root: Task | None) -> None:
         self.loop = asyncio.get_running_loop()
         self.root = root
-        self.changed = asyncio.Event()      # set by `note_change`
-        self.has_left = False               # if true, every further call raises Leaving
-        self.has_cancelled_root = False     # whether `leave` has cancelled the root
-        self.leaving: set[Task] = set()     # the branches to wait for at the end of the run
+        self.changed = asyncio.Event()  # set by `note_change`
+        self.has_left = False  # if true, every further call raises Leaving
+        self.has_cancelled_root = False  # whether `leave` has cancelled the root
+        self.leaving: set[Task] = set()  # the branches to wait for at the end of the run
         self._run_state = run_state
-        self._quiet_iterations = 0          # of the event loop, since the last change
+        self._quiet_iterations = 0  # of the event loop, since the last change
         self._is_closed = False
 
         # The unfinished branches, each with the steps inside which it was created.
@@ -131,7 +132,7 @@ class Branches:
         self._live.pop(task, None)
         self.guard.remove(task)
         if task in self.leaving and not task.cancelled():
-            task.exception()        # keeps asyncio from logging that Leaving was never retrieved
+            task.exception()  # keeps asyncio from logging that Leaving was never retrieved
         self.note_change()
 
     def close(self) -> None:
@@ -164,13 +165,16 @@ class Branches:
         A task that outlives the step that has created it, such as the reader of a connection,
         counts only if another branch awaits it.
         """
-        to_visit = [task for task, creating_steps in self._live.items()
-                    if self._run_state.running.issuperset(creating_steps)]
+        to_visit = [
+            task
+            for task, creating_steps in self._live.items()
+            if self._run_state.running.issuperset(creating_steps)
+        ]
         seen = set(to_visit)
         while to_visit:
             task = to_visit.pop()
             futures = awaited_by(task, self._live).futures
-            if not futures:     # the task is ready to run, or awaits something unknown
+            if not futures:  # the task is ready to run, or awaits something unknown
                 return task
             for future in futures:
                 if future not in blocked and future not in self._live:
@@ -190,10 +194,13 @@ class Branches:
         continue, because they may serve a client that several jobs share.
         """
         # What each of the other branches is waiting for.
-        awaits_of = {task: awaited_by(task, self._live) for task in self._live
-                     if task not in already_leaving and not task.done()}
+        awaits_of = {
+            task: awaited_by(task, self._live)
+            for task in self._live
+            if task not in already_leaving and not task.done()
+        }
         if self._run_state.has_returned and self.root is not None:
-            awaits_of.pop(self.root, None)        # the root is already outside the function
+            awaits_of.pop(self.root, None)  # the root is already outside the function
 
         connected = self._find_connected(already_leaving, awaits_of)
         self.leaving |= connected - {self.root}
@@ -202,8 +209,9 @@ class Branches:
         newest_first = [task for task in reversed(awaits_of) if task in connected]
         self._interrupt(newest_first, awaits_of, connected)
 
-    def _find_connected(self, already_leaving: set[Task],
-                        awaits_of: dict[Task, Awaited]) -> set[Task]:
+    def _find_connected(
+        self, already_leaving: set[Task], awaits_of: dict[Task, Awaited]
+    ) -> set[Task]:
         """Return all branches that must leave: those that are already leaving, the root unless the
         function has returned, and every branch that is connected with them.
 
@@ -234,8 +242,9 @@ class Branches:
             if parent in parents and task.done() and not task.cancelled():
                 task.exception()
 
-    def _interrupt(self, tasks: list[Task], awaits_of: dict[Task, Awaited],
-                   connected: set[Task]) -> None:
+    def _interrupt(
+        self, tasks: list[Task], awaits_of: dict[Task, Awaited], connected: set[Task]
+    ) -> None:
         """Interrupt the awaits of `tasks`, which must leave although they are in no blocked call.
 
         `asyncio.gather` and the like are made to raise Leaving; with `return_exceptions`, they

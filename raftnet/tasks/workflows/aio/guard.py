@@ -34,8 +34,12 @@ class Guard:
     `cancel` method of an unfinished branch is called.
     """
 
-    def __init__(self, loop: asyncio.AbstractEventLoop, parents: Mapping[Task, Task],
-                 on_cancel: Callable[[], None]) -> None:
+    def __init__(
+        self,
+        loop: asyncio.AbstractEventLoop,
+        parents: Mapping[Task, Task],
+        on_cancel: Callable[[], None],
+    ) -> None:
         self._loop = loop
         self._parents = parents
         self._on_cancel = on_cancel
@@ -53,7 +57,7 @@ class Guard:
     def add(self, task: Task) -> None:
         """Replace the task's `cancel` method."""
         self._steps.setdefault(task, {})
-        task.cancel = functools.partial(self._cancel, task)     # type: ignore[method-assign]
+        task.cancel = functools.partial(self._cancel, task)  # type: ignore[method-assign]
 
     def remove(self, task: Task) -> None:
         """Restore the task's `cancel` method, if it is still replaced."""
@@ -85,7 +89,7 @@ class Guard:
             del steps[step]
             if self._postponed.pop(step, None) is not None:
                 type(task).cancel(task)
-                await asyncio.sleep(0)      # raises the CancelledError
+                await asyncio.sleep(0)  # raises the CancelledError
 
     def give_grace(self, tasks: Iterable[Task], seconds: float) -> None:
         """Delay group cancellations of these tasks, so that they can end by themselves."""
@@ -124,7 +128,7 @@ class Guard:
             self._timers.append(timer)
             return True
 
-        for step in self._steps[task]:      # outermost first
+        for step in self._steps[task]:  # outermost first
             # A TaskGroup inside a step is part of that step, and works as usual.
             is_group_inside_step = step in enclosing_steps.get()
             if not is_group_inside_step:

@@ -33,7 +33,7 @@ def awaited_by(task: Task, candidates: Iterable[Task]) -> Awaited:
     future = getattr(task, "_fut_waiter", None)
     if future is None or future.done():
         return Awaited([])
-    if hasattr(future, "_children"):        # asyncio.gather
+    if hasattr(future, "_children"):  # asyncio.gather
         return Awaited(_unfinished([future]), outer=future)
     if isinstance(future, asyncio.Task):
         return Awaited([future])
@@ -47,18 +47,18 @@ def awaited_by(task: Task, candidates: Iterable[Task]) -> Awaited:
             return Awaited(_unfinished(getattr(group, "_tasks", ())))
         if module != "asyncio.tasks":
             continue
-        if function == "_wait":             # asyncio.wait
+        if function == "_wait":  # asyncio.wait
             return Awaited(_unfinished(frame.f_locals.get("fs", ())), outer=future)
-        if function == "wait_for" and frame.f_locals.get("waiter") is future:      # Python 3.11
+        if function == "wait_for" and frame.f_locals.get("waiter") is future:  # Python 3.11
             return Awaited(_unfinished([frame.f_locals["fut"]]), outer=future)
-        if function == "_wait_for_one":     # asyncio.as_completed
+        if function == "_wait_for_one":  # asyncio.as_completed
             return Awaited(_unfinished(_futures_of_as_completed(frame, candidates)), outer=future)
     return Awaited([future])
 
 
 def _futures_of_as_completed(frame: FrameType, candidates: Iterable[Task]) -> Iterable[Future]:
     """Return the remaining futures of the `as_completed` whose `_wait_for_one` has this frame."""
-    if "self" in frame.f_locals:        # since Python 3.13
+    if "self" in frame.f_locals:  # since Python 3.13
         return getattr(frame.f_locals["self"], "_todo", ())
 
     # In older versions, the frame has only the queue `done`. The set `todo` is in the closure of
@@ -150,5 +150,7 @@ def is_cancelled_by_group() -> bool:
         frame = frame.f_back
     if frame is None:
         return False
-    return (frame.f_globals.get("__name__") == "asyncio.taskgroups"
-            or frame.f_code.co_name == "_cancel_all_tasks")
+    return (
+        frame.f_globals.get("__name__") == "asyncio.taskgroups"
+        or frame.f_code.co_name == "_cancel_all_tasks"
+    )

@@ -24,8 +24,9 @@ class Loops:
     `thread` is the id of the thread that has called a plain task, and otherwise None.
     """
 
-    def __init__(self, run_state: RunState, inbox: Inbox, connection: Connection,
-                 thread: int | None) -> None:
+    def __init__(
+        self, run_state: RunState, inbox: Inbox, connection: Connection, thread: int | None
+    ) -> None:
         self._run_state = run_state
         self._inbox = inbox
         self._connection = connection
@@ -49,8 +50,9 @@ class Loops:
             if threading.get_ident() == self._plain_task_thread:
                 self._branches[loop].adopt_whole_loop()
         if loop not in self._schedulers:
-            self._schedulers[loop] = Scheduler(self._branches[loop], self._run_state, self._inbox,
-                                               self._connection)
+            self._schedulers[loop] = Scheduler(
+                self._branches[loop], self._run_state, self._inbox, self._connection
+            )
         return self._schedulers[loop]
 
     async def supervise(self, function: Awaitable[Any]) -> Any:
@@ -75,7 +77,7 @@ class Loops:
                     raise
         finally:
             run_state.has_returned = True
-            if branches.has_cancelled_root:     # only to make it leave; the root continues here
+            if branches.has_cancelled_root:  # only to make it leave; the root continues here
                 root.uncancel()
             try:
                 # A blocking `step` in a thread has created no scheduler, but must finish too.
@@ -87,5 +89,5 @@ class Loops:
                 if scheduler is not None:
                     scheduler.close()
                 branches.close()
-                run_state.has_returned = False       # a hook may still call `step`
+                run_state.has_returned = False  # a hook may still call `step`
                 current_branches.reset(token)

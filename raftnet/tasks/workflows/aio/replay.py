@@ -34,10 +34,10 @@ from typing import Generic, NamedTuple, TypeVar
 from raftnet.client.values.storedsteps import Entries
 from raftnet.tasks.workflows.runstate import TIME
 
-Call = TypeVar("Call")      # the scheduler's object for a blocked call
+Call = TypeVar("Call")  # the scheduler's object for a blocked call
 
-_STEP = "step "             # the prefix of a step's key
-_RANK_WITHOUT_TIME = -1     # workers of 0.1.0 store steps without `time` entries
+_STEP = "step "  # the prefix of a step's key
+_RANK_WITHOUT_TIME = -1  # workers of 0.1.0 store steps without `time` entries
 
 
 class _KnownCall(NamedTuple, Generic[Call]):
@@ -60,24 +60,24 @@ class Replay(Generic[Call]):
 
         # What the earlier runs have done.
         self._stored_steps = {key for key in entries if key.startswith(_STEP)}
-        self._ranks = dict.fromkeys(self._stored_steps, _RANK_WITHOUT_TIME)     # of known calls
-        self._missing: deque[tuple[int, str]] = deque()     # (rank, key), lowest rank first
+        self._ranks = dict.fromkeys(self._stored_steps, _RANK_WITHOUT_TIME)  # of known calls
+        self._missing: deque[tuple[int, str]] = deque()  # (rank, key), lowest rank first
         self._dropped_waits: set[str] = set()
         self._read_times(entries)
 
         # The calls that are being held.
-        self._known_steps: list[_KnownCall[Call]] = []      # a heap
-        self._known_waits: list[_KnownCall[Call]] = []      # a heap
-        self._new_calls: list[tuple[str, Call]] = []        # (key, call)
+        self._known_steps: list[_KnownCall[Call]] = []  # a heap
+        self._known_waits: list[_KnownCall[Call]] = []  # a heap
+        self._new_calls: list[tuple[str, Call]] = []  # (key, call)
         self._numbers = itertools.count()
-        self._orders_steps = True       # false once new steps have been released early
+        self._orders_steps = True  # false once new steps have been released early
 
     def _read_times(self, entries: Entries) -> None:
         """Find the ranks, the missing calls and the dropped waits in the `time` entries."""
         names = [name for name in entries if name.startswith(TIME)]
         for rank, name in enumerate(names):
             key = name.removeprefix(TIME)
-            times = entries[name]       # [start, seconds], and the key of an enclosing step if any
+            times = entries[name]  # [start, seconds], and the key of an enclosing step if any
             has_ended = times[1] is not None
             if has_ended:
                 self._ranks[key] = rank
@@ -130,7 +130,7 @@ class Replay(Generic[Call]):
                 return [heapq.heappop(self._known_waits).call]
         if self._known_steps:
             return self._take_known_steps()
-        if missing_rank != math.inf:        # new calls wait until no call is missing
+        if missing_rank != math.inf:  # new calls wait until no call is missing
             return []
 
         # Keep holding the dropped waits, so that the branch that has cancelled them in an earlier
@@ -160,8 +160,9 @@ class Replay(Generic[Call]):
         steps do not wait for their turns either."""
         steps = [call for key, call in self._new_calls if key.startswith(_STEP)]
         if steps:
-            self._new_calls = [(key, call) for key, call in self._new_calls
-                               if not key.startswith(_STEP)]
+            self._new_calls = [
+                (key, call) for key, call in self._new_calls if not key.startswith(_STEP)
+            ]
             self._orders_steps = False
         return steps
 

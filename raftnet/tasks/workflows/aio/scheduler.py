@@ -69,18 +69,19 @@ class _Call:
     """A blocked step or wait."""
 
     key: str
-    check: Check | None                 # returns a wait's value or Pending; None for a step
-    future: Future                      # what the branch awaits
-    task: Task                          # the branch
-    enclosing_steps: tuple[Step, ...]   # the running steps inside which the call was made
-    pending: Pending | None = None      # the result of the last check, if the wait was not over
+    check: Check | None  # returns a wait's value or Pending; None for a step
+    future: Future  # what the branch awaits
+    task: Task  # the branch
+    enclosing_steps: tuple[Step, ...]  # the running steps inside which the call was made
+    pending: Pending | None = None  # the result of the last check, if the wait was not over
 
 
 class Scheduler:
     """The steps and waits of one run on one event loop."""
 
-    def __init__(self, run_branches: Branches, run_state: RunState, inbox: Inbox,
-                 connection: Connection) -> None:
+    def __init__(
+        self, run_branches: Branches, run_state: RunState, inbox: Inbox, connection: Connection
+    ) -> None:
         self._branches = run_branches
         self._loop = run_branches.loop
         self._guard = run_branches.guard
@@ -92,15 +93,15 @@ class Scheduler:
         self._blocked: dict[Future, _Call] = {}
         # Waits that are over but not resumed yet, each with its value or exception.
         self._ended_waits: deque[tuple[_Call, Any]] = deque()
-        self._replay: Replay[_Call] | None = None       # None until the entries are read
-        self._requests: set[Future] = set()             # those in flight
+        self._replay: Replay[_Call] | None = None  # None until the entries are read
+        self._requests: set[Future] = set()  # those in flight
         self._supervisor: Task | None = None
-        self._was_idle = False                          # at the previous decision
+        self._was_idle = False  # at the previous decision
 
         # These times are by the loop's clock.
         now = self._loop.time()
-        self._advanced_at = now     # when a call was last blocked or resumed, or a step ended
-        self._held_since = now      # when the replay last began to hold calls, or gave a turn
+        self._advanced_at = now  # when a call was last blocked or resumed, or a step ended
+        self._held_since = now  # when the replay last began to hold calls, or gave a turn
         self._next_poll_at = now + _POLL_INTERVAL_MIN_S
         self._next_tick_at = 0.0
 
@@ -167,7 +168,7 @@ class Scheduler:
     async def _block(self, key: str, check: Check | None) -> Any:
         """Block the calling branch until the supervisor resumes it with a value or an exception."""
         call = _Call(key, check, self._loop.create_future(), _current_task(), enclosing_steps.get())
-        if self._branches.has_left:     # the other branches have left, so follow them at once
+        if self._branches.has_left:  # the other branches have left, so follow them at once
             self._run_state.abandon(call.enclosing_steps)
             self._branches.leaving.add(call.task)
             raise Leaving
@@ -291,7 +292,7 @@ class Scheduler:
         if not waits:
             return
 
-        self._inbox.is_fresh = False        # the checks must read the events again
+        self._inbox.is_fresh = False  # the checks must read the events again
         outcomes = await self.request(lambda: [_outcome_of(call.check) for call in waits])
         for call, outcome in zip(waits, outcomes, strict=True):
             if isinstance(outcome, Pending):
@@ -331,7 +332,7 @@ class Scheduler:
 
         must_suspend = is_idle
         if busy_branch is not None and not replay.is_holding:
-            patience = self._connection.patience(place_of(busy_branch))     # 1, except in tests
+            patience = self._connection.patience(place_of(busy_branch))  # 1, except in tests
             must_suspend = stalled_s >= branches.HOLD_S * patience
         if must_suspend:
             # After a branch has failed, the guard lets the steps of the others finish (guard.py).
@@ -372,13 +373,14 @@ class Scheduler:
 
     async def _wind_down(self) -> None:
         """Take the next action in a run that is ending: let its steps finish, and then leave."""
-        steps = [call for call in self._blocked.values()
-                 if call.key != _NO_KEY and call.check is None]
+        steps = [
+            call for call in self._blocked.values() if call.key != _NO_KEY and call.check is None
+        ]
         if steps and self._store.failure is None:
-            await self._give_turns(steps)       # they were called before the run began to end
+            await self._give_turns(steps)  # they were called before the run began to end
         elif self._is_working():
             await self._pause()
-        elif self._run_state.waits:              # a branch has called a blocking wait, like `sleep`
+        elif self._run_state.waits:  # a branch has called a blocking wait, like `sleep`
             self._suspend(busy_branch=None)
         elif self._blocked:
             self._leave()
@@ -387,14 +389,16 @@ class Scheduler:
         """Record the waits for which the job is suspended, and make the branches leave."""
         waits = self._run_state.waits
         waits.update({call.key: call.pending for call in self._blocked.values() if call.pending})
-        if busy_branch is not None:     # its await is interrupted, so a later run must repeat it
+        if busy_branch is not None:  # its await is interrupted, so a later run must repeat it
             waits["await"] = Pending(until=self._store.now() + _RERUN_S)
             place = place_of(busy_branch)
             should_warn = self._connection.note_interrupted(place)
             if should_warn:
-                warn(f"job {self._store.message.id} is suspended while a branch awaits something "
-                     f"outside a step ({place}), and runs again within ten minutes: put slow calls "
-                     "into astep, and wait with asleep")
+                warn(
+                    f"job {self._store.message.id} is suspended while a branch awaits something "
+                    f"outside a step ({place}), and runs again within ten minutes: put slow calls "
+                    "into astep, and wait with asleep"
+                )
         self._leave()
 
     def _leave(self) -> None:
@@ -422,7 +426,7 @@ class Scheduler:
         """Return whether a request is in flight, or a step runs with no blocked call inside it."""
         if self._requests:
             return True
-        running_steps = self._run_state.running.copy()       # steps in threads change the set
+        running_steps = self._run_state.running.copy()  # steps in threads change the set
         return any(not step.blocked_calls for step in running_steps)
 
     def _note_advance(self) -> None:
