@@ -37,7 +37,8 @@ __all__ = [
 _Settings = dict[str, str | list[str]] | None
 _MANIFEST = """\
 include protocol.md node.py mqclient.py
-include .biome.grit .biome.jsonc .dockerignore .gitignore .mypy.ini .ruff.toml
+include .biome.grit .biome.jsonc .dockerignore .git-blame-ignore-revs .gitignore
+include .mypy.ini .ruff.toml
 exclude MANIFEST.in
 graft .ci
 graft tests

@@ -30,10 +30,11 @@ class ChoosingTest(unittest.TestCase):
         )
         self.assertGreater(len(self.run_with("--list")[1]), 50)
 
-    def test_quick_is_five_checks_and_the_named_ones(self):
+    def test_quick_is_six_checks_and_the_named_ones(self):
         quick = [
             "simulated clusters 1 to 10",
-            "ruff (needs dev)",
+            "ruff check (needs dev)",
+            "ruff format (needs dev)",
             "mypy (needs dev)",
             "the suite (needs strace zsh)",
             "counts (needs strace)",
