@@ -13,12 +13,18 @@ started=0
 idle_pids=()            # indexed by the number of the check
 work=$(mktemp -d)       # logs, and installed checkers
 venv=$work/venv
-trap 'jobs -pr | xargs -r kill 2>/dev/null; wait; rm -rf "$work"' EXIT
+trap clean_up EXIT
 trap 'exit 130' INT
 
 # The checks start many Python processes. They share one bytecode cache, outside the checkout.
 export PYTHONPYCACHEPREFIX=$work/bytecode
 unset PYTHONDONTWRITEBYTECODE
+
+clean_up() {
+    jobs -pr | xargs -r kill 2>/dev/null
+    wait
+    rm -rf "$work"
+}
 
 check() {
     while [ "$(used_slots)" -ge "$slots" ]; do wait -n; done
