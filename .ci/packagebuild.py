@@ -41,6 +41,7 @@ include .biome.grit .biome.jsonc .dockerignore .git-blame-ignore-revs .gitignore
 include .mypy.ini .ruff.toml
 exclude MANIFEST.in
 graft .ci
+graft .github
 graft tests
 graft tools
 global-exclude *.pyc *.secret *.env *.backup

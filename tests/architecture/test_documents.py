@@ -32,7 +32,7 @@ def read(path: str, root: str = ROOT) -> str:
 def paths(*ends: str) -> Iterator[str]:
     """All files of the project with such a name."""
     yield from (name for name in os.listdir(ROOT) if name.endswith(ends))
-    for top in ("raftnet", "tests", "tools"):
+    for top in (".github", "raftnet", "tests", "tools"):
         for folder, _, names in os.walk(os.path.join(ROOT, top)):
             yield from (
                 os.path.relpath(os.path.join(folder, name), ROOT)
