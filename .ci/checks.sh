@@ -2,14 +2,15 @@
 #
 # `check NAME COMMAND...` runs the command in the background, at most $slots at once. It passes with
 # exit status 0. `require NAME COMMAND...` also waits for it, and ends the script if it fails.
-# `when_idle NAME COMMAND...` starts a check at once, at the lowest priority and without a slot; it
-# must have no deadlines, and a failed `require` cancels it. `finish` waits for all checks, and
-# prints their times, the end of each failure, a list of all failures, and `N passed, N failed`.
+# `when_idle NAME COMMAND...` runs a check at the lowest priority and without a slot; it must have
+# no deadlines, and a failed `require` cancels it. `finish` waits for all checks, and prints their
+# times, the end of each failure, a list of all failures, and `N passed, N failed`.
 
 LIMIT_S=1800            # a guard against a check that hangs
 NEWEST_PYTHON=3.15
 slots=1
 started=0
+idle_queue=()           # the arguments of `when_idle` for checks that have not started, quoted
 idle_pids=()            # indexed by the number of the check
 work=$(mktemp -d)       # logs, and installed checkers
 venv=$work/venv
@@ -27,12 +28,29 @@ clean_up() {
 }
 
 check() {
-    while [ "$(used_slots)" -ge "$slots" ]; do wait -n; done
+    while [ "$(used_slots)" -ge "$slots" ]; do
+        wait -n
+        start_queued
+    done
     start_check "$@"
 }
 
-# Such a check may wait for the CPU for any time, so its guard counts only CPU time.
 when_idle() {
+    idle_queue+=("${*@Q}")
+    start_queued
+}
+
+# Run one check of `when_idle` on each core. More would take turns, and evict each other from the
+# processor's caches, which costs about a quarter more CPU time.
+start_queued() {
+    while [ ${#idle_queue[@]} -gt 0 ] && [ "$(running_idle)" -lt "$(nproc)" ]; do
+        eval "start_idle ${idle_queue[0]}"
+        idle_queue=("${idle_queue[@]:1}")
+    done
+}
+
+# Such a check may wait for the CPU for any time, so its guard counts only CPU time.
+start_idle() {
     local cpu_limit_s=$LIMIT_S
     LIMIT_S=0 start_check "$1" at_lowest_priority "$cpu_limit_s" "${@:2}"
     idle_pids[started]=$!
@@ -47,7 +65,8 @@ at_lowest_priority() {
 # Wait for all checks. When only those of `when_idle` are left, give them the usual priority, so
 # that other programs on the machine cannot starve them. Only root may do that.
 wait_for_checks() {
-    while [ -n "$(jobs -pr)" ]; do
+    while [ -n "$(jobs -pr)" ] || [ ${#idle_queue[@]} -gt 0 ]; do
+        start_queued
         if [ "$(used_slots)" -eq 0 ]; then
             cat "$work"/*.group | xargs -r renice "$(nice)" -g
         fi >/dev/null 2>&1
@@ -58,6 +77,10 @@ wait_for_checks() {
 
 used_slots() {
     jobs -pr | grep -cvxF "$(printf '%s\n' "${idle_pids[@]}")"
+}
+
+running_idle() {
+    jobs -pr | grep -cxF "$(printf '%s\n' "${idle_pids[@]}")"
 }
 
 start_check() {
@@ -75,6 +98,7 @@ require() {
 # End the checks of `when_idle`. They count neither as passed nor as failed.
 cancel_idle() {
     local number
+    idle_queue=()
     for number in "${!idle_pids[@]}"; do
         jobs -pr | grep -xF "${idle_pids[number]}" | xargs -r kill 2>/dev/null
         wait "${idle_pids[number]}"

@@ -158,6 +158,21 @@ class IdleChecksTest(unittest.TestCase):
     def test_only_cpu_time_counts_towards_the_limit(self):
         self.assertEqual(self.verdict(1, 'sleep 2; [ "$(ulimit -t)" = 1 ]'), "1 passed, 0 failed")
 
+    def test_they_all_run_but_only_one_on_each_core(self):
+        folder = self.enterContext(tempfile.TemporaryDirectory())
+        alone = 'mkdir "$0/taken" && sleep 0.1 && rmdir "$0/taken"'
+        script = '. .ci/checks.sh; for n in 1 2 3; do when_idle $n sh -c "$1" "$2"; done; finish'
+        done = subprocess.run(
+            ["bash", "-c", script, "bash", alone, folder],
+            cwd=ROOT,
+            env=os.environ | {"OMP_NUM_THREADS": "1"},  # nproc then reports one core
+            text=True,
+            capture_output=True,
+            timeout=600,
+            check=False,
+        )
+        self.assertEqual(done.stdout.splitlines()[-1], "3 passed, 0 failed")
+
     def test_the_last_checks_get_the_usual_priority(self):
         if subprocess.run(["nice", "-n", "-1", "true"], capture_output=True, check=False).stderr:
             self.skipTest("only root may raise a priority")
