@@ -23,6 +23,8 @@ from typing import Any, Self
 PROGRAM = shutil.which("chromium")
 MISSING = "this machine has no chromium (apt-get install chromium)"
 _WAIT_S = 60.0  # only a guard against hanging
+_POLL_S = 0.02
+_POLL_S_MAX = 0.2  # a long wait polls less often, because each poll costs the browser CPU time
 _KEYS = {"Enter": 13, "Escape": 27, "ArrowDown": 40, "ArrowUp": 38, "Tab": 9, "/": 191}
 _FLAGS = (
     "--headless=new",
@@ -40,6 +42,8 @@ _FLAGS = (
     "--password-store=basic",
     "--hide-scrollbars",
     "--no-proxy-server",
+    # The pages of the address bar take as much CPU time as all the rest of the start.
+    "--disable-features=WebUIOmniboxPopup,WebUIOmniboxAimPopup",
     "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
 )
 
@@ -251,6 +255,7 @@ class Page:
     def wait(self, script: str, wait_s: float = _WAIT_S) -> Any:
         """The first true value of an expression."""
         deadline = time.monotonic() + wait_s
+        pause_s = _POLL_S
         while True:
             try:
                 if found := self.run(script):
@@ -263,7 +268,8 @@ class Page:
                     f"not within {wait_s:g} s: {script}\nerrors: {self.errors}\n"
                     f"the page shows:\n{self.text}"
                 )
-            self._browser.read(0.02)
+            self._browser.read(pause_s)
+            pause_s = min(1.2 * pause_s, _POLL_S_MAX)
 
     @property
     def text(self) -> str:
