@@ -408,11 +408,12 @@ class RealDiskTest(unittest.TestCase):
         self.addCleanup(sys.setswitchinterval, sys.getswitchinterval())
         sys.setswitchinterval(1e-5)
         stop, wrong, reads = threading.Event(), [], [0]
+        expected = entries(390, 400)
 
         def read():
             while not stop.is_set():
                 found = store.read_entries(390, 1 << 20)
-                if found[:11] != entries(390, 400):
+                if found[:11] != expected:
                     wrong.append(found)
                 reads[0] += 1
 
