@@ -8,8 +8,10 @@ from tests.history import orders
 from tests.history.records import append, record
 from tests.oncall.cases import ShopCase
 from tests.sharding.stores import store_of
-from tests.support import launch
+from tests.support import forks, launch
 from tests.support.secretfiles import secret_file
+
+setUpModule = forks.instead_of_starts
 
 
 class TokensTest(ShopCase):

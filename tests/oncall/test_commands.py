@@ -9,8 +9,10 @@ from raftnet.client.admin import shards
 from tests.oncall import shop
 from tests.oncall.cases import ShopCase
 from tests.sharding.stores import WAIT_S, store_of
-from tests.support import launch
+from tests.support import forks, launch
 from tests.support.secretfiles import secret_file
+
+setUpModule = forks.instead_of_starts
 
 
 class CommandsTest(ShopCase):

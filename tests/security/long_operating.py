@@ -29,8 +29,11 @@ from raftnet.localcluster.processes import (
 )
 from raftnet.security.credentials import format_url, read_url
 from tests.security.test_commandline import WAIT_S, run
+from tests.support import forks
 from tests.support.secretfiles import secret, secret_file
 from tests.support.steadyleader import STEADY_LEADER
+
+setUpModule = forks.instead_of_starts
 
 
 class RoundsTest(unittest.TestCase):

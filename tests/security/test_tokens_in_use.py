@@ -9,9 +9,11 @@ from functools import partial
 from raftnet.client import AsyncClient, Client, RefusedError
 from raftnet.errors import ErrorCode, RaftnetError
 from raftnet.localcluster.processes import LocalCluster
-from tests.support import timelimits
+from tests.support import forks, timelimits
 from tests.support.secretfiles import secret_file
 from tests.support.steadyleader import STEADY_LEADER
+
+setUpModule = forks.instead_of_starts
 
 DEADLINE_S = 30
 

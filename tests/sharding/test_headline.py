@@ -10,7 +10,9 @@ from raftnet.client.admin import shards
 from raftnet.report.kinds import NOW, SOON, WELL
 from raftnet.web.page.othershards import with_other_shards
 from tests.sharding.stores import WAIT_S, store_of
-from tests.support import launch
+from tests.support import forks, launch
+
+setUpModule = forks.instead_of_starts
 
 ALL_WELL = (WELL, "All is well.")
 

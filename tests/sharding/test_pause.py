@@ -11,9 +11,12 @@ from raftnet.web.api.routes import Router
 from raftnet.web.api.table import ROUTES
 from raftnet.web.service import Service
 from tests.sharding.stores import WAIT_S, StoreCase, clusters_of
+from tests.support import forks
 from tests.web.api.asking import lift_time_limits
 from tests.web.sqs.asking import SqsCase
 from tools.processes import wait_until
+
+setUpModule = forks.instead_of_starts
 
 JSON = {"accept": "application/json"}
 WORK = ("work", "builtins:id", "-q", "mail", "--processes", "1", "--burst")

@@ -14,6 +14,7 @@ inherit their locks, and everywhere with RAFTNET_TESTS_FORK=0 in the environment
 
 import contextlib
 import gc
+import importlib
 import os
 import runpy
 import signal
@@ -28,11 +29,14 @@ from typing import TextIO
 from unittest import mock
 
 VARIABLE = "RAFTNET_TESTS_FORK"  # "0": no forks
+_PROGRAMS = ("raftnet.server.command", "raftnet.cli.commandline", "raftnet.web.command")
 
 
 def instead_of_starts() -> None:
     """For setUpModule: whatever starts a program of the project in these tests makes a fork."""
     if sys.platform == "linux":
+        for name in _PROGRAMS:  # or each fork would import them, when a file runs alone
+            importlib.import_module(name)
         unittest.enterModuleContext(mock.patch.object(subprocess, "Popen", _Popen))
 
 

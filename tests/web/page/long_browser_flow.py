@@ -10,8 +10,11 @@ import tempfile
 import unittest
 
 from raftnet.localcluster.processes import wait_until
+from tests.support import forks
 from tests.web.page.browser import MISSING, PROGRAM, Browser
 from tests.web.page.whole import Whole
+
+setUpModule = forks.instead_of_starts
 
 WAIT_S = 120
 BYTES = {"kB": 10**3, "MB": 10**6, "GB": 10**9, "TB": 10**12}

@@ -15,10 +15,12 @@ import unittest
 from urllib.parse import quote
 
 from raftnet.localcluster.processes import free_ports
-from tests.support import timelimits
+from tests.support import forks, timelimits
 from tests.web.page.browser import MISSING, PROGRAM, Browser
 from tests.web.page.whole import Whole
 from tests.web.secured import Secured
+
+setUpModule = forks.instead_of_starts
 
 THERE_S = 1.0  # until the page is there
 SHOWN_S = 2.0  # until a new leader is shown
