@@ -52,6 +52,8 @@ class HistoryTest(BrowserShopCase):
 
     def search(self, text):
         self.page.click("text=Overview")
+        # A click returns before the view changes, and the old view may be Tasks too.
+        self.page.wait("document.querySelector('main h1')?.innerText !== 'Tasks'")
         self.page.click("text=Tasks")
         self.shows("main h1", "^Tasks$")
         self.page.type("#search", text)
