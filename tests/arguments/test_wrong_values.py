@@ -28,7 +28,8 @@ class ExamplesTest(unittest.TestCase):
 
 class WrongValuesTest(unittest.TestCase):
     def test_every_parameter(self):
-        faults = asyncio.run(find_faults())
+        with self.assertLogs("raftnet"):  # a deploy warns that it removes earlier trials' schedules
+            faults = asyncio.run(find_faults())
         if faults:
             self.fail("\n".join(["these values are mishandled:", *faults]))
 
