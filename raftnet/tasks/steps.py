@@ -16,7 +16,8 @@ from raftnet.client.workers import reporting
 from raftnet.client.workers.interrupting import interruptibly
 from raftnet.tasks import headers
 from raftnet.tasks.calls import CALLS_LIMIT, Call, UniqueError, dumps, listed
-from raftnet.tasks.running.run import UNCOMMITTED, Run, active
+from raftnet.tasks.running.run import Run, active
+from raftnet.tasks.running.stepguard import UNCOMMITTED
 from raftnet.tasks.runningjob import RunningJob
 from raftnet.tasks.serialization import notes, tagged, values
 from raftnet.tasks.serialization.conversion import show
@@ -66,7 +67,7 @@ def report(value: object) -> None:
             value = tagged.encode(value, "the report")
         data = dumps(value)
         if len(data) <= reporting.BYTES_MAX:
-            run.reported = data
+            run.state.reported = data
             run.connection.report(reporting.Report(run.message, data))
             return
     run.warn_once(
@@ -83,7 +84,8 @@ def then(*calls: Call[Any]) -> None:
         raise TaskError(
             "then() is called inside a step, which later runs skip: call it after the step"
         )
-    run.follow_ups += [call.operation(run.connection.now()) for call in checked_calls(calls)]
+    enqueues = [call.operation(run.connection.now()) for call in checked_calls(calls)]
+    run.state.follow_ups += enqueues
 
 
 def checked_calls(calls: Iterable[Call[Any]]) -> list[Call[Any]]:
@@ -117,18 +119,18 @@ def step(
         uncommitted_key = UNCOMMITTED + name
         if key not in run.store.entries:
             _check_function("step", name, function)
-            if run.needs_expiry:  # the pool is stopping, so `before_step` must know the ttl
-                run.read_expiry()
-            run.before_step()
+            if run.guard.needs_expiry:  # the pool is stopping, so `before_step` must know the ttl
+                run.guard.read_expiry()
+            run.guard.before_step()
             with run.state.step(key) as running_step:
-                with run.watching_commits(uncommitted_key) as needs_commit:
+                with run.guard.watching_commits(uncommitted_key) as needs_commit:
                     value = interruptibly(function, *args, **kwargs)
                     entries = _encode_result(run, running_step, name, annotation, value)
                 if needs_commit:  # the step has written in an open Django transaction
                     entries[uncommitted_key] = True
                 run.store.record(entries)
         elif uncommitted_key in run.store.entries:  # that transaction has not committed
-            run.fail_uncommitted(uncommitted_key)
+            run.guard.fail_uncommitted(uncommitted_key)
         # The first run decodes the stored result too, so that every run sees the same value.
         return _decode_result(name, annotation, run.store.entries, key)
 
@@ -149,9 +151,9 @@ async def astep(
         await scheduler.wait_for_turn(key)
         if key not in store.entries:
             _check_function("astep", name, function)
-            if run.needs_expiry:  # the pool is stopping, so `before_step` must know the ttl
-                await scheduler.request(run.read_expiry)
-            run.before_step(is_async=True)
+            if run.guard.needs_expiry:  # the pool is stopping, so `before_step` must know the ttl
+                await scheduler.request(run.guard.read_expiry)
+            run.guard.before_step(is_async=True)
             async with scheduler.step(key) as running_step:
                 try:
                     value: Any = function(*args, **kwargs)

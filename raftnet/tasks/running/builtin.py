@@ -78,7 +78,7 @@ class _FailureRun(Run):
         super().__init__(definition, message, failed_body, app, app_tasks)
         self._job_id, self._attempt, self._reason = body["args"]
         self._hooks = None
-        self._marker = None  # the failed job may be a child, but this notice is not
+        self._completion.is_child = False  # the failed job may be a child, but this notice is not
         self._may_be_skipped = message.deliveries > _ABORTS_MAX  # see `_settle_if_skipped`
 
     def _call_function(self) -> Any:

@@ -1,4 +1,4 @@
-"""The state of one run of a workflow: its running steps, and the waits that suspend it.
+"""The state of one run of a task: its running steps, its waits and its follow-ups.
 
 A *wait* is a call of `sleep`, `receive` or `gather`. The *key* of a step or wait is the name of its
 entry, such as `step charge` or `sleep a day`.
@@ -13,6 +13,7 @@ from typing import Any
 
 from raftnet.client import Reject
 from raftnet.client.values.storedsteps import Entries
+from raftnet.tasks.calls import Operation
 from raftnet.tasks.workflows.checkpoints import Checkpoints, Leaving, TaskError
 from raftnet.wire.reservedkeys import JobKeys
 
@@ -69,6 +70,17 @@ class RunState:
         self.reached: set[str] = set()  # the keys of the steps and waits called so far
         self.has_returned = False  # the task's function; its branches may still run
         self._used_names: set[str] = set()
+
+        # For the transaction that acknowledges the message:
+        self.follow_ups: list[Operation] = []  # the enqueues of `then`
+        self.with_ack: list[Operation] = []  # any other operations
+        self.reported = b""  # the newest value of `report`
+
+    @property
+    def needs_transaction(self) -> bool:
+        """Whether the message must be acknowledged in a transaction, together with the job's steps
+        or follow-ups."""
+        return bool(self.store.is_used or self.follow_ups or self.with_ack)
 
     @property
     def is_ending(self) -> bool:

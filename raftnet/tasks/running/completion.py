@@ -1,0 +1,80 @@
+"""Completion: ends a run whose function has returned, or has been left for a wait.
+
+A job that waits is *suspended*: its message is released until the wait is over. Any other job has
+succeeded. If it has no steps or follow-ups, the pool acknowledges its message, together with many
+others. Otherwise the worker does so, in one transaction with everything that depends on it.
+"""
+
+from raftnet.client import Cancelled
+from raftnet.client.workers.attempts import Cause
+from raftnet.client.workers.reporting import Report
+from raftnet.tasks.calls import Operation, merged
+from raftnet.tasks.connection import Connection
+from raftnet.tasks.running import leaving
+from raftnet.tasks.workflows import children, settling
+from raftnet.tasks.workflows.events import Inbox
+from raftnet.tasks.workflows.runstate import RunState
+
+
+class Completion:
+    """Suspends or acknowledges the message of one run.
+
+    `is_child` means that a gather has started the job, so that its parent must be woken."""
+
+    def __init__(
+        self, state: RunState, inbox: Inbox, connection: Connection, is_child: bool
+    ) -> None:
+        self._state = state
+        self._store = state.store
+        self._inbox = inbox
+        self._connection = connection
+        self.is_child = is_child
+
+    @property
+    def pool_acknowledges(self) -> bool:
+        """Whether the job needs no transaction of its own, so that the pool can acknowledge it."""
+        if self._state.needs_transaction:
+            return False
+        # The child of a gather must wake its parent, unless the pool does that.
+        return not self.is_child or self._store.control.pool_wakes_parents
+
+    def suspend(self) -> None:
+        """Release the message until its first wait is over, unless the job is cancelled."""
+        # After a short wait, a cancelled job would be ready again before the pool can remove it.
+        if Cause.CANCELLED in self._store.control.causes:
+            raise Cancelled
+        with leaving.catching(self._state):
+            settling.suspend(self._store, self._inbox, self._state.waits)
+
+    def succeed(self, result: object) -> object:
+        """End the job with this encoded result. Returns the result if the pool has to acknowledge
+        the message, and None if the message is acknowledged already."""
+        self.send_final_report()
+        if self.pool_acknowledges:
+            self._store.control.is_child = self.is_child and self._store.message.is_job
+            return result
+        self._acknowledge(result)
+        return None
+
+    def send_final_report(self) -> None:
+        """Publish the last value that the task has passed to `report`, if there is one."""
+        if self._state.reported:
+            report = Report(self._store.message, self._state.reported, is_final=True)
+            self._connection.report(report)
+
+    def _acknowledge(self, result: object) -> None:
+        """Acknowledge the message in one transaction with the follow-ups. Then wake the parent."""
+        state = self._state
+        store = self._store
+        with leaving.catching(state), store.guarded():
+            operations: list[Operation] = []
+            if self.is_child:
+                operations += children.take_wake_request(store.message)
+            operations.append({"ack": store.message, "result": result})
+            operations += state.with_ack
+            operations += merged(state.follow_ups)
+            if store.is_used and not state.reported:  # delete the report of an earlier run
+                operations.append({"delete": store.keys.progress})
+            results = settling.succeed(store, self._inbox, operations)
+            if self.is_child:
+                children.wake_parent(store.message, results[0])
