@@ -1,5 +1,5 @@
-"""Lock and Leadership: a right that one program has at a time, for a blocking client. Their rules
-are in lockstate.py. A thread renews them."""
+"""Lock and Leadership: distributed locks for the blocking client. A thread renews them. The logic
+that they share with the asyncio locks is in lockstate.py."""
 
 import contextlib
 import threading
@@ -20,19 +20,27 @@ from raftnet.client.watching import GONE
 from raftnet.errors import NoAnswerError, RaftnetError
 
 _RETRY_S = 0.1
-# Per time to live. The watchdog stops a command well before its lock expires, so with a Lock's
-# interval too little time would be left for a failover.
+# The renewals of a CommandLock per time to live. The watchdog stops a command well before its lock
+# expires, so with a Lock's interval too little time would be left for a failover.
 _COMMAND_RENEWALS = 10
 
 
 class Lock(LockState):
-    """What Client.lock gives, and says: a context manager. One object may be used again and again,
-    by one thread at a time.
+    """A distributed lock, returned by Client.lock. Use it as a context manager:
 
-    `number`: the fencing number, higher than that of every earlier owner. Give it to a system that
-    remembers the highest one and refuses lower ones: then nothing that comes late does harm there.
-    `condition`: for `when` of Client.execute, which then only happens while the lock is held.
-    `lost`: a threading.Event; `held`: whether the lock is surely still ours.
+        with client.lock("report") as lock:
+            write_report(lock.number)
+
+    A background thread renews the lock while it is held. If the program dies, the lock expires
+    after `ttl_s` (default: 10 s). Entering the block raises LockError if the lock is not free
+    within `wait_s` (default: no limit). Leaving it raises LockError if the lock was lost meanwhile,
+    for example because the network or this process stalled for `ttl_s`. The object can be used
+    again, by one thread at a time.
+
+    `number`: the fencing token, which is higher than that of every earlier owner. Pass it to a
+        system that remembers the highest token and refuses lower ones, so that a late write of a
+        former owner does no harm.
+    `lost`: a threading.Event that is set when the lock is lost.
     """
 
     lost: threading.Event
@@ -42,7 +50,13 @@ class Lock(LockState):
         self.lost = threading.Event()
 
     def acquire(self) -> bool:
-        """Wait for it; False where `wait_s` is over before."""
+        """Wait until the lock is free, and take it. Returns True, or False if `wait_s` expires
+        first.
+
+        Raises LockError if this object already holds the lock, if the key is used for something
+        other than a lock, or if the cluster replies too slowly for `ttl_s`. Raises NoAnswerError if
+        the cluster is unreachable.
+        """
         claim, end = self._begin_acquire()
         if not self._take(claim, end):
             return False
@@ -58,8 +72,10 @@ class Lock(LockState):
         return True
 
     def release(self) -> None:
-        """Let others have it. Where nobody answers, they get it when its time is over."""
-        if (renewing := self._renewing) is not None and self._process == this_process():
+        """Release the lock. If no node answers, the lock expires after `ttl_s`. Does nothing if the
+        lock is not acquired, or was acquired before this process was forked."""
+        renewing = self._renewing
+        if renewing is not None and self._process == this_process():
             renewing.end()  # first, so that an interrupted release can be repeated
             self._renewing = None
             with contextlib.suppress(RaftnetError):
@@ -72,15 +88,17 @@ class Lock(LockState):
 
     def __exit__(self, _: object, error: BaseException | None, __: object) -> None:
         try:
-            held = self.held or self._process != this_process()
+            # A forked child never had the lock, so it has not lost it.
+            is_lost = not self.held and self._process == this_process()
             self.release()
         except BaseException:  # after Ctrl-C the lock must not be renewed for ever
             self.release()
             raise
-        if not held and error is None:
+        if is_lost and error is None:
             self._report_loss()
 
     def _take(self, claim: LockClaim, end: float) -> bool:
+        """Take the lock, waiting until the deadline `end` at most. Returns whether it was taken."""
         while not self._client._perform(claim.take()):
             if not self._wait_until_free(end):
                 return False
@@ -99,8 +117,9 @@ class Lock(LockState):
         return False
 
     def _renew(self, claim: LockClaim) -> float:
-        """Make one attempt, and return the pause before the next."""
-        left_s, problem = claim.sure_until - clock(), None
+        """Try once to renew the lock, and return the seconds until the next attempt."""
+        left_s = claim.sure_until - clock()
+        problem = None
         if left_s > 0:
             # On a slow network a call outlasts its time limit, but `lost` must be set in time.
             expiry = RepeatingThread(
@@ -119,11 +138,13 @@ class Lock(LockState):
 
 
 class Leadership(Lock):
-    """What Client.leadership gives, and says: as a Lock, but for long, so that its end is no error:
+    """A leader election, returned by Client.leadership. It is a Lock that is meant to be held for a
+    long time. Losing it sets the event `lost` but raises no LockError, so the block must check that
+    event:
 
-    with client.leadership("scheduler") as leader:
-        while not leader.lost.wait(1):
-            ...
+        with client.leadership("scheduler") as leader:
+            while not leader.lost.wait(1):
+                ...
     """
 
     def _report_loss(self) -> None:
@@ -145,9 +166,18 @@ class CommandLock(Lock):
         super().__init__(client, key, ttl_s, wait_s)
         self._renew_every_s = self._ttl_s / _COMMAND_RENEWALS
         self._on_busy = on_busy
-        nodes, nobody = client._nodes, client._nodes.nobody
-        if nobody is not None:  # its text announces a time limit, which then no longer applies
-            nodes.nobody = lambda text: None if nodes.was_reached else nobody(text)
+
+        # The warning that no node is reachable announces a timeout. That timeout no longer applies
+        # once a node has answered.
+        nodes = client._nodes
+        warn_unreachable = nodes.nobody
+        if warn_unreachable is not None:
+
+            def warn_until_reached(text: str) -> None:
+                if not nodes.was_reached:
+                    warn_unreachable(text)
+
+            nodes.nobody = warn_until_reached
 
     @property
     def expiry(self) -> float:
@@ -161,7 +191,8 @@ class CommandLock(Lock):
 
     def acquire(self) -> bool:
         """Wait for the lock. Returns False if `wait_s` is over first."""
-        if acquired := super().acquire():
+        acquired = super().acquire()
+        if acquired:
             start_thread(threading.Thread(target=self._watch_key, name="raftnet lock", daemon=True))
         return acquired
 
@@ -175,15 +206,20 @@ class CommandLock(Lock):
                 time.sleep(_RETRY_S)
 
     def _is_free(self, found: KeyItem | None) -> bool:
-        if not (is_free := super()._is_free(found)):
+        is_free = super()._is_free(found)
+        if not is_free:
             self._on_busy(self._holder)
         return is_free
 
     def _watch_key(self) -> None:
+        """Set `lost` as soon as the lock's key is deleted or has another owner."""
         # If the watch fails or misses the change, the next renewal notices the loss.
         with contextlib.suppress(RaftnetError):
-            found, owner = self._client.kv_get(self._key), self._claim.owner
-            if found is not None and found.text == owner:
+            item = self._client.kv_get(self._key)
+            owner = self._claim.owner
+            if item is not None and item.text == owner:
                 with self._client.watch(self._key, from_index=self._client.read_index) as events:
-                    next(event for event in events if event.type != GONE and event.text != owner)
+                    for event in events:
+                        if event.type != GONE and event.text != owner:
+                            break
             self.lost.set()

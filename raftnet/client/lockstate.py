@@ -1,8 +1,8 @@
 """LockState: the logic that Lock and AsyncLock share, which is everything except waiting.
 
-Rules: calls/locks.py defines the requests. A waiter watches the lock's key. The owner renews the
-lock in the background, and keeps trying until the lock's time is over. A forked child owns none of
-its parent's locks.
+calls/locks.py defines the requests. A waiter watches the lock's key. The owner renews the lock in
+the background, and keeps trying until the lock expires. A forked child owns none of its parent's
+locks.
 """
 
 import math
@@ -37,7 +37,9 @@ class LockState:
         self._key = key
         self._ttl_s = to_seconds(ttl_s, "ttl_s")
         self._renew_every_s = self._ttl_s / RENEWALS
-        self._wait_s = None if wait_s is None else milliseconds(wait_s, "wait_s") / 1000
+        self._wait_s: float | None = None
+        if wait_s is not None:
+            self._wait_s = milliseconds(wait_s, "wait_s") / 1000
         self._claim = self._new_claim()  # raises for invalid arguments now
         self._renewing: Any = None  # the renewing thread or task; has `end`
         self._process = this_process()
@@ -49,7 +51,8 @@ class LockState:
 
     @property
     def held(self) -> bool:
-        """Ask before each step that must not be done by two."""
+        """Whether the lock is certainly still held. Check it before each action that two owners
+        must not both perform. This sends no request."""
         return (
             self._renewing is not None
             and not self.lost.is_set()
@@ -59,12 +62,16 @@ class LockState:
 
     @property
     def condition(self) -> dict[str, str | bytes]:
-        """{"kv": KEY, "equals": OWNER}."""
+        """A condition that is true while this object holds the lock. With
+        `client.execute(operations, when=[lock.condition])`, a transaction runs only under the lock.
+        The value is `{"kv": KEY, "equals": OWNER}`."""
         return {"kv": self._key, "equals": self._claim.owner}
 
     @property
     def _name(self) -> str:
-        return self._key if isinstance(self._key, str) else self._key.decode("utf-8", "replace")
+        if isinstance(self._key, str):
+            return self._key
+        return self._key.decode("utf-8", "replace")
 
     # --- acquiring
 
@@ -75,7 +82,10 @@ class LockState:
                 f"this object already holds the lock {self._name}: create a separate "
                 "lock object for each thread or task"
             )
-        return self._new_claim(), math.inf if self._wait_s is None else clock() + self._wait_s
+        claim = self._new_claim()
+        if self._wait_s is None:
+            return claim, math.inf
+        return claim, clock() + self._wait_s
 
     def _is_free(self, found: KeyItem | None) -> bool:
         """Return whether the lock is free, given the result of reading its key."""
@@ -90,7 +100,10 @@ class LockState:
         return False
 
     def _note_acquired(self, claim: LockClaim) -> None:
-        self._claim, self.number, self._process = claim, claim.number, this_process()
+        process = this_process()  # first, because Ctrl-C can interrupt a call
+        self._claim = claim
+        self.number = claim.number
+        self._process = process
         self._refusal = ""
         if self.lost.is_set():  # an interrupted `clear` can leave the event locked
             self.lost.clear()
@@ -114,7 +127,9 @@ class LockState:
 
     def _note_renewal(self, claim: LockClaim, error: RaftnetError | None) -> None:
         """Set `lost` if the renewal was refused, or if the lock's time has run out."""
-        refusal = str(error) if is_shut_out(error) else ""
+        refusal = ""
+        if is_shut_out(error):
+            refusal = str(error)
         is_lost = refusal or isinstance(error, StateRefusedError) or clock() >= claim.sure_until
         renewing = self._renewing  # another thread may release the lock
         if is_lost and claim is self._claim and renewing is not None:
@@ -125,6 +140,7 @@ class LockState:
     # --- releasing
 
     def _report_loss(self) -> None:
+        """Raise the LockError for a lock that was lost inside its `with` block."""
         if self._refusal:
             raise LockError(
                 f"the lock {self._name} was lost before the end of its `with` block: "

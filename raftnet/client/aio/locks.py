@@ -1,5 +1,5 @@
-"""AsyncLock and AsyncLeadership: a right that one program has at a time, for an AsyncClient. Their
-rules are in client/lockstate.py. A task renews them."""
+"""AsyncLock and AsyncLeadership: distributed locks for AsyncClient. An asyncio task renews them.
+The logic that they share with the blocking locks is in client/lockstate.py."""
 
 import asyncio
 import contextlib
@@ -19,13 +19,21 @@ from raftnet.errors import RaftnetError
 
 
 class AsyncLock(LockState):
-    """What AsyncClient.lock gives, and says: an asynchronous context manager. One object may be
-    used again and again, by one task at a time.
+    """A distributed lock, returned by AsyncClient.lock. Use it as a context manager:
 
-    `number`: the fencing number, higher than that of every earlier owner. Give it to a system that
-    remembers the highest one and refuses lower ones: then nothing that comes late does harm there.
-    `condition`: for `when` of AsyncClient.execute, which then only happens while the lock is held.
-    `lost`: an asyncio.Event; `held`: whether the lock is surely still ours.
+        async with client.lock("report") as lock:
+            await write_report(lock.number)
+
+    A background task renews the lock while it is held. If the program dies, the lock expires after
+    `ttl_s` (default: 10 s). Entering the block raises LockError if the lock is not free within
+    `wait_s` (default: no limit). Leaving it raises LockError if the lock was lost meanwhile, for
+    example because the network or this process stalled for `ttl_s`. The object can be used again,
+    by one task at a time.
+
+    `number`: the fencing token, which is higher than that of every earlier owner. Pass it to a
+        system that remembers the highest token and refuses lower ones, so that a late write of a
+        former owner does no harm.
+    `lost`: an asyncio.Event that is set when the lock is lost.
     """
 
     lost: asyncio.Event
@@ -38,8 +46,13 @@ class AsyncLock(LockState):
         self.lost = asyncio.Event()
 
     async def acquire(self) -> bool:
-        """Wait for it; False where `wait_s` is over before. Nobody has it after a call that was
-        cancelled."""
+        """Wait until the lock is free, and take it. Returns True, or False if `wait_s` expires
+        first.
+
+        Raises LockError if this object already holds the lock, if the key is used for something
+        other than a lock, or if the cluster replies too slowly for `ttl_s`. Raises NoAnswerError if
+        the cluster is unreachable. If the call is cancelled, the lock is not left held.
+        """
         claim, end = self._begin_acquire()
         links = self._links = self._client._for_this_loop
         try:
@@ -54,14 +67,18 @@ class AsyncLock(LockState):
         return True
 
     async def release(self) -> None:
-        """Let others have it, also where this call is cancelled. Where nobody answers, they get it
-        when its time is over."""
-        renewing, self._renewing = self._renewing, None
+        """Release the lock, even if this call is cancelled. If no node answers, the lock expires
+        after `ttl_s`. Does nothing if the lock is not acquired, or was acquired before this process
+        was forked."""
+        renewing = self._renewing
+        self._renewing = None
         if renewing is None or self._links.home.process != this_process():
             return
         renewing.end()
         try:
-            with contextlib.suppress(RaftnetError):  # the stream's own caller gets the error
+            # First wait for the writes that this task has left in flight, such as those of a
+            # stream. Their errors go to their own callers.
+            with contextlib.suppress(RaftnetError):
                 await self._client._settle(self._claim.release().command)
         finally:
             await asyncio.wait([self._links.run_in_background(self._claim.release())])
@@ -72,19 +89,21 @@ class AsyncLock(LockState):
         return self
 
     async def __aexit__(self, _: object, error: BaseException | None, __: object) -> None:
-        held = self.held or self._links.home.process != this_process()
+        # A forked child never had the lock, so it has not lost it.
+        is_lost = not self.held and self._links.home.process == this_process()
         await self.release()
-        if not held and error is None:
+        if is_lost and error is None:
             self._report_loss()
 
     async def _wait_until_free(self, end: float) -> bool:
         """Wait until the lock may be free. Returns False if the time `end` comes first."""
-        client, key = self._client, self._key
-        if self._is_free(await client._perform(keys.get(key, None))):
+        client = self._client
+        item = await client._perform(keys.get(self._key, None))
+        if self._is_free(item):
             return True
         if clock() >= end:
             return False
-        what, name = named(key, None, None)
+        what, name = named(self._key, None, None)
         async with AsyncWatching(client, what, name, client.read_index or 0, None) as events:
             while (event := await events.take(max(end - clock(), 0.0))) is not None:
                 if event.type in FREEING_EVENTS:
@@ -106,12 +125,14 @@ class _Renewer:
         self._task.cancel()
 
     async def _run(self) -> None:
-        claim, problem = self._claim, None
+        claim = self._claim
+        problem = None
         # A running process of 0.3.0 may load this module, and has only the fixed interval.
         pause_s = getattr(self._lock, "_renewal_pause_s", lambda *_: self._lock._renew_every_s)
         while True:
             await asyncio.sleep(pause_s(claim, problem))
-            left_s, problem = claim.sure_until - clock(), None
+            left_s = claim.sure_until - clock()
+            problem = None
             if left_s > 0:
                 try:
                     await self._renew(left_s)
@@ -120,6 +141,7 @@ class _Renewer:
             self._lock._note_renewal(claim, problem)
 
     async def _renew(self, left_s: float) -> None:
+        """Try once to renew the lock, for at most `left_s`."""
         # On a slow network a call outlasts its time limit, but `lost` must be set in time.
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(left_s):
@@ -127,8 +149,9 @@ class _Renewer:
 
 
 class AsyncLeadership(AsyncLock):
-    """What AsyncClient.leadership gives, and says: as an AsyncLock, but for long, so that its end
-    is no error:
+    """A leader election, returned by AsyncClient.leadership. It is an AsyncLock that is meant to be
+    held for a long time. Losing it sets the event `lost` but raises no LockError, so the block must
+    check that event:
 
         async with client.leadership("scheduler") as leader:
             while not leader.lost.is_set():
