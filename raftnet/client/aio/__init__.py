@@ -8,6 +8,6 @@
 - connection.py: a connection to one node; loopowner.py: the loop and process that own a link.
 - idempotent.py: a command that several processes may send, and that is executed once.
 
-Rules: a client belongs to one event loop and one process at a time. A waiting call has no timer,
-task or connection of its own: one liveness check covers all of them.
+A client belongs to one event loop and one process at a time. A waiting call has no timer, task
+or connection of its own: one liveness check covers all of them.
 """

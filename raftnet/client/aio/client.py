@@ -26,7 +26,8 @@ _Client = originals_of(Client)
 
 
 class AsyncClient(AsyncRunner):
-    """A client of one cluster for asyncio, and an asynchronous context manager:
+    """A client of one cluster for asyncio. Use it as an asynchronous context manager, or call
+    `close`:
 
         async with AsyncClient(["10.0.0.1:5001", "10.0.0.2:5001"]) as client:
             await client.queue("jobs").enqueue("hello")
@@ -34,26 +35,26 @@ class AsyncClient(AsyncRunner):
     messages            queue (see AsyncQueue), queues; ack, nack, reject, release, extend
     topics, schedules   subscriptions, schedules
     keys                kv_get, kv_put, kv_cas, kv_delete, kv_list; watch
-    one at a time       lock, leadership
-    all or nothing      execute
-    the cluster         members, leader_status, status, statistics, log
-    to operate it       add, remove, transfer, set_members, snapshot, backup
-    access              rights, tokens, create_token, token_url, revoke_token
-    after no answer     resume_token, keep_replies, forget_token
+    locks               lock, leadership
+    transactions        execute
+    monitoring          members, leader_status, status, statistics, log
+    administration      add, remove, transfer, set_members, snapshot, backup
+    access control      rights, tokens, create_token, token_url, revoke_token
+    unknown outcomes    resume_token, keep_replies, forget_token
 
-    It has the methods, arguments and guarantees of Client, which help(Client) explains. An async
-    method is awaited, and one that returns an AsyncIterator is for `async for`. All calls
-    share a connection, also those that wait. What is said of a thread holds for a task here. Only a
-    blocking client has keys as a dict (`kv`) and pools of processes (`work`): blocking() gives one.
+    The arguments, errors and guarantees are those of Client; see help(Client), and read "asyncio
+    task" for "thread". Await the async methods, and use `async for` with those that return an
+    AsyncIterator. All calls share one connection, even those that wait. The dict of keys (`kv`) and
+    worker pools (`work`) need a blocking client, which `blocking()` returns.
 
-    A call that is cancelled, as by asyncio.timeout, ends at once. What it was to change may happen
-    still; `resume_token` asks. A message that a cancelled dequeue or lease was given goes to this
-    client's next call for the same, or back: to its old place after a lease, else in front of the
-    queue, under a new id. Where not even that can be done, the event loop's exception handler is
-    told, which logs it.
+    A call that is cancelled, for example by asyncio.timeout, ends at once. A cancelled write may
+    still be executed; use `resume_token` to find out. If a message arrives for a cancelled dequeue
+    or lease, the client's next such call gets it. Otherwise it returns to the queue: a leased
+    message to its old position, and a dequeued one to the front, with a new id. If that fails too,
+    the client reports the message to the event loop's exception handler, which logs it.
 
-    A client belongs to the event loop that uses it first, until that is closed. The child of a fork
-    may use it in an event loop of its own.
+    A client belongs to the first event loop that uses it, until that loop is closed. A forked child
+    may use the client in an event loop of its own.
     """
 
     _leased_type = AsyncLeasedMessage
@@ -86,31 +87,37 @@ class AsyncClient(AsyncRunner):
             links.home.call_from_any_thread(links.close)
 
     async def close(self) -> None:
-        """End all calls that are under way, put back what cancelled ones have taken, and end the
-        sessions and the connection, in bounded time."""
+        """Close the client. This ends all running calls, returns the messages of cancelled calls to
+        their queues, and closes the sessions and the connection. It takes a limited time even if
+        the cluster is unreachable."""
         await self._close(client.CLOSE_S)
 
     def keep_replies(self) -> None:
-        """Let the cluster keep the replies until the sessions expire, 10 minutes: whoever lost the
-        newest one can ask again (`resume_token`)."""
+        """Keep the client's current sessions open when it is closed, so that the cluster stores
+        their replies for another 10 minutes. Call this before `close` if another client will use
+        `resume_token`."""
         if self._links is not None:
             for link in self._links.by_nodes.values():
                 link.leave_sessions()
 
     def keep_connections(self) -> None:
-        """Keep the connections of questions to single nodes open, for a program that asks often."""
+        """Reuse the connections of calls that ask one particular node, such as `status` and
+        `statistics`. By default, each such call opens and closes its own. Call this once in a
+        program that polls the nodes."""
         self._idle_connections = self._idle_connections or IdleConnections()
 
     def blocking(self) -> Client:
-        """A blocking client of the same cluster, to be closed by the caller."""
-        return Client(
-            self.store_endpoint, None if self._nodes.timeouts.follows else self._timeout_s
-        )
+        """Return a new blocking Client with the same cluster, credentials and timeout. The caller
+        must close it."""
+        if self._nodes.timeouts.follows:  # this client has the default timeout
+            return Client(self.store_endpoint, None)
+        return Client(self.store_endpoint, self._timeout_s)
 
     # --- the methods of Client
 
     def queue(self, name: str = "default") -> AsyncQueue:
-        """The queue of that name (1 to 255 bytes); it exists while it holds messages."""
+        """Return the queue with this name (1 to 255 bytes). This sends no request: the first
+        enqueue creates the queue. Raises MalformedError for an invalid name."""
         return AsyncQueue(self, name)
 
     queues = awaited(_Client.queues)
@@ -143,15 +150,21 @@ class AsyncClient(AsyncRunner):
         local: str | None = None,
         say: Callable[[str], None] | None = None,
     ) -> AsyncWatching:
-        """What changes, as it happens, for a loop without an end:
+        """Return an endless stream of changes:
 
             async with client.watch("colour") as events:
                 async for event in events:
                     print(event.type, event.text)       # put blue
 
-        Of a key (first as it is), of all keys with a `prefix`, or the size of a `queue`. With
-        `from_index`, the index of an earlier event, what followed that comes first. `say` gets a
-        line when the watch is interrupted, and when it goes on."""
+        Give exactly one of the first three arguments; otherwise this raises MalformedError.
+
+        `key`: watch one key. The first event has its current value, if the key exists.
+        `prefix`: watch all keys with this prefix.
+        `queue`: watch the size of this queue.
+        `from_index`: the `index` of an earlier event. The watch begins with the changes after it.
+        `local`: the address of a node to watch instead of the leader. Its events may be late.
+        `say`: a function that gets a line of text when the watch is interrupted or resumes.
+        """
         what, name = named(key, prefix, queue)
         return AsyncWatching(self, what, name, from_index, local, say)
 
@@ -167,27 +180,32 @@ class AsyncClient(AsyncRunner):
     # --- locks
 
     def lock(self, name: str | bytes, ttl_s: Time = 10.0, wait_s: Time | None = None) -> AsyncLock:
-        """A lock for an `async with`, of which one program, and one task in it, has one at a time:
+        """Return a distributed lock, which one task of one program can hold at a time:
 
             async with client.lock("report") as lock:
                 await write_report(lock.number)
 
-        It is the key of that name, and the same lock as that of a blocking client. The next one
-        gets it at the end of the block, or `ttl_s` after the program died. `wait_s`: wait no
-        longer, and raise LockError. So does the end of the block where the lock was lost before,
-        because the event loop or the network stood still for `ttl_s`. What must not be harmed even
-        then checks `lock.number`, or `lock.condition`: help("raftnet.client.aio.locks")."""
+        The lock is stored as the key `name`, and is the same lock as that of Client.lock. It is
+        released at the end of the block, or expires `ttl_s` after the program has died.
+
+        Entering the block raises LockError if the lock is not free within `wait_s` (default: no
+        limit). Leaving it raises LockError if the lock was lost meanwhile, because the event loop
+        or the network stalled for `ttl_s`. To guard writes against that case, use `lock.number` or
+        `lock.condition`; see help("raftnet.client.aio.locks").
+        """
         return AsyncLock(self, name, ttl_s, wait_s)
 
     def leadership(
         self, key: str | bytes, ttl_s: Time = 10.0, wait_s: Time | None = None
     ) -> AsyncLeadership:
-        """The same for long: the program that leads, of several, until it ends, or `lost` is set,
-        which is an asyncio.Event.
+        """Return a leader election: a lock that one of several programs holds for a long time.
 
             async with client.leadership("scheduler") as leader:    # the others wait here
                 while not leader.lost.is_set():
                     ...
+
+        The arguments are those of `lock`. Losing the leadership raises no error, but sets the
+        asyncio.Event `leader.lost`.
         """
         return AsyncLeadership(self, key, ttl_s, wait_s)
 
@@ -199,7 +217,7 @@ class AsyncClient(AsyncRunner):
     statistics = awaited(_Client.statistics)
 
     async def members(self) -> list[MemberStatus]:
-        """All members as the leader sees them."""
+        """Return the status of each member of the cluster, as the leader sees it."""
         return (await self.leader_status()).members
 
     rights = awaited(_Client.rights)

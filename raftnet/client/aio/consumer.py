@@ -1,10 +1,11 @@
 """AsyncConsumer: iterates over the messages of a queue in an `async for` loop.
 
-Rules: calls/consuming.py decides which requests to send. A task extends the leases only while
-messages are held, so a waiting loop needs none. An iterator learns that its loop was left only when
-it is garbage collected. Its messages are then returned before the same task's next call, and before
-the client closes. Messages that the program must settle stay leased until it does so, or until the
-client closes.
+calls/consuming.py decides which requests to send. A task extends the leases only while messages are
+held, so a waiting loop needs no task.
+
+An iterator learns that its loop was left only when it is garbage collected. Its messages are then
+returned before the same task's next call, and before the client closes. Messages that the program
+must settle stay leased until it does so, or until the client closes.
 """
 
 import asyncio
@@ -26,7 +27,16 @@ from raftnet.errors import NoAnswerError, RaftnetError
 
 
 class AsyncConsumer:
-    """What AsyncQueue.consume gives, and says."""
+    """The messages of a queue, for an `async for` loop. AsyncQueue.consume returns this, and
+    describes the options.
+
+        async for message in queue.consume():
+            await work(message.text)
+
+    By default, each message is acknowledged when the loop asks for the next one. If `break`, an
+    exception or a cancellation ends the loop, the current message returns to the queue. The loop
+    waits for new messages until `stop` is called or `wait_s` passes without one.
+    """
 
     def __init__(
         self,
@@ -57,8 +67,8 @@ class AsyncConsumer:
         self._begin()  # raises now for invalid arguments
 
     def stop(self) -> None:
-        """End the loop, when the message of now is done with. Another thread or a signal handler
-        may call it."""
+        """End the loop after the current message, or at once if the loop is waiting for one.
+        Another thread or a signal handler may call this."""
         self._is_stopped = True
         if self._loop is not None:
             with contextlib.suppress(RuntimeError):  # the event loop is closed
@@ -82,6 +92,7 @@ class AsyncConsumer:
         return None
 
     def _end_waits(self) -> None:
+        """Interrupt each request that waits for messages, by making its timeout expire now."""
         while self._waits:
             self._waits.pop().reschedule(0.0)
 
@@ -107,7 +118,8 @@ class _MessageIterator:
         try:
             await self._end_turn()
             message = self._current = await self._next()
-        except BaseException:  # the traceback may keep this object alive for long
+        except BaseException:
+            # Do not wait for `__del__`, because the traceback may keep this object alive.
             self._keeper.leave()
             self._steps = self._consuming.steps(self._acks)
             raise
@@ -117,9 +129,14 @@ class _MessageIterator:
         return message
 
     async def _end_turn(self) -> None:
-        """Let a task that was just given the message enter its block before the loop decides
-        whether to acknowledge it. Other tasks get their turn too, even if jobs never await."""
-        message, self._current = self._current, None
+        """Yield to the event loop once after each message.
+
+        If the program has just passed the message to another task, that task can then enter `async
+        with message:` before the loop decides whether to acknowledge it. Other tasks get their turn
+        too, even if jobs never await.
+        """
+        message = self._current
+        self._current = None
         if message is None or message._handed_over:
             return
         try:
@@ -131,7 +148,10 @@ class _MessageIterator:
             raise
 
     async def _next(self) -> AsyncLeasedMessage | None:
-        steps, has_waited = self._steps, False
+        """Send the loop's requests until it has a message, and return that. Returns None if the
+        loop has ended."""
+        steps = self._steps
+        has_waited = False  # whether the last request was a wait for acknowledgements
         try:
             request = next(steps)
             while True:
@@ -141,6 +161,7 @@ class _MessageIterator:
                         if has_waited:
                             self._check()
                         return message
+                    # `prefetch` messages are unsettled, so wait for room.
                     await self._keeper.wait_for_change()
                     self._check()
                     request = next(steps)
@@ -148,16 +169,15 @@ class _MessageIterator:
                 self._check()
                 try:
                     has_waited = type(request) is Confirm
-                    found = await (
-                        self._acks.confirm(*request)
-                        if type(request) is Confirm
-                        else self._consumer._perform(cast(Command, request))
-                    )
+                    if type(request) is Confirm:
+                        result = await self._acks.confirm(*request)
+                    else:
+                        result = await self._consumer._perform(cast(Command, request))
                 except RaftnetError as error:
                     self._check()
                     request = steps.throw(error)
                 else:
-                    request = steps.send(found)
+                    request = steps.send(result)
         except StopIteration:
             return None
 
@@ -176,10 +196,10 @@ class _MessageIterator:
         if keeper is None or keeper.link.process != this_process():
             return
         try:
-            is_here = asyncio.get_running_loop() is keeper.link.loop
+            is_in_own_loop = asyncio.get_running_loop() is keeper.link.loop
         except RuntimeError:
-            is_here = False
-        if is_here:
+            is_in_own_loop = False
+        if is_in_own_loop:
             keeper.leave()
         else:
             keeper.link.call_from_any_thread(keeper.leave)
@@ -207,13 +227,14 @@ class _LeaseKeeper:
             self._task = self.link.loop.create_task(self._extend(), name="raftnet leases")
 
     async def _extend(self) -> None:
+        """Extend the leases at intervals, until no message is held or the client is closed."""
         # A running process of 0.3.0 may load this module, and has only the fixed interval.
         every_s = self._consuming.extend_every_s
         while self._held:
             await asyncio.sleep(getattr(self._consuming, "extension_pause_s", every_s))
             if self._client._links is not self.links:  # the client was closed
                 return
-            self._acks.post()  # those whose session has failed during a long job
+            self._acks.post()  # resends acknowledgements whose session failed during a long job
             for command in self._held.extensions():
                 try:
                     await self.links.run_extension(command, every_s * EXTENDS)
@@ -237,6 +258,8 @@ class _LeaseKeeper:
                 self.link.loop.call_soon_threadsafe(self._notice_change)
 
     def _notice_change(self) -> None:
+        """Wake the loop if it waits for room. If it has ended and its last message is settled, stop
+        extending leases."""
         if self._changed is not None:
             self._changed.set()
         if self._has_left and not self._held and self._task is not None:
@@ -244,7 +267,8 @@ class _LeaseKeeper:
             self._task = None
 
     def leave(self) -> None:
-        """Return the loop's messages, and stop once the program has settled those it was handed."""
+        """Release the messages that the loop still holds. The task ends once the program has
+        settled the messages that it was handed."""
         operation = self._consuming.leave()
         if self._acks and self._client._links is self.links:  # else `close` waits
             self._acks.post()

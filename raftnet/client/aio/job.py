@@ -9,7 +9,11 @@ _Job = originals_of(Job)
 
 
 class AsyncJob(JobBase):
-    """A Job whose methods are awaited. Cancelling a wait does not affect the job."""
+    """A handle on a job: a message whose result the cluster stores. AsyncQueue.submit and
+    AsyncQueue.job return one. `id` is the id of the job's message.
+
+    A wait continues through failovers and outages. Cancelling a wait does not affect the job.
+    """
 
     state = awaited(_Job.state)
     result = awaited(_Job.result)

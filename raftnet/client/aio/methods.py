@@ -85,7 +85,8 @@ def _typed(method: Any, returns: Any) -> Any:
         method.__closure__,
     )
     function.__kwdefaults__ = method.__kwdefaults__
-    function.__doc__, function.__qualname__ = method.__doc__, method.__qualname__
+    function.__doc__ = method.__doc__
+    function.__qualname__ = method.__qualname__
     function.__annotations__ = method.__annotations__ | {"return": returns}
     return function
 
@@ -110,26 +111,26 @@ def in_thread(
     @functools.wraps(method)
     async def call(self: InThread, *args: Parameters.args, **kwargs: Parameters.kwargs) -> Result:
         loop = asyncio.get_running_loop()
-        bound = signature.bind(None, *args, **kwargs).arguments
-        given = cast(Progress | None, bound.get("progress") or None)
-        check_callback(given, "progress")
-        is_over = False
+        arguments = signature.bind(None, *args, **kwargs).arguments
+        on_progress = cast(Progress | None, arguments.get("progress") or None)
+        check_callback(on_progress, "progress")
+        has_caller_left = False
 
-        def tell(text: str) -> None:
-            if is_over:
+        def report_progress(text: str) -> None:
+            if has_caller_left:
                 raise asyncio.CancelledError
-            if given is not None:
-                loop.call_soon_threadsafe(given, text)
+            if on_progress is not None:
+                loop.call_soon_threadsafe(on_progress, text)
 
         def work() -> Result:
             with self.blocking() as client:
-                return method(**bound | {"self": client})  # type: ignore
+                return method(**arguments | {"self": client})  # type: ignore
 
         if "progress" in signature.parameters:
-            bound["progress"] = tell
+            arguments["progress"] = report_progress
         try:
             return await asyncio.to_thread(work)
         finally:
-            is_over = True
+            has_caller_left = True
 
     return call

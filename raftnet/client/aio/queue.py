@@ -28,25 +28,25 @@ _Queue = originals_of(Queue)
 
 
 class AsyncQueue:
-    """A named queue of messages (bytes, at most 1 MiB each; str is sent as UTF-8).
+    """A named queue of messages, returned by AsyncClient.queue. A message is up to 1 MiB of bytes;
+    a str is sent as UTF-8.
 
-    to put in           enqueue, enqueue_batch, enqueue_many, enqueue_stream
+    sending             enqueue, enqueue_batch, enqueue_many, enqueue_stream
     jobs with results   submit, job
-    to take for good    dequeue, dequeue_many, dequeue_pieces
-    to take for a time  lease, lease_pieces; then ack, nack, reject and extend of the message
-    a loop of your own  consume
-    to look             peek, size, describe, leases, waiters, inspect
+    at most once        dequeue, dequeue_many, dequeue_pieces
+    at least once       lease, lease_pieces; then ack, nack, reject and extend of the message
+    consumer loop       consume
+    monitoring          peek, size, describe, leases, waiters, inspect
     single messages     cancel, promote
-    as a whole          configure, pause, unpause, purge, redrive, delete
+    the whole queue     configure, pause, unpause, purge, redrive, delete
     topics, schedules   subscribe, unsubscribe; schedule, unschedule, run_schedule
 
-    AsyncClient.queue gives one. An async method is awaited, and one that returns an
-    AsyncIterator is for `async for`; all else is as with Queue. What is a LeasedMessage there is an
-    AsyncLeasedMessage here, whose methods are awaited too.
+    The methods are those of Queue. Await the async ones, and use `async for` with those that return
+    an AsyncIterator. A leased message is an AsyncLeasedMessage, whose methods are awaited too.
 
-    A dequeue or lease that is cancelled ends at once, and loses no message: what arrives meanwhile
-    goes to the client's next call for the same, or back to the queue. A dequeued message goes
-    back without its group and is no longer a job, so lease such messages instead.
+    A dequeue or lease that is cancelled ends at once, and loses no message. If a message arrives
+    for it, the client's next such call gets that message, or it returns to the queue. A dequeued
+    message returns without its group and is no longer a job, so use `lease` for groups and jobs.
     """
 
     def __init__(self, client: AsyncRunner, name: str) -> None:
@@ -67,7 +67,7 @@ class AsyncQueue:
     submit = awaited(_Queue.submit, AsyncJob)
 
     def job(self, id: int) -> AsyncJob:
-        """Return the job with this message id. This sends no request."""
+        """Return a handle on the job with this message id. This sends no request."""
         return AsyncJob(self._client, self._name, id)
 
     async def enqueue_many(
@@ -78,10 +78,14 @@ class AsyncQueue:
         group: Tag | None = None,
         keep_s: Time = 0.0,
     ) -> list[int]:
-        """Append the messages of any iterable, also an asynchronous one, each by itself, pipelined;
-        returns their ids. `json`: such an iterable of JSON values, instead of `messages`."""
+        """Enqueue the messages of a plain or asynchronous iterable, and return their ids in order.
+
+        The requests are pipelined, but not atomic. If a message is refused, this raises
+        RefusedError, and other messages may already be in the queue. `json` is an iterable of JSON
+        values, to use instead of `messages`. `group` and `keep_s` are as for `enqueue`.
+        """
         stream = self.enqueue_stream(messages, json=json, group=group, keep_s=keep_s)
-        return [found async for found in stream if not isinstance(found, RefusedError)]
+        return [result async for result in stream if not isinstance(result, RefusedError)]
 
     def enqueue_stream(
         self,
@@ -95,7 +99,14 @@ class AsyncQueue:
         group: Tag | None = None,
         keep_s: Time = 0.0,
     ) -> AsyncIterator[int | RefusedError]:
-        """As Queue.enqueue_stream; the messages may come from an asynchronous iterable."""
+        """Like `enqueue_many`, but return an asynchronous iterator that yields the id of each
+        message in order. Messages are sent only while it is iterated.
+
+        A None among the messages flushes the stream: it sends the buffered messages, and yields all
+        their ids. By default, the first refused message raises RefusedError, and later messages may
+        already be in the queue. With `refusals=True`, that error is yielded in place of the id. The
+        other options are as for `enqueue`.
+        """
         if messages is None and isinstance(json, AsyncIterable):
             messages = (payloads.json_data(None, value) async for value in json)
         elif not isinstance(messages, AsyncIterable) or json is not ...:
@@ -122,30 +133,31 @@ class AsyncQueue:
         *,
         auto_ack: bool = True,
     ) -> AsyncConsumer:
-        """The messages one after the other, for a loop of your own:
+        """Return the queue's messages for an `async for` loop, which leases and acknowledges them:
 
             async for message in queue.consume():
                 await work(message.text)
 
-        The next turn acknowledges the message. Leaving the loop by `break`, `return` or an
-        exception gives it back, without a reason, and so does cancelling the task. `async with
-        message:` in the loop knows the exception, and sends it. Or await the message's own ack,
-        nack and extend. A message whose `async with` block is open is settled by that block alone.
+        A message is acknowledged when the loop asks for the next one. If `break`, `return`, an
+        exception or a cancellation ends the loop, the current message returns to the queue, and no
+        reason is recorded. To record the exception, put `async with message:` inside the loop; that
+        block alone then settles the message. You can also await the message's ack, nack and extend.
 
-        After a quick job, the loop and `async with message:` send the acknowledgement without
-        waiting for the reply. This task's next call and closing the client wait for it.
+        After a quick job, the acknowledgement is sent without waiting for the reply. This task's
+        next call waits for that reply, and so does closing the client.
 
-        To hand messages to other tasks, give `auto_ack=False`. The loop then acknowledges nothing,
-        and waits while `prefetch` messages are unsettled. Their leases are extended until they are
-        settled, also after the loop has ended.
+        `lease_s`: how soon the messages are redelivered if this program dies. Until then the event
+            loop extends the leases, so nothing may block it for that long.
+        `prefetch`: the most messages to lease at once. Use 1 for slow work, so that other consumers
+            get their share.
+        `wait_s`: end the loop if no message arrives for this long (default: never).
+        `consumer`: the name under which the leases are listed (default: this host and process).
+        `auto_ack`: pass False to hand messages to other tasks. The loop then acknowledges nothing,
+            and waits while `prefetch` messages are unsettled. Their leases are extended until they
+            are settled, even after the loop has ended.
 
-        `lease_s`: how soon others get the messages of a program that died. While it lives, leases
-        are extended by the event loop, which nothing may hold up for that long. `prefetch`: up to
-        so many are taken at once; 1 for work that takes long, so that other consumers have some
-        too. `wait_s`: end when none came for so long.
-
-        The loop ends by stop() of what this gives, which any thread or signal handler may call.
-        Once a node has answered, it outlives any outage, and logs that to `raftnet` (logging).
+        To end the loop from elsewhere, call `stop()` on the returned object. Once a node has
+        answered, the loop continues through any outage, and logs it to the logger `raftnet`.
         """
         return AsyncConsumer(
             self._client, self._name, lease_s, prefetch, wait_s, consumer, auto_ack

@@ -1,8 +1,8 @@
-"""Watches a key, a prefix or a queue from asyncio. client/watching.py has the rules and exchange.
+"""Watches a key, a prefix or a queue from asyncio. client/watching.py has the shared logic.
 
-Rules: a watch holds a slot of the shared link and waits without a timer; a watch of a single node
-has its own link. If events arrive faster than they are taken, the watch is ended at the node and
-later resumed from the last index received, which bounds the memory used here.
+A watch holds a slot of the shared link and waits without a timer; a watch of a single node has its
+own link. If events arrive faster than they are taken, the watch is ended at the node and later
+resumed from the last index received, which bounds the memory used here.
 """
 
 import asyncio
@@ -55,8 +55,10 @@ class _Exchange(WatchExchange):
 
     def end(self) -> None:
         """Tell the node to stop sending events, until the watch is requested again."""
-        link, slot = self._link, self.slot
-        if link.in_flight.pop(slot.number, None) is not None and self.begun and link.is_connected:
+        link = self._link
+        slot = self.slot
+        was_in_flight = link.in_flight.pop(slot.number, None) is not None
+        if was_in_flight and self.begun and link.is_connected:
             link.write(
                 frames.encode_frame(Kind.UNWATCH, slot.next_id(), encode_unwatch(self._request_id))
             )
@@ -65,7 +67,8 @@ class _Exchange(WatchExchange):
     def move_to(self, link: AsyncLink) -> None:
         """Continue on the link of another shard."""
         self.close()
-        self._link, self.slot = link, link.take()
+        self.slot = link.take()
+        self._link = link
         self._request_ids = self.slot.ids
 
     def close(self) -> None:
@@ -75,9 +78,14 @@ class _Exchange(WatchExchange):
 
 
 class AsyncWatching(Outages):
-    """The events of one watch, without end: an asynchronous iterator and context manager. A new
-    watch that begins at its `index` misses nothing, whenever that is read. What it raises, and what
-    `say` gets, is as for the blocking one."""
+    """The endless stream of events that AsyncClient.watch returns. Iterate over it with `async
+    for`, inside `async with`, or call `close` when you are done. To continue later without missing
+    an event, pass its `index` as `from_index` to a new watch.
+
+    Iterating raises NoAnswerError if no node answers within the client's timeout at the start.
+    After that, the watch continues through outages. It raises RefusedError for an error that a
+    retry cannot fix, such as a missing permission.
+    """
 
     _exchange: _Exchange
 
@@ -96,12 +104,14 @@ class AsyncWatching(Outages):
         self._say = say or (lambda _: None)
         self._timeout_s = client.timeout_s
         self._local = local is not None
-        self._own_link = None if local is None else AsyncLink(client._nodes.only(local))
-        self._link = self._own_link or client._for_this_loop.at(
-            client._routes.owner_of(slot_of_watch(client, what, name))
-        )
+        self._own_link: AsyncLink | None = None
+        if local is None:
+            links = client._for_this_loop
+            self._link = links.at(client._routes.owner_of(slot_of_watch(client, what, name)))
+        else:
+            self._link = self._own_link = AsyncLink(client._nodes.only(local))
         self._exchange = _Exchange(self._link, what, name, from_index, self._local)
-        self._until = clock() + self._timeout_s  # for the first answer
+        self._until = clock() + self._timeout_s  # the deadline for the first answer; then inf
         self._lost_at: float | None = None  # start of the outage; None if there is none
         self._is_closed = False
 
@@ -129,8 +139,12 @@ class AsyncWatching(Outages):
         while not exchange.changes and not exchange.listing:
             exchange.held_bytes = 0
             try:
-                await (self._list_again() if exchange.gone else self._progress())
+                if exchange.gone:
+                    await self._list_again()
+                else:
+                    await self._progress()
             except RefusedError as error:
+                # If the name has moved to another shard, continue there. Otherwise this raises.
                 client = self._client
                 nodes = await client._route(
                     self._follow(client, error, self._link.nodes, math.inf, self._until)
@@ -141,21 +155,28 @@ class AsyncWatching(Outages):
         return exchange.take()
 
     async def take(self, wait_s: Time | None = math.inf) -> Event | None:
-        """The next event; None where none came within that time. The watch goes on."""
-        limit_s = None if wait_s is None or wait_s == math.inf else to_seconds(wait_s, "wait_s")
+        """Return the next event, or None if none arrives within `wait_s` (default: no limit). The
+        watch stays open after a timeout."""
+        limit_s = None
+        if wait_s is not None and wait_s != math.inf:
+            limit_s = to_seconds(wait_s, "wait_s")
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(limit_s):
                 return await anext(self)
         return None
 
     async def _progress(self) -> None:
-        """Wait until something arrives or the connection is lost."""
-        link, exchange = self._link, self._exchange
+        """Request the watch from the node if needed, and wait until something arrives or the
+        connection is lost."""
+        link = self._link
+        exchange = self._exchange
         slot = exchange.slot
         link.check_owner()
         if self._is_closed:
             raise NoAnswerError("this watch was closed", True)
-        limit_s = math.inf if exchange.begun else self._until - clock()
+        limit_s = math.inf
+        if not exchange.begun:
+            limit_s = self._until - clock()
         if slot.number in link.in_flight:
             future = link.expect(slot, limit_s)
             link.send(slot)  # requests the watch again after a listing
@@ -166,7 +187,7 @@ class AsyncWatching(Outages):
         try:
             if exchange.begun or self._until < math.inf:
                 await future
-            else:
+            else:  # an outage: wake up now and then, to report it if it lasts
                 await asyncio.wait([future], timeout=OUTAGE_S / 10)
                 if future.done():
                     future.result()
@@ -176,13 +197,16 @@ class AsyncWatching(Outages):
             exchange.connection_lost()  # the next call requests the watch again
             raise
         if exchange.begun:
-            self._until, self._lost_at = math.inf, None
+            self._until = math.inf
+            self._lost_at = None
         elif exchange.gone:
             self._until = math.inf
         elif self._until == math.inf:
             self._tell_outage()
 
     async def _list_again(self) -> None:
+        """Read the current keys again, because the node no longer has the changes that were
+        missed."""
         steps = self._exchange.list_again()
         try:
             command = next(steps)
