@@ -1,8 +1,8 @@
 """The bodies of STATISTICS and STATISTICS_REPLY (peers.md, Operator frames).
 
-All that is told are numbers in tables. Each table, each column and each row has a name. So later
-versions may add some, and a reader passes over those that it does not know. Behind the last field
-of a body there may be more, which nobody looks at.
+A reply consists of tables of numbers. Each table, column and row has a name, so later versions can
+add more, and a reader skips those that it does not know. A reader also ignores any bytes after the
+last field of a body.
 """
 
 import struct
@@ -13,18 +13,19 @@ from typing import NamedTuple
 from raftnet.wire.fields import encode_text, take, take_text
 from raftnet.wire.requests import pack_string, unpack_flag, unpack_head, unpack_string
 
-NOT_KNOWN = 2**64 - 1  # in the place of a number
-NUMBERS, LIMITS, PEERS, DURATIONS, QUEUES, ALL_QUEUES = (
-    "numbers",
-    "limits",
-    "peers",
-    "durations",
-    "queues",
-    "all_queues",
-)
+NOT_KNOWN = 2**64 - 1  # sent in place of a number that the node does not know
+
+# The names of the tables.
+NUMBERS = "numbers"
+LIMITS = "limits"
+PEERS = "peers"
+DURATIONS = "durations"
+QUEUES = "queues"
+ALL_QUEUES = "all_queues"
 OUTDATED_CALLERS = "outdated_callers"
 EXPIRING_TOKENS = "expiring_tokens"
-EXPIRING_MS = 7 * 86_400_000  # that table has the tokens in use that expire within this time
+
+EXPIRING_MS = 7 * 86_400_000  # EXPIRING_TOKENS has the tokens in use that expire within this time
 DEAD_READY = "dead_ready"  # a column of ALL_QUEUES: the part of `ready` that is in NAME.dead
 OTHER_DEAD_READY = "other_dead_ready"  # the same for dead-letter queues with other names
 
@@ -35,15 +36,15 @@ _U64 = struct.Struct(">Q")
 
 
 class Page(NamedTuple):
-    """Which queues are to be told."""
+    """Selects the queues whose statistics a node returns."""
 
-    limit: int = 0  # at most so many; 0: none
-    has_ready: bool = False  # only those with ready messages
+    limit: int = 0  # the maximum number of queues; 0: none
+    has_ready: bool = False  # only queues with ready messages
     order: str = ""  # one of QUEUE_COLUMNS, the largest number first; "": by name
-    prefix: bytes = b""  # of their names
-    part: bytes = b""  # the same, anywhere in them
-    after: bytes = b""  # only those behind this queue ...
-    after_number: int = 0  # ... which had that number in the column of the order
+    prefix: bytes = b""  # only queues whose names start with this
+    part: bytes = b""  # only queues whose names contain this
+    after: bytes = b""  # only queues that sort after this one
+    after_number: int = 0  # that queue's value in the column `order`
     fold_dead: bool = False  # list NAME in place of its dead-letter queue NAME.dead
 
 
@@ -51,15 +52,16 @@ NO_QUEUES = Page()
 
 
 class Table(NamedTuple):
-    """Numbers with names."""
+    """A table of numbers with named columns and rows."""
 
     name: str
     columns: Sequence[str]
-    rows: Sequence[tuple[bytes, Sequence[int]]]  # name, a number for each column
+    rows: Sequence[tuple[bytes, Sequence[int]]]  # each has a name, and a number for each column
 
 
 class Limit(NamedTuple):
-    """How near a limit is. `name` is that of raftnet/config.py, where it has one."""
+    """How much of one of a node's limits is in use: `used` of `maximum`. `name` is the limit's name
+    in raftnet/config.py, if it is defined there."""
 
     name: str
     used: int
@@ -67,41 +69,55 @@ class Limit(NamedTuple):
 
     @property
     def percent(self) -> int:
-        """So much of it is used, rounded down."""
-        return 100 * self.used // self.maximum if self.maximum else 0
+        """`used` as a percentage of `maximum`, rounded down. It is 0 if `maximum` is 0."""
+        if not self.maximum:
+            return 0
+        return 100 * self.used // self.maximum
 
 
 class PeerStatistics(NamedTuple):
-    """Another member, as the node that was asked knows it. None: it does not, or does not lead."""
+    """Another member of the cluster, as seen by the node that was asked. A field is None if that
+    node does not know the value; most are known only to the leader.
+
+    `voter`: 1 for a voting member, 0 for a learner.
+    `reachable`: 1 if the member was heard from within an election timeout.
+    `match_index`: the last log entry that the member is known to have on disk.
+    `next_index`: the next log entry that the leader will send it.
+    `lag`: the number of the leader's log entries that the member lacks.
+    `silent_ms`: the time since the member was last heard from.
+    `rtt_ms`, `rtt_slow_ms`: the median round-trip time, and its 90th percentile.
+    `loss_permille`: the lost heartbeats per 1,000.
+    """
 
     address: str
     node_id: int | None = None
-    voter: int | None = None  # 0: a learner
-    reachable: int | None = None  # 1: heard within an election timeout
-    match_index: int | None = None  # known to be durable there
-    next_index: int | None = None  # the next entry that the leader sends
-    lag: int | None = None  # entries of the leader's log that are not there yet
+    voter: int | None = None
+    reachable: int | None = None
+    match_index: int | None = None
+    next_index: int | None = None
+    lag: int | None = None
     silent_ms: int | None = None
-    rtt_ms: int | None = None  # the usual round trip
-    rtt_slow_ms: int | None = None  # nine of ten are not slower
-    loss_permille: int | None = None  # of heartbeats
+    rtt_ms: int | None = None
+    rtt_slow_ms: int | None = None
+    loss_permille: int | None = None
 
 
 PEER_COLUMNS = PeerStatistics._fields[1:]
 
 
 class _QueueFields(NamedTuple):
-    """The items of QueueStatistics. Programs unpack it, so new columns become attributes."""
+    """The items of the tuple QueueStatistics. Programs unpack that tuple, so a new column must
+    become an attribute instead of an item."""
 
-    name: str  # bytes that are no UTF-8: as surrogateescape has them
+    name: str  # invalid UTF-8 is decoded with "surrogateescape"
     ready: int | None = None
     ready_bytes: int | None = None
     leased: int | None = None
     delayed: int | None = None
-    waiting: int | None = None  # consumers
-    held_bytes: int | None = None  # of all messages
-    dead_letters: int | None = None  # all messages in the queue for its dead letters
-    oldest_ready_ms: int | None = None  # without its delay; 0: nothing is ready
+    waiting: int | None = None
+    held_bytes: int | None = None
+    dead_letters: int | None = None
+    oldest_ready_ms: int | None = None
     enqueued: int | None = None  # the first of EVENT_COLUMNS
     delivered: int | None = None
     acknowledged: int | None = None
@@ -109,7 +125,7 @@ class _QueueFields(NamedTuple):
     dead_lettered: int | None = None
     dropped: int | None = None
     redriven: int | None = None
-    returned_nack: int | None = None  # of those above, by reason
+    returned_nack: int | None = None
     returned_lease_expired: int | None = None
     dead_lettered_delivery_limit: int | None = None
     dead_lettered_ttl: int | None = None
@@ -119,33 +135,53 @@ class _QueueFields(NamedTuple):
 
 
 class QueueStatistics(_QueueFields):
-    """A queue's message counts, and its event counters since the node started (peers.md, Queue
-    statistics). A value is None if the node does not report it."""
+    """The statistics of one queue. A field is None if the node does not report it.
 
-    behind: int | None = None  # messages that wait for their turn in a group
-    paused: int | None = None  # 1: the queue is paused
+    These fields count the messages now in the queue: `ready`, `leased`, `delayed`, and `behind`
+    (waiting for an earlier message of their group). `ready_bytes` is the size of the ready
+    messages, and `held_bytes` that of all messages.
+
+    `waiting`: the number of consumers that wait for a message.
+    `dead_letters`: the number of messages in this queue's dead-letter queue.
+    `oldest_ready_ms`: the age of the oldest ready message, without its delay; 0 if none is ready.
+    `paused`: 1 if the queue is paused.
+
+    The other fields count events since the node started: `enqueued`, `delivered`, `acknowledged`,
+    `returned` (to the queue, for a retry), `dead_lettered`, `dropped` and `redriven` (moved back
+    from a dead-letter queue). Fields such as `returned_nack` split these counts by cause.
+    """
+
+    behind: int | None = None
+    paused: int | None = None
 
     @classmethod
     def of(cls, name: str, columns: Mapping[str, int | None]) -> "QueueStatistics":
-        """Return the statistics with these values. Unknown columns are ignored."""
-        made = cls(name, *map(columns.get, cls._fields[1:]))
-        made.behind, made.paused = columns.get(BEHIND), columns.get(PAUSED)
-        return made
+        """Return a queue's statistics from its values by field name. Unknown names are ignored."""
+        statistics = cls(name, *map(columns.get, cls._fields[1:]))
+        statistics.behind = columns.get(BEHIND)
+        statistics.paused = columns.get(PAUSED)
+        return statistics
 
     def columns(self) -> dict[str, int | None]:
-        """Return the values of all QUEUE_COLUMNS, including those that are not in the tuple."""
+        """Return all fields except `name` as a dict, including `behind` and `paused`, which are not
+        items of the tuple."""
         return dict(zip(QUEUE_COLUMNS, (*self[1:], self.behind, self.paused), strict=True))
 
 
-OLDEST_READY_MS, BEHIND, PAUSED = "oldest_ready_ms", "behind", "paused"
+OLDEST_READY_MS = "oldest_ready_ms"
+BEHIND = "behind"
+PAUSED = "paused"
 QUEUE_COLUMNS = (*QueueStatistics._fields[1:], BEHIND, PAUSED)
 EVENT_COLUMNS = QUEUE_COLUMNS[QUEUE_COLUMNS.index("enqueued") : QUEUE_COLUMNS.index(BEHIND)]
 
 
 @dataclass(slots=True)
 class Statistics:
-    """What a node tells of itself; in `tables` is all of it, also what this program is too old to
-    know."""
+    """One node's statistics, returned by Client.statistics.
+
+    `address` is the node's address, and `version` its version of raftnet. `tables` has the raw
+    data, including tables that this version of the client does not know. The properties decode it.
+    """
 
     address: str
     version: str  # of the program
@@ -154,30 +190,27 @@ class Statistics:
     received_s: float | None = field(default=None, compare=False, repr=False)
 
     def rows(self, name: str) -> dict[bytes, dict[str, int | None]]:
-        """A table by row and column, in its order; {} where there is none."""
+        """Return the table with this name as {row: {column: number}}, in the node's order. A number
+        is None if the node does not know it. Returns {} if there is no such table."""
         for table in self.tables:
             if table.name == name:
-                return {
-                    row: {
-                        column: None if number == NOT_KNOWN else number
-                        for column, number in zip(table.columns, numbers, strict=True)
-                    }
-                    for row, numbers in table.rows
-                }
+                return {row: _by_column(table.columns, numbers) for row, numbers in table.rows}
         return {}
 
     @property
     def numbers(self) -> dict[str, int]:
-        """Counters and gauges of the node (peers.md, Node statistics)."""
-        return {
-            name.decode(errors="replace"): value
-            for name, row in self.rows(NUMBERS).items()
-            if (value := row.get("value")) is not None
-        }
+        """The node's counters and gauges by name. docs/internals/peers.md lists them under Node
+        statistics."""
+        numbers = {}
+        for name, row in self.rows(NUMBERS).items():
+            value = row.get("value")
+            if value is not None:
+                numbers[name.decode(errors="replace")] = value
+        return numbers
 
     @property
     def limits(self) -> list[Limit]:
-        """How near each limit is."""
+        """How much of each of the node's limits is in use."""
         return [
             Limit(name.decode(errors="replace"), row.get("used") or 0, row.get("maximum") or 0)
             for name, row in self.rows(LIMITS).items()
@@ -185,7 +218,7 @@ class Statistics:
 
     @property
     def peers(self) -> list[PeerStatistics]:
-        """The other members."""
+        """The other members of the cluster, as this node sees them."""
         return [
             PeerStatistics(name.decode(errors="replace"), *map(row.get, PEER_COLUMNS))
             for name, row in self.rows(PEERS).items()
@@ -193,7 +226,7 @@ class Statistics:
 
     @property
     def queues(self) -> list[QueueStatistics]:
-        """Those that were asked for, in the order that was."""
+        """The statistics of the requested queues, in the requested order."""
         return [
             QueueStatistics.of(name.decode("utf-8", "surrogateescape"), row)
             for name, row in self.rows(QUEUES).items()
@@ -201,37 +234,49 @@ class Statistics:
 
     @property
     def all_queues(self) -> dict[str, int | None]:
-        """`queues`: how many there are of those that were asked for, whatever the limit; and the
-        sums of their numbers."""
+        """The totals of all queues that match the request's filters, even beyond its limit, by the
+        field names of QueueStatistics. The item "queues" is the number of these queues."""
         return self.rows(ALL_QUEUES).get(b"", {})
 
 
-# --- bytes
+def _by_column(columns: Sequence[str], numbers: Sequence[int]) -> dict[str, int | None]:
+    """Return the numbers of a row by their column, with None for NOT_KNOWN."""
+    values: dict[str, int | None] = {}
+    for column, number in zip(columns, numbers, strict=True):
+        if number == NOT_KNOWN:
+            values[column] = None
+        else:
+            values[column] = number
+    return values
+
+
+# --- encoding and decoding
 
 
 def encode_statistics(page: Page = NO_QUEUES) -> bytes:
-    """Body of STATISTICS."""
-    return b"".join(
-        (
-            _PAGE.pack(page.limit, page.has_ready),
-            encode_text(page.order.encode()),
-            encode_text(page.prefix),
-            encode_text(page.part),
-            encode_text(page.after),
-            _U64.pack(page.after_number),
-            b"\1" * page.fold_dead,
-        )
-    )
+    """Return the body of a STATISTICS request."""
+    fields = [
+        _PAGE.pack(page.limit, page.has_ready),
+        encode_text(page.order.encode()),
+        encode_text(page.prefix),
+        encode_text(page.part),
+        encode_text(page.after),
+        _U64.pack(page.after_number),
+    ]
+    if page.fold_dead:  # this last field is optional
+        fields.append(b"\1")
+    return b"".join(fields)
 
 
 def decode_statistics(body: bytes) -> Page:
-    """Raises MalformedError."""
+    """Decode the body of a STATISTICS request. Raises MalformedError."""
     limit, has_ready = unpack_head(_PAGE, body, "STATISTICS")
     order, offset = take_text(body, _PAGE.size)
     prefix, offset = take_text(body, offset)
     part, offset = take_text(body, offset)
     after, offset = take_text(body, offset)
     (after_number,), offset = take(_U64, body, offset)
+    fold_dead = body[offset : offset + 1] == b"\1"  # this last field is optional
     return Page(
         limit,
         unpack_flag(has_ready),
@@ -240,12 +285,12 @@ def decode_statistics(body: bytes) -> Page:
         part,
         after,
         after_number,
-        body[offset : offset + 1] == b"\1",
+        fold_dead,
     )
 
 
 def encode_statistics_reply(statistics: Statistics) -> bytes:
-    """Body of STATISTICS_REPLY."""
+    """Return the body of a STATISTICS_REPLY."""
     pieces = [
         pack_string(statistics.address),
         pack_string(statistics.version),
@@ -265,7 +310,7 @@ def encode_statistics_reply(statistics: Statistics) -> bytes:
 
 
 def decode_statistics_reply(body: bytes) -> Statistics:
-    """Raises MalformedError."""
+    """Decode the body of a STATISTICS_REPLY. Raises MalformedError."""
     address, offset = unpack_string(body, 0)
     version, offset = unpack_string(body, offset)
     (count,), offset = take(_U16, body, offset)
@@ -277,6 +322,7 @@ def decode_statistics_reply(body: bytes) -> Statistics:
 
 
 def _take_table(body: bytes, offset: int) -> tuple[Table, int]:
+    """Decode the table at `offset`, and return it with the offset of the next field."""
     name, offset = take_text(body, offset)
     (column_count,), offset = take(_U16, body, offset)
     columns = []
