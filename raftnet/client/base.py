@@ -1,4 +1,4 @@
-"""The properties that the blocking and the asyncio client share. None sends a request."""
+"""The properties and methods that Client and AsyncClient share. None of them sends a request."""
 
 import dataclasses
 import weakref
@@ -23,15 +23,18 @@ if TYPE_CHECKING:
 
 
 class ClientBase:
-    """The base of both clients. `_caller` is the state of the current thread or task."""
+    """The base class of Client and AsyncClient."""
 
-    _caller: CallerState
+    _caller: CallerState  # the state of the current thread or task
     _timeout_s: float
 
     def __init__(self, nodes: Nodes, timeout_s: Time | None, resume: Resume | None) -> None:
         self.servers = list(nodes.endpoint.servers)
         self._nodes = nodes
-        self._client_state = ClientState(nodes, None if resume is None else Resumed(*resume))
+        resumed = None
+        if resume is not None:
+            resumed = Resumed(*resume)
+        self._client_state = ClientState(nodes, resumed)
         self._client_state.client = weakref.ref(self)
         self._routes = self._client_state.routes
         self._routes.attach()
@@ -40,33 +43,48 @@ class ClientBase:
 
     @property
     def endpoint(self) -> Endpoint:
-        """The addresses and connection settings that this client was made with."""
+        """The addresses and credentials that this client was created with. `Client(other.endpoint)`
+        creates a second client of the same cluster."""
         return self._nodes.endpoint
 
     @property
     def timeout_s(self) -> float:
-        """The time limit of a call, on a network that is not slow."""
+        """The timeout of each call in seconds. A call that gets no reply in time raises
+        NoAnswerError.
+
+        Assign a time to change it, or None for the default: 30 s, which the client extends to at
+        most 120 s on a slow network.
+        """
         return self._timeout_s
 
     @timeout_s.setter
     def timeout_s(self, seconds: Time | None) -> None:
         if seconds is False:  # it would count as 0, and every call would time out
             raise wrong_type("timeout_s", "a time, or None for the default", seconds)
-        self._timeout_s = timeouts.CALL_S if seconds is None else to_seconds(seconds, "timeout_s")
+        if seconds is None:
+            self._timeout_s = timeouts.CALL_S
+        else:
+            self._timeout_s = to_seconds(seconds, "timeout_s")
         for nodes in self._routes.all_nodes():
-            nodes.timeouts.follows, nodes.timeouts.extra_s = seconds is None, 0.0
+            nodes.timeouts.follows = seconds is None  # only the default follows the network's speed
+            nodes.timeouts.extra_s = 0.0
 
     @property
     def longest_s(self) -> float:
-        """The time limit of a call on the slowest network."""
-        return self._timeout_s + (timeouts.EXTRA_S_MAX if self._nodes.timeouts.follows else 0.0)
+        """The longest that a call can wait for a reply, in seconds: 120 by default, or `timeout_s`
+        if that was set."""
+        extra_s = 0.0
+        if self._nodes.timeouts.follows:
+            extra_s = timeouts.EXTRA_S_MAX
+        return self._timeout_s + extra_s
 
     def _router(self, wait_s: float = 0.0, is_stopped: Callable[[], bool] = bool) -> Router:
-        """Return the router for one call. A `wait_s` below 0 shortens its time limit."""
+        """Return the router for one call. A negative `wait_s` shortens the call's timeout."""
         return Router(self._caller, self._timeout_s, self._timeout_s + min(wait_s, 0.0), is_stopped)
 
     def _is_apart(self, settle: object, command: bytes) -> bool:
-        """Return whether `settle` waits for acknowledgements outside the command's shard."""
+        """Return whether `settle` is a method of an AckPipeline whose unconfirmed acknowledgements
+        go to another shard than the command."""
         acks = getattr(settle, "__self__", None)
         return acks in self._pipelines and acks.is_apart_from(command)
 
@@ -74,7 +92,9 @@ class ClientBase:
 
     @property
     def read_index(self) -> int | None:
-        """The newest read of this thread saw all entries of the log up to this one."""
+        """The log index at which the latest read of this thread or asyncio task was served, or None
+        before its first read. Pass it as `from_index` to `watch` to get every change after that
+        read."""
         return self._caller.read_index
 
     @read_index.setter
@@ -83,7 +103,8 @@ class ClientBase:
 
     @property
     def known_members(self) -> list[str]:
-        """The members' addresses, as the leader named them last to this thread."""
+        """The addresses of the cluster's members, from the latest `leader_status()` or `members()`
+        of this thread or asyncio task. The list is empty before such a call."""
         return self._caller.known_members
 
     @known_members.setter
@@ -92,55 +113,73 @@ class ClientBase:
 
     @property
     def resume_token(self) -> str | None:
-        """`session:sequence:number` of this thread's newest request that changes something and can
-        be asked about again, whatever became of it; None where there is none."""
+        """A token that identifies the latest resumable write of this thread or asyncio task, or
+        None if there is none. It has the form `session:sequence:number`, and exists whether or not
+        the write has succeeded.
+
+        If the write's outcome is unknown, create a client with `resume=token` and repeat the same
+        call within a few minutes. That returns the outcome, and the write is never executed twice.
+        """
         newest = self._caller.newest
-        return None if newest is None else str(Token(*newest))
+        if newest is None:
+            return None
+        return str(Token(*newest))
 
     def forget_token(self) -> None:
-        """From here on `resume_token` is about requests that follow."""
+        """Set `resume_token` to None until the next write of this thread or asyncio task, so that
+        an earlier write's token cannot be mistaken for it."""
         self._caller.newest = None
 
     # --- state shared by all calls
 
     @property
     def known_nodes(self) -> list[str]:
-        """The addresses of the servers, and of the members that some node has named. In a
-        sharded store, those of other shards than the first server's are left out."""
+        """The addresses in `servers`, and those of other members that the client has learned since.
+        In a sharded store, only the nodes of the first server's shard are listed."""
         nodes = self._nodes
-        return list(
-            dict.fromkeys((*(nodes.servers if nodes.shard else self.servers), *nodes.learned))
-        )
+        servers = self.servers
+        if nodes.shard:
+            servers = nodes.servers
+        return list(dict.fromkeys((*servers, *nodes.learned)))  # without duplicates
 
     @property
     def store_endpoint(self) -> Endpoint:
-        """An Endpoint with all nodes that are known by now, and with the map of a sharded store. A
-        client that is made from it needs no shard to reach another."""
+        """Like `endpoint`, but with all `known_nodes` and the current `shard_map`. A client that is
+        created from it can reach each shard even if the other shards are down."""
         if not self.endpoint.redirect:
             return self.endpoint
         return dataclasses.replace(self.endpoint.at(self.known_nodes), store=self._routes.store)
 
     @property
     def shard_map(self) -> ShardMap | None:
-        """This client's map of the store; None if it has not connected to a shard."""
+        """This client's copy of the map that assigns names to shards. It is None if the cluster is
+        not sharded, or the client has not connected yet."""
         return self._routes.map
 
     def shard_of(self, subject: str | bytes | int) -> int:
-        """Return the number of the shard that owns a name or slot by `shard_map`, or else 0."""
+        """Return the number of the shard that owns a queue name, a key or a slot number, according
+        to `shard_map`. Returns 0 if there is no map or no such slot."""
         if isinstance(subject, str):
             subject = to_bytes(subject)
         elif not isinstance(subject, bytes | bytearray):
             checked_integer(subject, "a subject that is not a name")
-        shard_map, slot = self._routes.map, slot_of(subject)
-        return 0 if shard_map is None or slot > FIRST_SHARD else shard_map.owner_of(slot)
+        shard_map = self._routes.map
+        slot = slot_of(subject)
+        if shard_map is None or slot > FIRST_SHARD:
+            return 0
+        return shard_map.owner_of(slot)
 
     def learn(self, status: NodeStatus) -> None:
-        """Know the members that a node names, where it is of this client's cluster."""
+        """Add the members in a result of `status()` to `known_nodes`. The status of a node of
+        another cluster is ignored."""
         self._nodes.learn_from(status)
 
     @property
     def awaited(self) -> str:
-        """What the newest call of any thread waits for just now, as "an answer from HOST:PORT"; ""
-        where none is under way."""
-        awaited = self._nodes.awaited
-        return "" if awaited is None else awaited()
+        """A description of what the most recently started call is waiting for, such as "an answer
+        from HOST:PORT", for progress displays. It is "" if no call is running. Any thread may read
+        it."""
+        describe_wait = self._nodes.awaited
+        if describe_wait is None:
+            return ""
+        return describe_wait()

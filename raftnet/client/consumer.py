@@ -1,10 +1,11 @@
 """Consumer: the blocking client's loop over the messages of a queue.
 
-Rules: calls/consuming.py decides which requests are sent. A separate thread extends the leases. A
-loop that ends gives back the messages that the program does not have to settle; if no node answers,
-they return when their leases end. The thread continues until the others are settled or the client
-is closed. Before all that, the loop waits for its unconfirmed acknowledgements. A forked child
-leaves the parent's messages alone.
+calls/consuming.py decides which requests are sent. A separate thread extends the leases.
+
+When a loop ends, it first waits for its unconfirmed acknowledgements. It then releases the messages
+that the program does not have to settle; if no node answers, they are redelivered when their leases
+expire. The thread keeps running until the other messages are settled or the client is closed. A
+forked child leaves the parent's messages alone.
 """
 
 import contextlib
@@ -28,7 +29,16 @@ from raftnet.wire.queueresults import Outcome
 
 
 class Consumer:
-    """What Queue.consume gives, and says."""
+    """The messages of a queue, for a `for` loop. Queue.consume returns this, and describes the
+    options.
+
+        for message in queue.consume():
+            work(message.text)
+
+    By default, each message is acknowledged when the loop asks for the next one. If `break` or an
+    exception ends the loop, the current message returns to the queue. The loop waits for new
+    messages until `stop` is called or `wait_s` passes without one.
+    """
 
     def __init__(
         self,
@@ -45,7 +55,9 @@ class Consumer:
         self._client = client
         self._queue = queue
         self._auto_ack = auto_ack
-        self._stop = Stop() if stop is None else stop
+        if stop is None:
+            stop = Stop()
+        self._stop = stop
         self._new_loop = lambda: ConsumeLoop(
             client._caller,
             queue,
@@ -61,24 +73,28 @@ class Consumer:
         self._new_loop()  # raises for invalid arguments now
 
     def stop(self) -> None:
-        """End the loop, when the message of now is done with. Another thread or a signal handler
-        may call it."""
+        """End the loop after the current message, or at once if the loop is waiting for one.
+        Another thread or a signal handler may call this."""
         self._stop.ask()
 
     def __iter__(self) -> Iterator[LeasedMessage]:
-        loop, changed = self._new_loop(), Wakeup()
+        loop = self._new_loop()
+        changed = Wakeup()
         if not self._auto_ack:
             loop.held.on_change = changed.set
         acks = BlockingAcks(self._client, loop.held, warn, self._queue)
-        keeper, steps = _LeaseKeeper(self._client, loop), loop.steps(acks)
-        limit_s = END_S  # after Ctrl-C, or if the loop has just waited in vain
+        keeper = _LeaseKeeper(self._client, loop)
+        steps = loop.steps(acks)  # yields messages for the program, and requests to send
+        # How long to wait for unconfirmed acknowledgements at the end. The wait is short after
+        # Ctrl-C, or if the loop has just waited for them in vain.
+        limit_s = END_S
         try:
             keeper.start()
             request: Any = next(steps)
             while True:
                 if type(request) is Items:
                     (message,) = request.items
-                    if message is None:
+                    if message is None:  # `prefetch` messages are unsettled, so wait for room
                         changed.wait(FULL_WAIT_S)
                     else:
                         yield message
@@ -86,19 +102,18 @@ class Consumer:
                     request = next(steps)
                     continue
                 try:
-                    found = (
-                        acks.confirm(*request)
-                        if type(request) is Confirm
-                        else self._client._send(request, self._stop)
-                    )
+                    if type(request) is Confirm:
+                        result = acks.confirm(*request)
+                    else:
+                        result = self._client._send(request, self._stop)
                 except RaftnetError as error:
                     keeper.check_process()  # a fork copies a green thread that is waiting
                     request = steps.throw(error)
                 else:
-                    request = steps.send(found)
+                    request = steps.send(result)
         except StopIteration:
             return
-        except GeneratorExit:
+        except GeneratorExit:  # the program has left its loop
             limit_s = math.inf
             raise
         finally:
@@ -132,11 +147,13 @@ class _LeaseKeeper:
             raise NoAnswerError(FORKED, False)
 
     def leave(self) -> None:
-        """Give back what the loop still holds, and end once the program has settled the rest."""
+        """Release the messages that the loop still holds. The thread ends once the program has
+        settled the messages that it was handed."""
         if self._process != this_process():
             return
         operation = self._loop.leave()
-        self._has_left, self._held.on_change = True, self._end_if_done
+        self._has_left = True
+        self._held.on_change = self._end_if_done
         self._end_if_done()
         if operation is not None:
             with contextlib.suppress(RaftnetError):

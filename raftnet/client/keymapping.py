@@ -11,7 +11,7 @@ from raftnet.client.values.checks import message_data
 from raftnet.errors import StateRefusedError
 
 _ABSENT = {"absent": True}
-_NONE: Any = object()
+_NO_DEFAULT: Any = object()
 
 
 def _text(data: bytes) -> str:
@@ -19,8 +19,14 @@ def _text(data: bytes) -> str:
 
 
 class KeyMapping(MutableMapping[str, str]):
-    """`client.kv["colour"] = "blue"`. Bytes may be put as well; `kv_get` gives such a value back as
-    it is, and its version."""
+    """The cluster's keys as a dict of strings, returned by `client.kv`:
+
+        client.kv["colour"] = "blue"
+
+    Each access sends a request, and may raise NoAnswerError or RefusedError. A missing key raises
+    KeyError. `len()` and iteration read all keys. A value may be written as bytes, but is always
+    read as str; `client.kv_get` returns the bytes and the key's version.
+    """
 
     def __init__(self, client: Any) -> None:
         self._client = client
@@ -48,39 +54,44 @@ class KeyMapping(MutableMapping[str, str]):
         return any(True for _ in self)
 
     def items(self) -> ItemsView[str, str]:
-        """Read in pages, not key by key."""
+        """Return a view of the (key, value) pairs. Iterating over it reads many keys per
+        request."""
         return _Items(self)
 
     def values(self) -> ValuesView[str]:
-        """The same."""
+        """Return a view of the values. Iterating over it reads many keys per request."""
         return _Values(self)
 
     def pairs(self) -> Iterator[tuple[str, str]]:
-        """Those of `items`."""
+        """Return an iterator over the (key, value) pairs, like `iter(self.items())`."""
         return ((_text(key), _text(value)) for key, _, value in self._client.kv_list())
 
-    def pop(self, key: str, default: Any = _NONE) -> Any:
-        """Remove the key, and give the value that it had then."""
+    def pop(self, key: str, default: Any = _NO_DEFAULT) -> Any:
+        """Delete the key, and return the value that it had when it was deleted. If the key does not
+        exist, return `default`, or raise KeyError if no default is given."""
         while (found := self._client.kv_get(key)) is not None:
             try:
                 if self._client.kv_delete(key, {"version": found.version}) is not None:
                     return found.text
-            except StateRefusedError:  # the value has changed meanwhile
+            except StateRefusedError:  # the value has changed since it was read
                 continue
-        if default is _NONE:
+        if default is _NO_DEFAULT:
             raise KeyError(key)
         return default
 
     def setdefault(self, key: str, default: Any = "") -> str:
-        """The key's value; `default`, which it gets, where it had none."""
+        """Return the key's value. If the key does not exist, store `default` and return that. This
+        is atomic, so concurrent callers all get the same value."""
         try:
             self._client.kv_put(key, message_data(default, "default value"), condition=_ABSENT)
         except StateRefusedError as error:
             return _text(error.value or b"")
-        return default if isinstance(default, str) else _text(default)
+        if isinstance(default, str):
+            return default
+        return _text(default)
 
     def clear(self) -> None:
-        """Remove all keys, one after the other."""
+        """Delete all keys of the cluster, with one request for each. This is not atomic."""
         for key, _, _ in self._client.kv_list():
             self._client.kv_delete(key)
 

@@ -28,7 +28,8 @@ _RESUME_TOKEN = r"([0-9a-f]{32}):([0-9]{1,19})(?::([0-9a-f]{8}|[0-9a-f]{16}))?"
 def nodes_of(
     servers: Servers, redirect: bool, secret: SecretFiles, nobody: Listener, redirected: Listener
 ) -> Nodes:
-    """Return the Nodes of a new client. Raises MalformedError."""
+    """Check the arguments that say where a new client connects, and return its Nodes. The callbacks
+    `nobody` and `redirected` are those of Client(). Raises MalformedError."""
     check_callback(nobody, "nobody")
     check_callback(redirected, "redirected")
     endpoint = endpoint_of(
@@ -44,6 +45,8 @@ def nodes_of(
 
 
 def _checked_servers(servers: Servers) -> Servers:
+    """Return the `servers` argument, with any iterable of addresses as a list. Raises
+    ArgumentTypeError for a wrong type."""
     if isinstance(servers, Endpoint):
         if isinstance(servers.servers, TEXT_TYPES):
             raise wrong_type("an Endpoint's servers", "a tuple of addresses", servers.servers)
@@ -60,6 +63,7 @@ def _checked_servers(servers: Servers) -> Servers:
 
 
 def _secret_paths(secret: SecretFiles) -> list[str]:
+    """Return the `secret` argument, which is None, one path or several, as a list of paths."""
     if not secret and not isinstance(secret, str):
         return []
     if isinstance(secret, bytes):  # probably the file's contents, which no error may show
@@ -70,12 +74,18 @@ def _secret_paths(secret: SecretFiles) -> list[str]:
 
 
 def checked_resume(resume: Resume | str | None) -> Resume | None:
-    """Return the parts of a resume token. Raises MalformedError."""
+    """Return a resume token as the tuple (session, sequence, number). It may be given as text, or
+    as such a tuple with or without the number. Raises MalformedError."""
     if resume is None:
         return None
-    if isinstance(resume, str) and (token := re.fullmatch(_RESUME_TOKEN, resume.strip())):
-        session, sequence, number = token.groups()
-        return bytes.fromhex(session), int(sequence), int(number, 16) if number else None
+    if isinstance(resume, str):
+        token = re.fullmatch(_RESUME_TOKEN, resume.strip())
+        if token:
+            session, sequence, hex_number = token.groups()
+            number = None
+            if hex_number:
+                number = int(hex_number, 16)
+            return bytes.fromhex(session), int(sequence), number
     match resume:
         case (bytes() as session, int()) | (bytes() as session, int(), int() | None):
             if len(session) == SESSION_BYTES:

@@ -40,7 +40,8 @@ class PooledWatch(Watching):
         self._exchange = WatchExchange(what, name, from_index, False, self._request_ids)
 
     def close(self) -> None:
-        """Call this only once. In a forked child, it leaves the parent's watch alone."""
+        """End the watch, and return its connection to the pool. Call this only once. In a forked
+        child, it leaves the parent's watch alone."""
         has_moved = self._link is not self._channel.link  # to another shard
         if self._exchange.begun and not has_moved and self._process == this_process():
             self._unwatch()
@@ -49,6 +50,7 @@ class PooledWatch(Watching):
         self._pool.give_back(self._channel)
 
     def _unwatch(self) -> None:
+        """Send UNWATCH without waiting for a reply. If that fails, close the connection."""
         connection = self._link.connection
         if connection is None:
             return

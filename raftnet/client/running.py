@@ -23,7 +23,8 @@ _LEASE_WAIT_S = 20.0  # the longest wait that protocol.md recommends
 
 
 def perform(client: Any, call: Callable[[CallerState], Operation[Any]]) -> Any:
-    """Return the operation's result. With an AsyncClient, return an awaitable."""
+    """Run the operation that `call` returns for the current thread or task, and return its result.
+    With an AsyncClient, return an awaitable."""
     return client._perform(call(client._caller))
 
 
@@ -46,6 +47,7 @@ def try_to_connect(client: Client, key: str, limit_s: float) -> None:
     """Connect to the leader of a key's shard before the first call. Give up after `limit_s`."""
     if client.timeout_s == math.inf:  # a call cannot shorten that time limit
         return
+    # A negative wait shortens the call's time limit.
     read = keys.get(key, None)._replace(wait_s=limit_s - client.timeout_s)
     with contextlib.suppress(RaftnetError):
         client._perform(read)
@@ -61,6 +63,7 @@ def wait_for_new_key(client: Client, key: bytes, wait_s: float) -> bytes | None:
 
 
 def _new_value(_: CallerState, event: bytes) -> bytes:
+    """Return the key's value from the body of a WATCH_EVENT."""
     changes = decode_watch_event(event).changes
     assert changes, "the watch ends only with a change"
     return changes[0].value

@@ -11,36 +11,52 @@ from raftnet.client.values.times import Time
 
 @keep_originals
 class Job(JobBase):
-    """A message whose result is stored, from Queue.submit or Queue.job. `id` is the message's id.
+    """A handle on a job: a message whose result the cluster stores. Queue.submit and Queue.job
+    return one. `id` is the id of the job's message.
 
-    Any number of threads may wait for jobs. A wait continues through failovers and outages."""
+    Any number of threads may wait for jobs. A wait continues through failovers and outages.
+    """
 
     def state(self) -> str:
-        """Return "pending", "done", "failed", or "unknown" if nothing is stored about this id."""
+        """Return "pending", "done" or "failed", without waiting. Returns "unknown" if there is no
+        job with this id, or its result has expired."""
         return self._client._perform(self._state())
 
     def result(self, timeout_s: Time | None = None, *, parse_float: ParseFloat = None) -> Any:
-        """Wait for the job and return its result: a JSON value, None if it has none, or text if it
-        is not JSON. Raises JobError if the job failed, is unknown, or is pending after `timeout_s`.
-        `parse_float` is passed to json.loads."""
+        """Wait until the job has ended, and return its result: the decoded JSON value, the text if
+        it is not JSON, or None if the job has no result.
+
+        Raises JobError if the job has failed, is unknown, or is still pending after `timeout_s`
+        (default: no limit). `parse_float` is passed to json.loads.
+        """
         return self._client._perform(self._result(timeout_s, parse_float))
 
     def outcome(self, timeout_s: Time | None = None) -> JobOutcome:
-        """Wait like `result`, but return the state and the bytes instead of raising JobError."""
+        """Wait like `result`, but raise no JobError. Returns a JobOutcome with the job's `state`,
+        and its result or the reason of its failure as bytes in `data`."""
         return self._client._perform(self._outcome(timeout_s))
 
     def progress(self) -> JobProgress:
-        """Return the attempt and the last failure of a pending job, and its task's newest report.
-        All are empty if the cluster does not answer within a second."""
+        """Return a JobProgress with the number of a pending job's current attempt, the reason of
+        its last failure, and the last value that its task has passed to `report()`. The fields are
+        empty if the cluster does not answer within a second."""
         return self._client._perform(self._progress_with_value())
 
     def send(self, name: str, value: object = None) -> bool:
-        """Store an event for the `receive` of the job's task: a JSON value, or its encoded bytes.
-        Returns False if the job has ended, already has this event, or has stored its timeout."""
+        """Send the event `name` to the job's task, which waits for it with `receive(name)`. `value`
+        is a JSON value, or its encoding as bytes.
+
+        Returns True if the event is stored. Returns False if the job has ended, already has an
+        event of this name, or its `receive` has timed out.
+        """
         return self._client._perform(self._send(name, value, os.urandom(8).hex()))
 
     def cancel(self, *, running: bool = False) -> bool:
-        """Remove the job's message, so that the job fails with the reason "cancelled". Returns
-        False if the job has ended, or is running and `running` is false. With `running`, its worker
-        pool stops it soon after this returns, and a workflow's children are cancelled too."""
+        """Cancel the job, so that it fails with the reason "cancelled". Returns True if it was
+        cancelled, and False if it has already ended.
+
+        By default, a job that is running is left alone, and the result is False. With
+        `running=True`, its worker pool stops it soon after this call returns, and a workflow's
+        children are cancelled too.
+        """
         return self._client._perform(self._cancel(running))

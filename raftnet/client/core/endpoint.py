@@ -26,13 +26,18 @@ SERVERS_DEFAULT = "127.0.0.1:5001,127.0.0.1:5002,127.0.0.1:5003"
 
 @dataclass(frozen=True)
 class Endpoint:
-    """Where a cluster is, and how to connect to it: Client(other.endpoint) makes a second client.
+    """The addresses of a cluster, and the credentials to connect to it. Get one from
+    `client.endpoint`, and pass it to Client() or AsyncClient() to create another client. It is
+    immutable and can be pickled, for example for a child process.
 
-    It is plain data, and can be pickled. Without `redirect`, only the first server is asked.
-    With `credentials`, every connection uses TLS and sends the token whose pin the node matches.
-    `secret_keys` has the key of each credential's secret file, if files were given.
-    `store` is the map of a sharded store and its age in seconds. A client begins with that map if
-    it lists one of the servers."""
+    `servers`: the addresses of nodes, as "HOST:PORT".
+    `redirect`: if False, only the first server is asked, even if it is not the leader.
+    `credentials`: tokens, each with the fingerprint of its cluster's certificate. If there are any,
+        every connection uses TLS, and sends the token whose fingerprint matches the node's.
+    `secret_keys`: the key of each credential's secret file, if files were given.
+    `store`: the shard map of a sharded store, and the map's age in seconds. A new client begins
+        with this map if the map lists one of `servers`.
+    """
 
     servers: tuple[str, ...]
     redirect: bool = True
@@ -42,8 +47,11 @@ class Endpoint:
 
     @property
     def secret_key(self) -> bytes:
-        """The key from which new tokens are derived: that of the first secret file, if any."""
-        return self.secret_keys[0] if self.secret_keys else b""
+        """The key of the first secret file, from which new tokens are derived, or b"" if no secret
+        file was given."""
+        if not self.secret_keys:
+            return b""
+        return self.secret_keys[0]
 
     @property
     def address(self) -> str:
@@ -51,17 +59,19 @@ class Endpoint:
         return self.servers[0]
 
     def at(self, servers: Iterable[str]) -> Self:
-        """Return the same cluster at these addresses, following redirects."""
+        """Return a copy with these addresses and `redirect=True`. Raises MalformedError if
+        `servers` is a single string."""
         if isinstance(servers, str | bytes):
             raise MalformedError("servers must be a list of addresses, not a single string")
         return replace(self, servers=tuple(servers), redirect=True)
 
     def only(self, address: str) -> Self:
-        """Return one node of the same cluster."""
+        """Return a copy that connects only to this node, and follows no redirect to the leader."""
         return replace(self, servers=(address,), redirect=False)
 
     def greeting(self) -> bytes:
-        """Return the frames with which each connection begins, after AUTH if it has a token."""
+        """Return the encoded protocol frames that a client sends first on each new connection. With
+        a token, they follow the AUTH frame."""
         return greeting.FRAME
 
 
@@ -78,13 +88,19 @@ def endpoint_of(
     paths = secret_paths(secret)
     if isinstance(servers, Endpoint):
         endpoint = servers
+    elif servers is None:
+        endpoint = _from_environment()
+        if not paths:
+            endpoint = _with_credential_of_environment(endpoint)
     else:
-        endpoint = _from_environment() if servers is None else _from_argument(servers)
-        if not paths and (servers is None or not endpoint.credentials):
+        endpoint = _from_argument(servers)
+        if not paths and not endpoint.credentials:
             endpoint = _with_credential_of_environment(endpoint)
     if paths:
         endpoint = with_secrets(endpoint, paths)
-    return endpoint if redirect else replace(endpoint, redirect=False)
+    if not redirect:
+        endpoint = replace(endpoint, redirect=False)
+    return endpoint
 
 
 def default_servers() -> list[str]:
@@ -100,30 +116,34 @@ def secret_paths(secret: SecretFiles) -> list[str]:
 
 
 def with_secrets(endpoint: Endpoint, paths: list[str]) -> Endpoint:
-    """Return the endpoint with root's credentials from these files. Raises MalformedError."""
+    """Return a copy of the endpoint with the root credentials of these secret files. Raises
+    MalformedError."""
     from raftnet.security.secret import read_secret  # importing hashlib is slow
 
     try:
         secrets = [read_secret(path) for path in paths]
     except MalformedError as error:  # the path may be a URL by mistake
         raise MalformedError(hide_tokens(str(error))) from None
-    for each in secrets:
-        if each.warning:
-            logs.warn(each.warning)
+    for secret in secrets:
+        if secret.warning:
+            logs.warn(secret.warning)
     return replace(
         endpoint,
-        credentials=tuple(each.credential() for each in secrets),
-        secret_keys=tuple(each.key for each in secrets),
+        credentials=tuple(secret.credential() for secret in secrets),
+        secret_keys=tuple(secret.key for secret in secrets),
     )
 
 
 def _from_argument(servers: Iterable[str] | str) -> Endpoint:
-    addresses = tuple(servers.split(",") if isinstance(servers, str) else servers)
+    if isinstance(servers, str):
+        servers = servers.split(",")
+    addresses = tuple(servers)
     text = ",".join(addresses)
     if "@" in text or is_url(text):
         return _from_url(text)
     if hide_tokens(text) != text:
-        read_addresses(text)  # unlike later errors, its error hides the token
+        # The text may contain a token. Raise the error here, because a later one would show it.
+        read_addresses(text)
     return Endpoint(addresses)
 
 
@@ -133,7 +153,9 @@ def _from_url(text: str) -> Endpoint:
 
 
 def _from_environment() -> Endpoint:
-    name = URL_VARIABLE if os.environ.get(URL_VARIABLE) else SERVERS_VARIABLE
+    name = SERVERS_VARIABLE
+    if os.environ.get(URL_VARIABLE):
+        name = URL_VARIABLE
     text = os.environ.get(name) or SERVERS_DEFAULT
     with _naming(name):
         if name == URL_VARIABLE or is_url(text):
@@ -142,8 +164,11 @@ def _from_environment() -> Endpoint:
 
 
 def _with_credential_of_environment(endpoint: Endpoint) -> Endpoint:
+    """Return the endpoint with the credential of RAFTNET_URL, RAFTNET_SECRET_FILE or a URL in
+    RAFTNET_SERVERS, in that order. Without any of these, return it unchanged."""
     if not os.environ.get(URL_VARIABLE):
-        if path := os.environ.get(SECRET_VARIABLE):
+        path = os.environ.get(SECRET_VARIABLE)
+        if path:
             with _naming(SECRET_VARIABLE):
                 return with_secrets(endpoint, [path])
         if not is_url(os.environ.get(SERVERS_VARIABLE, "")):
@@ -153,6 +178,7 @@ def _with_credential_of_environment(endpoint: Endpoint) -> Endpoint:
 
 @contextlib.contextmanager
 def _naming(variable: str) -> Iterator[None]:
+    """Put the name of an environment variable before the text of a MalformedError."""
     try:
         yield
     except MalformedError as error:
