@@ -1,8 +1,9 @@
 """The data and route for the Workers view: consumers, with the messages that they hold.
 
-The cluster has no register of consumers. It knows a consumer only while that holds a lease or waits
-for a message, and between two short jobs it does neither. So a survey of the leases and waits
-remembers the consumers of earlier surveys for a while.
+The cluster has no register of consumers. It knows a consumer only while the consumer holds a lease
+or has a *wait*, which is a request that waits for a message. Between two short jobs a consumer has
+neither. So a *survey*, which reads the leases and waits of the active queues, remembers the
+consumers of earlier surveys for a while.
 
 All dashboards share one survey. It reads a bounded number of queues, leases and waits from the
 leader's own state, which writes no log entry. After a slow survey, the next one starts later.
@@ -40,20 +41,20 @@ from raftnet.web.page.stream import Stream
 from raftnet.wire.celeryqueues import is_celery_internal
 from raftnet.wire.listings import Listed
 
-QUEUES_MAX = 100  # read by a survey: so many with leases, and so many with waits
-READ_MAX = 2_000  # leases that a survey reads, and waits too
-_QUEUE_READ_MAX = 1_000  # of one queue: the limit of a listing
+QUEUES_MAX = 100  # a survey reads this many queues with leases, and this many with waits
+READ_MAX = 2_000  # a survey reads this many leases, and this many waits
+_QUEUE_READ_MAX = 1_000  # the most leases or waits of one queue that a listing can return
 CONSUMERS_SHOWN = 100
-MESSAGES_SHOWN = 10  # of one consumer, and queues too
+MESSAGES_SHOWN = 10  # a consumer's row shows this many messages, and this many queues
 BETWEEN_JOBS_S = 10  # an unseen consumer stays busy this long, if its queue is active
-REMEMBERED_S = 30
+REMEMBERED_S = 30  # how long an unseen consumer stays in the view
 _STUCK_S = 3  # a shorter job without a lease has probably ended since its report
 _REMEMBERED_MAX = 10_000  # pairs of a consumer and a queue
 _PREVIEW_BYTES = 120
 _READ_BYTES = 200  # more than a preview, because Celery's arguments start near byte 100
 _FRESH_S = 0.9  # a little less than the time between two requests of a dashboard
-_REST = 10  # the pause after a survey, as a multiple of its duration
-_REST_MAX_S = 10
+_PAUSE_FACTOR = 10  # the pause after a survey, as a multiple of its duration
+_PAUSE_MAX_S = 10
 _SURVEYS_MAX = 8  # the survey of all queues, and those of searches
 
 
@@ -104,7 +105,7 @@ class Survey:
         self.rates: dict[bytes, float] = {}
         self.steady_rates: dict[bytes, float] = {}
         self.paused: set[bytes] = set()
-        self.left_out = {"leased": 0, "waiting": 0}
+        self.left_out = {"leased": 0, "waiting": 0}  # the leases and waits beyond the read limits
         self.is_old = False  # the cluster has older nodes
         self._part = part
         self._last_seen: dict[bytes, float] = {}  # when each queue last had a consumer
@@ -119,158 +120,213 @@ class Survey:
                 began = time.monotonic()
                 await self._read(stream, client, leader)
                 now = time.monotonic()
-                self._fresh_until = max(
-                    began + _FRESH_S, now + min(_REST * (now - began), _REST_MAX_S)
-                )
+                pause_s = min(_PAUSE_FACTOR * (now - began), _PAUSE_MAX_S)
+                self._fresh_until = max(began + _FRESH_S, now + pause_s)
 
     async def _read(self, stream: Stream, client: AsyncClient, leader: str) -> None:
+        """Read the leases and waits of the active queues from the leader, and store the result."""
+        # One page has the queues with the most leases, and the other those with the most waits.
+        columns = list(self.left_out)
         pages = await asyncio.gather(
-            *(stream.observer.queues(QUEUES_MAX, order, part=self._part) for order in self.left_out)
+            *(stream.observer.queues(QUEUES_MAX, column, part=self._part) for column in columns)
         )
-        counted = {
-            name_of(queue): queue
-            for page in pages
-            for queue in page["queues"]
-            if not is_celery_internal(name_of(queue))
-        }
-        rates = _delivery_rates(counted, "momentary_rates")
-        known = {name for queues in self.consumers.values() for name in queues}
+        statistics = _statistics_by_name(pages)
+        rates = _delivery_rates(statistics, "momentary_rates")
+
         # The counts are up to a second old, so both kinds of request go to every active queue.
-        active = {
-            name: queue
-            for name, queue in counted.items()
-            if queue["leased"] or queue["waiting"] or rates[name] or name in known
-        }
-        is_old = bool(active) and await _is_old(client, next(iter(active)), leader)
-        limits = {
-            column: shares({name: queue[column] or 0 for name, queue in active.items()})
-            for column in self.left_out
-        }
+        active = self._active_queues(statistics, rates)
+        is_old = False
+        if active:
+            any_queue = next(iter(active))
+            is_old = await _has_older_nodes(client, any_queue, leader)
+        limits = {}  # how many leases or waits to read, by column and queue
+        for column in columns:
+            limits[column] = shares({name: queue[column] or 0 for name, queue in active.items()})
+
         now = time.time()
-        found = await asyncio.gather(
-            *(
-                _read_old(
-                    stream, client, leader, name, limits["leased"][name], queue["waiting"] or 0
-                )
-                if is_old
-                else _read_queue(
-                    client, leader, name, limits["leased"][name], limits["waiting"][name]
-                )
-                for name, queue in active.items()
-            )
-        )
-        self.rates, self.is_old = rates, is_old
-        self.steady_rates = _delivery_rates(counted, "rates")
-        self.paused = {name for name, queue in counted.items() if queue["paused"]}
-        readings = dict(zip(active, found, strict=True))
+        reads = []
+        for name, queue in active.items():
+            leases_max = limits["leased"][name]
+            if is_old:
+                waiting = queue["waiting"] or 0
+                read = _read_queue_on_older_nodes(stream, client, leader, name, leases_max, waiting)
+            else:
+                read = _read_queue(client, leader, name, leases_max, limits["waiting"][name])
+            reads.append(read)
+        results = await asyncio.gather(*reads)
+
+        self.rates = rates
+        self.is_old = is_old
+        self.steady_rates = _delivery_rates(statistics, "rates")
+        self.paused = {name for name, queue in statistics.items() if queue["paused"]}
+        readings = dict(zip(active, results, strict=True))
         if stream.report and stream.report.look.figures:
-            _add_running(readings, stream.report.look.figures, now)
+            _add_unleased_jobs(readings, stream.report.look.figures, now)
         self.note(now, readings)
-        for column, page in zip(self.left_out, pages, strict=True):
-            total = page["all_queues"].get(column) or 0
-            read = sum(
-                min(queue[column] or 0, limits[column][name]) for name, queue in active.items()
-            )
-            is_cut = any(
-                (queue[column] or 0) > limits[column][name] for name, queue in active.items()
-            )
-            has_more = len(page["queues"]) == QUEUES_MAX and page["queues"][-1][column]
-            self.left_out[column] = max(0, total - read) if is_cut or has_more else 0
+        for column, page in zip(columns, pages, strict=True):
+            self.left_out[column] = _count_left_out(column, page, active, limits[column])
+
+    def _active_queues(
+        self, statistics: dict[bytes, Object], rates: dict[bytes, float]
+    ) -> dict[bytes, Object]:
+        """Return the statistics of the queues that have leases, waits, deliveries or a remembered
+        consumer."""
+        remembered: set[bytes] = set()
+        for activities in self.consumers.values():
+            remembered.update(activities)
+        return {
+            name: queue
+            for name, queue in statistics.items()
+            if queue["leased"] or queue["waiting"] or rates[name] or name in remembered
+        }
 
     def note(self, now: float, queues: dict[bytes, Reading]) -> None:
         """Replace the activities by each queue's current leases and waits. Named consumers that
         were seen recently are kept, without their messages."""
-        found: Activities = defaultdict(lambda: defaultdict(lambda: Activity(now)))
+        consumers: Activities = defaultdict(lambda: defaultdict(lambda: Activity(now)))
         for queue, (leases, waits) in queues.items():
             for consumer, held in leases:
-                found[consumer][queue].held.append(held)
-            waiting = sum(1 if each.kind == "named" else count for each, count in waits.items())
+                consumers[consumer][queue].held.append(held)
+            waiting_consumers = _count_waiting_consumers(waits)
             for consumer, count in waits.items():
-                found[consumer][queue].waits = count
-                found[consumer][queue].is_served = self.rates.get(queue, 0) >= waiting
-        earlier = [
-            (activity.seen, consumer, queue)
-            for consumer, each in self.consumers.items()
-            for queue, activity in each.items()
-            if consumer.kind == "named" and now - activity.seen <= REMEMBERED_S
-        ]
-        for seen, consumer, queue in sorted(earlier, reverse=True)[:_REMEMBERED_MAX]:
-            found[consumer].setdefault(queue, Activity(seen))
-        self.time, self.consumers = now, dict(found)
-        self._last_seen = {
-            queue: seen
-            for seen, queue in sorted(
-                (activity.seen, queue)
-                for each in found.values()
-                for queue, activity in each.items()
-            )
-        }
+                activity = consumers[consumer][queue]
+                activity.waits = count
+                activity.is_served = self.rates.get(queue, 0) >= waiting_consumers
+
+        for seen, consumer, queue in self._recently_seen(now):
+            consumers[consumer].setdefault(queue, Activity(seen))
+        self.time = now
+        self.consumers = dict(consumers)
+
+        self._last_seen = {}
+        for activities in consumers.values():
+            for queue, activity in activities.items():
+                self._last_seen[queue] = max(activity.seen, self._last_seen.get(queue, -inf))
+
+    def _recently_seen(self, now: float) -> list[tuple[float, Consumer, bytes]]:
+        """Return (time seen, consumer, queue) for the activities of named consumers that are recent
+        enough to be remembered, the newest first."""
+        recent = []
+        for consumer, activities in self.consumers.items():
+            for queue, activity in activities.items():
+                if consumer.kind == "named" and now - activity.seen <= REMEMBERED_S:
+                    recent.append((activity.seen, consumer, queue))
+        recent.sort(reverse=True)
+        return recent[:_REMEMBERED_MAX]
 
     def state(self, consumer: Consumer) -> str:
         """Return "busy", "idle", or "absent" for a consumer that neither works nor waits."""
-        queues = self.consumers[consumer]
-        if any(each.held or each.is_served for each in queues.values()):
+        activities = self.consumers[consumer]
+        if any(activity.held or activity.is_served for activity in activities.values()):
             return "busy"
-        if any(each.waits for each in queues.values()):
+        if any(activity.waits for activity in activities.values()):
             return "idle"
-        # An active queue's deliveries go to the consumers that were seen there last.
-        return (
-            "busy"
-            if any(
-                self.rates.get(queue) and self._last_seen[queue] - each.seen <= BETWEEN_JOBS_S
-                for queue, each in queues.items()
-            )
-            else "absent"
-        )
+        # If a queue delivers messages, they go to the consumers that were seen there last. Such a
+        # consumer is only between two jobs.
+        for queue, activity in activities.items():
+            if self.rates.get(queue) and self._last_seen[queue] - activity.seen <= BETWEEN_JOBS_S:
+                return "busy"
+        return "absent"
 
     def merged(self, wider: "Survey") -> "Survey":
         """Return a copy that also has the consumers and queues of a wider survey."""
         both = copy.copy(self)
-        both.rates, both._last_seen = wider.rates | self.rates, wider._last_seen | self._last_seen
+        both.rates = wider.rates | self.rates
+        both._last_seen = wider._last_seen | self._last_seen
         both.steady_rates = wider.steady_rates | self.steady_rates
         both.paused = wider.paused | self.paused
-        both.consumers = wider.consumers | {
-            consumer: wider.consumers.get(consumer, {}) | queues
-            for consumer, queues in self.consumers.items()
-        }
+        both.consumers = dict(wider.consumers)
+        for consumer, activities in self.consumers.items():
+            both.consumers[consumer] = wider.consumers.get(consumer, {}) | activities
         return both
 
 
+def _statistics_by_name(pages: list[Object]) -> dict[bytes, Object]:
+    """Return the statistics of the queues on these pages, except for Celery's own queues."""
+    statistics = {}
+    for page in pages:
+        for queue in page["queues"]:
+            name = name_of(queue)
+            if not is_celery_internal(name):
+                statistics[name] = queue
+    return statistics
+
+
 def _delivery_rates(queues: dict[bytes, Object], field: str) -> dict[bytes, float]:
+    """Return each queue's deliveries per second. `field` is "rates" or "momentary_rates"."""
     return {name: queue[field]["delivered"] or 0 for name, queue in queues.items()}
 
 
-def _add_running(readings: dict[bytes, Reading], figures: Figures, now: float) -> None:
+def _count_left_out(
+    column: str, page: Object, active: dict[bytes, Object], limits: dict[bytes, int]
+) -> int:
+    """Return how many leases or waits a survey did not read because of its limits. `column` is
+    "leased" or "waiting", and `page` has the queues with the highest numbers in that column."""
+    total = page["all_queues"].get(column) or 0
+    read_count = 0
+    is_any_queue_cut = False
+    for name, queue in active.items():
+        count = queue[column] or 0
+        read_count += min(count, limits[name])
+        if count > limits[name]:
+            is_any_queue_cut = True
+    may_have_more_queues = len(page["queues"]) == QUEUES_MAX and page["queues"][-1][column]
+    if is_any_queue_cut or may_have_more_queues:
+        return max(0, total - read_count)
+    return 0
+
+
+def _count_waiting_consumers(waits: Counter[Consumer]) -> int:
+    """Return how many consumers wait. A named consumer counts once, however many waits it has.
+    Every other wait counts as one consumer."""
+    total = 0
+    for consumer, count in waits.items():
+        if consumer.kind == "named":
+            total += 1
+        else:
+            total += count
+    return total
+
+
+def _add_unleased_jobs(readings: dict[bytes, Reading], figures: Figures, now: float) -> None:
     """Add the jobs that keep a worker busy without a lease: those that were purged, and the tasks
     that Celery acknowledges at their start."""
-    known = {(consumer, each.id) for leases, _ in readings.values() for consumer, each in leases}
+    leased_jobs = set()
+    for leases, _ in readings.values():
+        for consumer, held in leases:
+            leased_jobs.add((consumer, held.id))
+
     for name, pool, _ in figures.records:
-        queue, consumer = to_bytes(name), Consumer("named", pool.name.encode())
+        queue = to_bytes(name)
+        consumer = Consumer("named", pool.name.encode())
         for job in pool.running:
-            if (consumer, job.id) not in known and (job.seconds > _STUCK_S or job.state == "lost"):
-                held = Held(
-                    now - job.seconds,
-                    job.id,
-                    job.attempt,
-                    queue,
-                    task=job.task,
-                    task_id=job.task_id,
-                )
-                readings.setdefault(queue, ([], Counter()))[0].append((consumer, held))
+            if (consumer, job.id) in leased_jobs:
+                continue
+            if job.seconds > _STUCK_S or job.state == "lost":
+                since = now - job.seconds
+                held = Held(since, job.id, job.attempt, queue, task=job.task, task_id=job.task_id)
+                leases, _ = readings.setdefault(queue, ([], Counter()))
+                leases.append((consumer, held))
 
 
 def shares(counts: dict[bytes, int]) -> dict[bytes, int]:
-    """Divide READ_MAX among the queues. Those that need less than an equal share leave the rest to
-    the others, but keep room for more than they had when they were counted."""
-    left, found = READ_MAX, {}
-    for place, name in enumerate(sorted(counts, key=counts.__getitem__)):
-        share = min(left // (len(counts) - place), _QUEUE_READ_MAX)
-        found[name] = max(1, min(2 * counts[name] + 10, share))
-        left -= found[name]
-    return found
+    """Divide READ_MAX among the queues, and return how many leases or waits to read from each.
+    `counts` has the number that each queue had a moment ago. A queue that needs less than an equal
+    share leaves the remainder to the larger queues."""
+    remaining = READ_MAX
+    limits = {}
+    smallest_first = sorted(counts, key=counts.__getitem__)
+    for position, name in enumerate(smallest_first):
+        queues_left = len(counts) - position
+        equal_share = min(remaining // queues_left, _QUEUE_READ_MAX)
+        needed = 2 * counts[name] + 10  # the queue may have more than when it was counted
+        limits[name] = max(1, min(needed, equal_share))
+        remaining -= limits[name]
+    return limits
 
 
-async def _is_old(client: AsyncClient, queue: bytes, leader: str) -> bool:
+async def _has_older_nodes(client: AsyncClient, queue: bytes, leader: str) -> bool:
+    """Return whether the cluster has nodes that are too old to list a queue's waits."""
     try:
         await client.queue(as_text(queue)).waiters(1, leader)
     except RefusedError as error:
@@ -283,33 +339,28 @@ async def _is_old(client: AsyncClient, queue: bytes, leader: str) -> bool:
 async def _read_queue(
     client: AsyncClient, leader: str, name: bytes, leases_max: int, waits_max: int
 ) -> Reading:
+    """Return a queue's leases, with previews of their messages, and its waits by consumer."""
     queue = client.queue(as_text(name))
     (now_ms, leased), waiters = await asyncio.gather(
         queue.inspect(leases_max, leader, state="leased", preview=_READ_BYTES, requests_max=1),
         queue.waiters(waits_max, leader),
     )
-    start = time.time() - now_ms / 1000
+    epoch = time.time() - now_ms / 1000  # the Unix time at which the replicated time was 0
     shown, hidden = _split_shown(leased)
-    leased = await body_previews(queue, leader, shown, _PREVIEW_BYTES) + hidden
-    return (
-        [
-            (
-                Consumer("named", each.consumer),
-                Held(
-                    start + each.taken_ms / 1000,
-                    each.id,
-                    each.deliveries,
-                    name,
-                    each.message,
-                    each.size,
-                ),
-            )
-            for each in leased
-        ],
-        Counter(
-            Consumer("named" if each.lease_ms else "dequeue", each.consumer) for each in waiters
-        ),
-    )
+    shown = await body_previews(queue, leader, shown, _PREVIEW_BYTES)
+
+    leases = []
+    for message in shown + hidden:
+        since = epoch + message.taken_ms / 1000
+        held = Held(since, message.id, message.deliveries, name, message.message, message.size)
+        leases.append((Consumer("named", message.consumer), held))
+    waits: Counter[Consumer] = Counter()
+    for waiter in waiters:
+        if waiter.lease_ms:
+            waits[Consumer("named", waiter.consumer)] += 1
+        else:
+            waits[Consumer("dequeue", waiter.consumer)] += 1
+    return leases, waits
 
 
 def _split_shown(leased: list[Listed]) -> tuple[list[Listed], list[Listed]]:
@@ -317,117 +368,172 @@ def _split_shown(leased: list[Listed]) -> tuple[list[Listed], list[Listed]]:
     shown: list[Listed] = []
     hidden: list[Listed] = []
     counts: Counter[bytes] = Counter()
-    for each in sorted(leased, key=lambda each: (each.taken_ms, each.id)):
-        counts[each.consumer] += 1
-        (shown if counts[each.consumer] <= MESSAGES_SHOWN else hidden).append(each)
+    for message in sorted(leased, key=lambda message: (message.taken_ms, message.id)):
+        counts[message.consumer] += 1
+        if counts[message.consumer] <= MESSAGES_SHOWN:
+            shown.append(message)
+        else:
+            hidden.append(message)
     return shown, hidden
 
 
-async def _read_old(
+async def _read_queue_on_older_nodes(
     stream: Stream, client: AsyncClient, leader: str, name: bytes, leases_max: int, waiting: int
 ) -> Reading:
-    """Read a queue without the operations that older nodes lack."""
-    now_ms, leases = await client.queue(as_text(name)).leases(leases_max, leader)
-    start, report = time.time() - now_ms / 1000, stream.report
-    if report and report.leader and (told_ms := report.leader.numbers.get("replicated_ms")):
-        start = min(start, report.moment.time - told_ms / 1000)  # now_ms is of the last entry
-    return (
-        [
-            (
-                Consumer("named", each.consumer),
-                Held(start + each.taken_ms / 1000, each.id, each.deliveries, name),
-            )
-            for each in leases
-        ],
-        +Counter({Consumer("unknown"): waiting}),
-    )
+    """Return a queue's leases and waits without the operations that older nodes lack. The leases
+    have no bodies, and all of the `waiting` waits belong to the consumer "unknown"."""
+    last_entry_ms, listed = await client.queue(as_text(name)).leases(leases_max, leader)
+    epoch = time.time() - last_entry_ms / 1000  # the Unix time at which the replicated time was 0
+    # The last log entry may be old, so also use the time in the leader's statistics.
+    report = stream.report
+    if report and report.leader:
+        replicated_ms = report.leader.numbers.get("replicated_ms")
+        if replicated_ms:
+            epoch = min(epoch, report.moment.time - replicated_ms / 1000)
+
+    leases = []
+    for lease in listed:
+        held = Held(epoch + lease.taken_ms / 1000, lease.id, lease.deliveries, name)
+        leases.append((Consumer("named", lease.consumer), held))
+    waits: Counter[Consumer] = Counter()
+    if waiting > 0:
+        waits[Consumer("unknown")] = waiting
+    return leases, waits
 
 
 # --- the response
 
 
+class _Match(NamedTuple):
+    """A consumer that matches a search, with its activities in the matching queues."""
+
+    consumer: Consumer
+    state: str
+    activities: dict[bytes, Activity]
+    held: list[Held]  # the oldest first
+
+
 def workers_object(survey: Survey, find: str) -> Object:
     """Return the consumers whose name, or one of whose queues, contains `find`. If there are too
     many, those that have held a message longest are returned."""
-    find = find.casefold()
-    found = []
+    matches = _matches(survey, find.casefold())
     counts: Counter[str] = Counter()
-    for consumer, queues in survey.consumers.items():
-        if find not in printable(consumer.name).casefold():
-            queues = {
-                name: each for name, each in queues.items() if find in printable(name).casefold()
-            }
-        if queues:
-            state = survey.state(consumer)
-            held = sorted(message for each in queues.values() for message in each.held)
-            found.append((held[0].since if held else inf, state, consumer, queues, held))
-            counts[state] += (
-                1 if consumer.kind == "named" else sum(each.waits for each in queues.values())
-            )
-            counts["held"] += len(held)
-    first = sorted(found, key=lambda each: (each[0], each[1] == "absent", *each[1:3]))
+    for match in matches:
+        if match.consumer.kind == "named":
+            counts[match.state] += 1
+        else:  # the row stands for one consumer per wait
+            counts[match.state] += sum(activity.waits for activity in match.activities.values())
+        counts["held"] += len(match.held)
+
+    shown = sorted(matches, key=_rank)[:CONSUMERS_SHOWN]
+    shown.sort(key=lambda match: match.consumer)
     return {
         "time": survey.time,
-        "count": len(found),
+        "count": len(matches),
         "left_out": survey.left_out,
         "old": survey.is_old,
-        "consumers": [
-            _row(survey, *each[1:])
-            for each in sorted(first[:CONSUMERS_SHOWN], key=lambda each: each[2])
-        ],
-    } | {name: counts[name] for name in ("busy", "idle", "held")}
-
-
-def _row(
-    survey: Survey, state: str, consumer: Consumer, queues: dict[bytes, Activity], held: list[Held]
-) -> Object:
-    first = sorted(queues, key=lambda name: (not queues[name].held, name))[:MESSAGES_SHOWN]
-    return {
-        "key": f"{consumer.kind}/{path_of(consumer.name)}",
-        "name": printable(consumer.name),
-        # HTTP clients that give no name get the name of this process.
-        "kind": "http" if consumer.name == default_consumer().encode() else consumer.kind,
-        "state": state,
-        "seen": max(each.seen for each in queues.values()),
-        "waits": sum(each.waits for each in queues.values()),
-        "queue_count": len(queues),
-        "held": len(held),
-        "queues": [
-            link_to(name)
-            | {"rate": survey.steady_rates.get(name, 0), "paused": name in survey.paused}
-            for name in sorted(first)
-        ],
-        "messages": [
-            {
-                "id": each.id,
-                "attempt": each.attempt,
-                "since": round(each.since, 1),
-                "queue": link_to(each.queue),
-                "text": _preview(each),
-            }
-            | ({"task": each.task} if each.task else task_object(each.body or b""))
-            | ({"task_id": each.task_id} if each.task_id else {})
-            | celery_object(each.body or b"")
-            for each in held[:MESSAGES_SHOWN]
-        ],
+        "consumers": [_consumer_row(survey, match) for match in shown],
+        "busy": counts["busy"],
+        "idle": counts["idle"],
+        "held": counts["held"],
     }
 
 
+def _matches(survey: Survey, find: str) -> list[_Match]:
+    """Return the consumers that match the case-folded text `find`. A consumer whose own name does
+    not contain the text is returned with only the queues whose names do."""
+    matches = []
+    for consumer, activities in survey.consumers.items():
+        if find not in printable(consumer.name).casefold():
+            activities = {
+                queue: activity
+                for queue, activity in activities.items()
+                if find in printable(queue).casefold()
+            }
+        if activities:
+            state = survey.state(consumer)
+            held: list[Held] = []
+            for activity in activities.values():
+                held += activity.held
+            matches.append(_Match(consumer, state, activities, sorted(held)))
+    return matches
+
+
+def _rank(match: _Match) -> tuple[float, bool, str, Consumer]:
+    """Return a sort key that puts the oldest held message first, and absent consumers last."""
+    held_since = inf
+    if match.held:
+        held_since = match.held[0].since
+    return held_since, match.state == "absent", match.state, match.consumer
+
+
+def _consumer_row(survey: Survey, match: _Match) -> Object:
+    """Return a consumer's row, with a limited number of its queues and messages."""
+    consumer, state, activities, held = match
+    kind = consumer.kind
+    # HTTP clients that send no name get the name of this process.
+    if consumer.name == default_consumer().encode():
+        kind = "http"
+
+    # If there are too many queues, prefer those in which the consumer holds messages.
+    busy_first = sorted(activities, key=lambda name: (not activities[name].held, name))
+    queues = []
+    for name in sorted(busy_first[:MESSAGES_SHOWN]):
+        rate = survey.steady_rates.get(name, 0)
+        queues.append(link_to(name) | {"rate": rate, "paused": name in survey.paused})
+    return {
+        "key": f"{consumer.kind}/{path_of(consumer.name)}",
+        "name": printable(consumer.name),
+        "kind": kind,
+        "state": state,
+        "seen": max(activity.seen for activity in activities.values()),
+        "waits": sum(activity.waits for activity in activities.values()),
+        "queue_count": len(activities),
+        "held": len(held),
+        "queues": queues,
+        "messages": [_message_row(message) for message in held[:MESSAGES_SHOWN]],
+    }
+
+
+def _message_row(held: Held) -> Object:
+    """Return the row of a held message. If the message is a call, the row names its task."""
+    row: Object = {
+        "id": held.id,
+        "attempt": held.attempt,
+        "since": round(held.since, 1),
+        "queue": link_to(held.queue),
+        "text": _preview(held),
+    }
+    body = held.body or b""
+    if held.task:
+        row["task"] = held.task
+    else:
+        row |= task_object(body)
+    if held.task_id:
+        row["task_id"] = held.task_id
+    return row | celery_object(body)
+
+
 def _preview(held: Held) -> str | None:
+    """Return the start of a message's body as text, or None if the body is unknown."""
     if held.body is None:
         return None
     start = held.body[:_PREVIEW_BYTES]
     if len(start) == held.size:
         return printable(start)
+    # An incremental decoder leaves out a last character that was cut in two.
     return codecs.getincrementaldecoder("utf-8")("backslashreplace").decode(start) + "…"
 
 
 _SURVEYS: WeakKeyDictionary[Stream, dict[str, Survey]] = WeakKeyDictionary()
 
 
-async def _survey(stream: Stream, client: AsyncClient, part: str) -> Survey:
+async def _refreshed_survey(stream: Stream, client: AsyncClient, part: str) -> Survey:
+    """Return the shared, up-to-date survey of the queues whose names contain `part`."""
     surveys = _SURVEYS.setdefault(stream, {})
-    survey = surveys.pop(part) if part in surveys else Survey(part)
+    survey = surveys.pop(part, None)
+    if survey is None:
+        survey = Survey(part)
     surveys[part] = survey  # the most recently used is last
     if len(surveys) > _SURVEYS_MAX:
         del surveys[next(iter(surveys))]
@@ -438,9 +544,9 @@ async def _survey(stream: Stream, client: AsyncClient, part: str) -> Survey:
 async def list_workers(stream: Stream, client: AsyncClient, find: str) -> Object:
     """Return the view's data. If the survey of all queues had to leave some out, a search for a
     queue gets a survey of its own."""
-    survey = await _survey(stream, client, "")
+    survey = await _refreshed_survey(stream, client, part="")
     if find and any(survey.left_out.values()):
-        narrow = await _survey(stream, client, find)
+        narrow = await _refreshed_survey(stream, client, find)
         if narrow.consumers:
             survey = narrow.merged(survey)
     return workers_object(survey, find)
@@ -448,9 +554,9 @@ async def list_workers(stream: Stream, client: AsyncClient, find: str) -> Object
 
 async def get_workers(call: Call) -> Response:
     """Return the consumers, and the messages that they hold."""
-    return answers.document(
-        await list_workers(stream_of(call), call.client, as_text(call.given.get("find", b"")))
-    )
+    stream = stream_of(call)
+    find = as_text(call.given.get("find", b""))
+    return answers.document(await list_workers(stream, call.client, find))
 
 
 ROUTES = (
