@@ -2,7 +2,7 @@
 
 import asyncio
 import time
-from collections.abc import Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from operator import attrgetter
 from urllib.parse import quote_from_bytes
 
@@ -15,7 +15,7 @@ from raftnet.report.textrows import bound_option, setting_rows
 from raftnet.wire.queuecommands import SETTING_DEFAULTS, Setting
 from raftnet.wire.queueresults import Bound, Description
 
-_SHOWN = 100  # subscribers, topics or schedules of one queue
+_SHOWN = 100  # the most subscribers, topics or schedules that a queue's view shows
 _LATE_S = 5  # an election can delay a tick this long
 _LIMITS = (Setting.GROUP_LIMIT, Setting.LEASED_MAX, Setting.RATE_PER_DAY)
 
@@ -28,15 +28,16 @@ async def jobs_object(
     numbers: Mapping[str, int],
     idle_s: float = 0.0,
 ) -> Object:
-    """Return these parts of a queue's details. `numbers` are the leader's statistics. They tell
-    whether the cluster has any subscriptions or schedules, so that no listing is read in vain.
-    `idle_s` is the time since the last log entry."""
+    """Return a queue's groups, limits, subscriptions and schedules.
+
+    `numbers` are the leader's statistics. They tell whether the cluster has any subscriptions or
+    schedules, so that no listing is read in vain. `idle_s` is the time since the last log entry."""
     subscribers, topics, schedules = await asyncio.gather(
-        client.subscriptions(topic=name, local=leader) if description.subscribers else _nothing(),
-        client.subscriptions(queue=name, local=leader)
-        if numbers.get("subscriptions")
-        else _nothing(),
-        client.schedules(name, leader) if numbers.get("schedules") else _nothing(),
+        _list_if(description.subscribers, lambda: client.subscriptions(topic=name, local=leader)),
+        _list_if(
+            numbers.get("subscriptions"), lambda: client.subscriptions(queue=name, local=leader)
+        ),
+        _list_if(numbers.get("schedules"), lambda: client.schedules(name, leader)),
     )
     limits: dict[int, int | bytes] = {
         setting: value
@@ -48,7 +49,9 @@ async def jobs_object(
     return {
         "behind": description.behind,
         "groups": description.groups,
-        "limits": [f"{option} {value!s}" for option, value in setting_rows(limits, name, True)],
+        "limits": [
+            f"{option} {value!s}" for option, value in setting_rows(limits, name, readable=True)
+        ],
         "bound": _bound(description, idle_s),
         "subscribers": _links([queue for _, queue in subscribers]),
         "topics": _links([topic for topic, _ in topics]),
@@ -62,23 +65,34 @@ async def jobs_object(
     }
 
 
+def _list_if(count: int | None, read: Callable[[], Awaitable[list]]) -> Awaitable[list]:
+    """Return `read()`, or an awaitable empty list if `count` shows that nothing is there."""
+    if not count:
+        return _nothing()
+    return read()
+
+
 async def _nothing() -> list:
     return []
 
 
 def _bound(description: Description, idle_s: float) -> str | None:
-    """Return the limit that holds back ready messages. The description is as of the last log entry,
-    so a rate may have allowed the next delivery since then."""
+    """Return the option of the limit that holds back ready messages, or None if no limit does. The
+    description is as of the last log entry, so a rate may have allowed the next delivery since
+    then."""
     if description.bound == Bound.PAUSED:  # the view has a notice of its own for this
         return None
     if description.bound == Bound.RATE:
         interval_s = DAY_S / int(description.settings[Setting.RATE_PER_DAY])
         if idle_s > interval_s + 1:  # idle_s is only an estimate
             return None
-    return bound_option(description.bound) if description.bound else None
+    if not description.bound:
+        return None
+    return bound_option(description.bound)
 
 
 def _links(names: list[str]) -> Object:
+    """Return the number of these queues, and links to the first of them."""
     return {
         "count": len(names),
         "first": [
@@ -89,14 +103,25 @@ def _links(names: list[str]) -> Object:
 
 
 def lateness_s(schedule: Schedule, late_max_s: float) -> int | None:
-    """Return the delay of a late tick. This machine's clock may be ahead of the leader's, so it is
-    capped at the longest one that the leader reports."""
-    late_s = min(time.time() - schedule.next, late_max_s) if schedule.next else 0
-    return round(late_s) if late_s > _LATE_S else None
+    """Return by how many seconds a schedule's next tick is overdue, or None if it is not late.
+
+    This machine's clock may be ahead of the leader's, so the result is capped at `late_max_s`, the
+    longest delay that the leader reports."""
+    if not schedule.next:
+        return None
+    late_s = min(time.time() - schedule.next, late_max_s)
+    if late_s > _LATE_S:
+        return round(late_s)
+    return None
 
 
 def schedule_row(schedule: Schedule, late_max_s: float) -> Object:
     """Return a schedule's row."""
     return {
-        field: printable(to_bytes(getattr(schedule, field))) for field in ("name", "rule", "zone")
-    } | {"last": schedule.last, "next": schedule.next, "late": lateness_s(schedule, late_max_s)}
+        "name": printable(to_bytes(schedule.name)),
+        "rule": printable(to_bytes(schedule.rule)),
+        "zone": printable(to_bytes(schedule.zone)),
+        "last": schedule.last,
+        "next": schedule.next,
+        "late": lateness_s(schedule, late_max_s),
+    }

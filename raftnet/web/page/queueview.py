@@ -1,13 +1,14 @@
 """The data and routes for the dashboard's view of one queue.
 
-Everything is read from the leader's own state, which writes no log entry. While a cluster has nodes
-that cannot list messages, the results have `limited` and only the first messages.
+The view has a *tab* for each state of a message, and one for the queue's dead letters. Everything
+is read from the leader's own state, which writes no log entry. While a cluster has nodes that
+cannot list messages, the results have `limited` and only the first messages.
 """
 
 import asyncio
 import time
 from collections import Counter
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Mapping
 from typing import TypeVar
 
 from raftnet.client.aio.queue import AsyncQueue
@@ -66,19 +67,26 @@ async def _if_supported(listing: Awaitable[_T]) -> _T | None:
 
 
 def _current_ms(stream: Stream, entry_ms: int) -> int:
-    """Estimate the replicated time from the time of the last log entry."""
+    """Estimate the current replicated time. `entry_ms` is the time of the last log entry, which may
+    be old, so the time in the leader's latest statistics is used too."""
     report = stream.report
-    told = report.leader.numbers.get("replicated_ms") if report and report.leader else None
-    if report is None or told is None:
+    if report is None or not report.leader:
         return entry_ms
-    return max(entry_ms, told + int(1000 * (time.time() - report.moment.time)))
+    reported_ms = report.leader.numbers.get("replicated_ms")
+    if reported_ms is None:
+        return entry_ms
+    report_age_ms = int(1000 * (time.time() - report.moment.time))
+    return max(entry_ms, reported_ms + report_age_ms)
 
 
 def dead_queue(call: Call, name: bytes, description: Description) -> AsyncQueue | None:
-    """Return the dead-letter queue of the queue with this name and description."""
+    """Return the dead-letter queue of the queue with this name and description, or None if the
+    queue has no separate one."""
     dead = description.settings[Setting.DEAD_LETTER] or default_dead_letter(name)
     assert isinstance(dead, bytes)
-    return None if dead in (b"", name) else call.client.queue(as_text(dead))
+    if dead in (b"", name):
+        return None
+    return call.client.queue(as_text(dead))
 
 
 def _link(queue: AsyncQueue) -> Object:
@@ -90,89 +98,112 @@ def _link(queue: AsyncQueue) -> Object:
 
 async def get_queue(call: Call) -> Response:
     """Return a queue's figures, the counts of its tabs, and its settings."""
-    stream, queue, name = stream_of(call), call.queue, call.names["queue"]
+    stream = stream_of(call)
+    queue = call.queue
+    name = call.names["queue"]
     leader = await stream.leader()
-    description, numbers, listed = await asyncio.gather(
+    description, queue_figures, listing = await asyncio.gather(
         queue.describe(leader),
         figures(stream, name),
         _if_supported(queue.inspect(1, leader, state="ready", preview=1)),
     )
-    first: list[Inspected] = list(listed[1]) if listed else []
-    idle_s = 0.0
-    if not listed or description.bound == Bound.RATE:
-        entry_ms, first = await queue.inspect(1, leader)
-        idle_s = (_current_ms(stream, entry_ms) - entry_ms) / 1000 if entry_ms else 0.0
+
+    first_ready: list[Inspected] = []  # at most one message
+    listed_counts: dict[str, int | None] = dict.fromkeys(("scheduled", "retrying", "waiting"))
+    if listing:  # older nodes have no listing, so these counts stay None
+        _, page = listing
+        first_ready = list(page)
+        listed_counts = {tab: page.by_state[tab] for tab in listed_counts}
+    idle_s = 0.0  # the time since the last log entry
+    if not listing or description.bound == Bound.RATE:
+        entry_ms, first_ready = await queue.inspect(1, leader)
+        if entry_ms:
+            idle_s = (_current_ms(stream, entry_ms) - entry_ms) / 1000
+
     dead = dead_queue(call, name, description)
-    stored = await dead.describe(leader) if dead else None
-    dead_letters = stored.ready if stored else 0
-    unlisted = stored.leased + stored.delayed + stored.behind if stored else 0
-    told = stream.report and stream.report.leader
-    jobs = await jobs_object(
-        call.client, queue.name, description, leader, told.numbers if told else {}, idle_s
-    )
-    holds_dead = any(each.origin for each in first)
-    return answers.document(
-        jobs
-        | numbers
-        | _link(queue)
-        | {
-            "now": time.time(),
-            "configured": description.configured,
+    dead_letters = 0
+    dead_link = None
+    if dead:
+        dead_description = await dead.describe(leader)
+        dead_letters = dead_description.ready  # the tab lists only the ready ones
+        unlisted = dead_description.leased + dead_description.delayed + dead_description.behind
+        dead_link = _link(dead) | {"count": dead_letters, "unlisted": unlisted}
+
+    leader_numbers: Mapping[str, int] = {}
+    if stream.report and stream.report.leader:
+        leader_numbers = stream.report.leader.numbers
+    jobs = await jobs_object(call.client, queue.name, description, leader, leader_numbers, idle_s)
+    holds_dead = any(message.origin for message in first_ready)
+    document = jobs | queue_figures | _link(queue)
+    document |= {
+        "now": time.time(),
+        "configured": description.configured,
+        "ready": description.ready,
+        "leased": description.leased,
+        "delayed": description.delayed,
+        "waiting": description.waiting,
+        "dead_letters": dead_letters,
+        "limited": not listing,
+        "paused": bool(description.settings.get(Setting.PAUSED)),
+        "tabs": {
             "ready": description.ready,
-            "leased": description.leased,
-            "delayed": description.delayed,
-            "waiting": description.waiting,
-            "dead_letters": dead_letters,
-            "limited": not listed,
-            "paused": bool(description.settings.get(Setting.PAUSED)),
-            "tabs": {
-                "ready": description.ready,
-                "running": description.leased,
-                **{
-                    tab: listed and listed[1].by_state[tab]
-                    for tab in ("scheduled", "retrying", "waiting")
-                },
-                "behind": description.behind,
-                "dead": dead_letters,
-            },
-            "settings": {
-                option: printable(value) if isinstance(value, bytes) else value
-                for option, value in setting_rows(description.settings, queue.name, True)
-            },
-            "dead": dead and _link(dead) | {"count": dead_letters, "unlisted": unlisted},
-            "holds_dead": holds_dead,
-            "owner": await _owner(call, leader) if holds_dead or not first else None,
-        }
-    )
+            "running": description.leased,
+            **listed_counts,
+            "behind": description.behind,
+            "dead": dead_letters,
+        },
+        "settings": _settings_object(description, queue.name),
+        "dead": dead_link,
+        "holds_dead": holds_dead,
+        "owner": None,
+    }
+    if holds_dead or not first_ready:  # this may be the dead-letter queue of another queue
+        document["owner"] = await _owner(call, leader)
+    return answers.document(document)
+
+
+def _settings_object(description: Description, queue_name: str) -> Object:
+    """Return a queue's settings as the options of `configure`, with readable values."""
+    settings: Object = {}
+    for option, value in setting_rows(description.settings, queue_name, readable=True):
+        if isinstance(value, bytes):
+            settings[option] = printable(value)
+        else:
+            settings[option] = value
+    return settings
 
 
 async def _owner(call: Call, leader: str) -> Object | None:
-    """Return the queue NAME, if the call names NAME.dead and that is its dead-letter queue."""
-    name = call.names["queue"].rpartition(b".")[0]
-    if not name or default_dead_letter(name) != call.names["queue"]:
+    """Return a link to the queue NAME, if the request is for NAME.dead and that is NAME's
+    dead-letter queue. Otherwise return None."""
+    owner_name, _, _ = call.names["queue"].rpartition(b".")
+    if not owner_name or default_dead_letter(owner_name) != call.names["queue"]:
         return None
-    owner = call.client.queue(as_text(name))
-    dead = dead_queue(call, name, await owner.describe(leader))
-    return _link(owner) if dead and dead.name == call.queue.name else None
+    owner = call.client.queue(as_text(owner_name))
+    dead = dead_queue(call, owner_name, await owner.describe(leader))
+    if dead and dead.name == call.queue.name:
+        return _link(owner)
+    return None
 
 
 # --- its messages
 
 
 def _selection(call: Call) -> Selection:
+    """Return the selection of messages that the request's parameters describe."""
     given = call.given
     return Selection(
-        given.get("tab", "ready"),
-        given.get("find", ""),
-        given.get("reason", ""),
-        given.get("origin", b""),
-        given.get("until", 0),
-        given.get("group", b""),
-        given.get("task", ""),
+        tab=given.get("tab", "ready"),
+        find=given.get("find", ""),
+        reason=given.get("reason", ""),
+        origin=given.get("origin", b""),
+        until_ms=given.get("until", 0),
+        group=given.get("group", b""),
+        task=given.get("task", ""),
     )
 
 
-async def _source(call: Call, tab: str, leader: str) -> AsyncQueue:
+async def _queue_of_tab(call: Call, tab: str, leader: str) -> AsyncQueue:
     """Return the queue that stores the messages of a tab. Raises Problem if there is none."""
     if tab != "dead":
         return call.queue
@@ -184,77 +215,93 @@ async def _source(call: Call, tab: str, leader: str) -> AsyncQueue:
 
 async def list_messages(call: Call) -> Response:
     """Return the next messages of a tab. There may be fewer than `limit` before the end."""
-    stream, selection, after = stream_of(call), _selection(call), call.given.get("after") or None
+    stream = stream_of(call)
+    selection = _selection(call)
+    after = call.given.get("after") or None
+    limit = call.given.get("limit") or _SHOWN
     leader = await stream.leader()
-    queue = await _source(call, selection.tab, leader)
-    found = await _if_supported(
-        select(queue, leader, selection, after, call.given.get("limit") or _SHOWN)
-    )
-    if found is None:
+    queue = await _queue_of_tab(call, selection.tab, leader)
+    selected = await _if_supported(select(queue, leader, selection, after, limit))
+    if selected is None:
+        rows = await _first_messages(stream, queue, selection.tab, leader)
         return answers.document(
-            {
-                "queue": _link(queue),
-                "limited": True,
-                "after": None,
-                "messages": await _first_messages(stream, queue, selection.tab, leader),
-            }
+            {"queue": _link(queue), "limited": True, "after": None, "messages": rows}
         )
-    clock = Clock(found.now_ms)
-    messages = await body_previews(queue, leader, found.messages, selection.preview_bytes)
-    rows = await asyncio.gather(*(_row(call, queue, each, clock) for each in messages))
+
+    clock = Clock(selected.now_ms)
+    messages = await body_previews(queue, leader, selected.messages, selection.preview_bytes)
+    rows = await asyncio.gather(
+        *(_message_row(call, queue, message, clock) for message in messages)
+    )
     if selection.task:
         for row, message in zip(rows, messages, strict=True):
             row["task"] = selection.task
             row["call"] = f"{selection.task}({stored_call(message.message).arguments})"
+    other_tab = None
+    if not after:
+        other_tab = await _other_tab_with_id(call, selection, leader)
     return answers.document(
         {
             "queue": _link(queue),
-            "after": found.after,
-            "total": found.total,
-            "share": found.share,
+            "after": selected.after,
+            "total": selected.total,
+            "share": selected.share,
             "messages": rows,
-            "elsewhere": None if after else await _elsewhere(call, selection, leader),
+            "elsewhere": other_tab,
         }
     )
 
 
-async def _row(call: Call, queue: AsyncQueue, message: Listed, clock: Clock) -> Object:
-    """Return a message's row. A workflow's due time is only its next check, so name its wait."""
-    row, now = message_object(message, clock), time.time()
+async def _message_row(call: Call, queue: AsyncQueue, message: Listed, clock: Clock) -> Object:
+    """Return a message's row. For a waiting workflow, `waits` says what the workflow waits for,
+    because its due time is only the time of its next check."""
+    row = message_object(message, clock)
+    now = time.time()
     if message.waiting and task_object(message.message):
         job = JobKeys(queue.name, message.id)
-        if unstarted := await perform(call.client, lambda _: unstarted_of(job)):
+        unstarted = await perform(call.client, lambda _: unstarted_of(job))
+        if unstarted:
             row["waits"] = unstarted.text
+            return row
+        waits = await perform(call.client, lambda _: waits_of(job, now))
+        if waits is None:
+            row["waits"] = None
         else:
-            waits = await perform(call.client, lambda _: waits_of(job, now))
-            row["waits"] = None if waits is None else waits_text(waits, now)
+            row["waits"] = waits_text(waits, now)
     return row
 
 
 async def _first_messages(stream: Stream, queue: AsyncQueue, tab: str, leader: str) -> list[Object]:
-    """Return as much of a tab as older nodes can list."""
+    """Return the rows that older nodes can list for a tab: the first leases or the first ready
+    messages. The other tabs stay empty."""
     if tab == "running":
         entry_ms, leases = await queue.leases(_SHOWN, leader)
-        return [lease_object(each, Clock(_current_ms(stream, entry_ms))) for each in leases]
+        return [lease_object(lease, Clock(_current_ms(stream, entry_ms))) for lease in leases]
     if STATES[tab] == "ready":
-        entry_ms, first = await queue.inspect(_SHOWN, leader)
+        entry_ms, messages = await queue.inspect(_SHOWN, leader)
         clock = Clock(_current_ms(stream, entry_ms))
-        return [message_object(without_envelope(each), clock) for each in first]
+        return [message_object(without_envelope(message), clock) for message in messages]
     return []
 
 
-async def _elsewhere(call: Call, selection: Selection, leader: str) -> str | None:
-    """Return the other tab that has the message with the selection's id."""
+async def _other_tab_with_id(call: Call, selection: Selection, leader: str) -> str | None:
+    """If the search text is the id of a message in another tab, return that tab. Otherwise return
+    None."""
     if selection.id is None or selection.group:
         return None
+    tab = None
     _, page = await call.queue.inspect(1, leader, id=selection.id, preview=1)
-    tab = tab_of(page[0]) if page else None
-    if not page and (
-        dead := dead_queue(call, call.names["queue"], await call.queue.describe(leader))
-    ):
-        _, page = await dead.inspect(1, leader, state="ready", id=selection.id, preview=1)
-        tab = "dead" if page else None
-    return None if tab == selection.tab else tab
+    if page:
+        tab = tab_of(page[0])
+    else:
+        dead = dead_queue(call, call.names["queue"], await call.queue.describe(leader))
+        if dead:
+            _, page = await dead.inspect(1, leader, state="ready", id=selection.id, preview=1)
+            if page:
+                tab = "dead"
+    if tab == selection.tab:
+        return None
+    return tab
 
 
 async def list_ids(call: Call) -> Response:
@@ -262,21 +309,21 @@ async def list_ids(call: Call) -> Response:
     `until` of the first result to the later requests, to leave out newer messages."""
     selection = _selection(call)
     leader = await stream_of(call).leader()
-    queue = await _source(call, selection.tab, leader)
+    queue = await _queue_of_tab(call, selection.tab, leader)
     if not selection.until_ms:
         now_ms, _ = await queue.inspect(1, leader, state="ready", preview=1)
         selection = selection._replace(until_ms=now_ms)
-    found = await select(
-        queue, leader, selection, call.given.get("after") or None, REQUESTS_MAX * PAGE_MAX + 1
-    )
-    origins = Counter(each.origin for each in found.messages if each.origin)
+    after = call.given.get("after") or None
+    limit = REQUESTS_MAX * PAGE_MAX + 1  # more than one call of `select` can read
+    selected = await select(queue, leader, selection, after, limit)
+    origins = Counter(message.origin for message in selected.messages if message.origin)
     return answers.document(
         {
             "queue": _link(queue),
-            "after": found.after,
+            "after": selected.after,
             "until": selection.until_ms,
-            "share": found.share,
-            "ids": [each.id for each in found.messages],
+            "share": selected.share,
+            "ids": [message.id for message in selected.messages],
             "origins": [[printable(name), count] for name, count in origins.items()],
         }
     )
@@ -284,8 +331,9 @@ async def list_ids(call: Call) -> Response:
 
 async def get_reasons(call: Call) -> Response:
     """Return the counts of a tab's dead letters by reason."""
-    stream, selection = stream_of(call), _selection(call)
-    queue = await _source(call, selection.tab, await stream.leader())
+    stream = stream_of(call)
+    selection = _selection(call)
+    queue = await _queue_of_tab(call, selection.tab, await stream.leader())
     return answers.document(
         await _if_supported(deadletters.summary(stream, queue, selection.origin))
     )
@@ -293,40 +341,45 @@ async def get_reasons(call: Call) -> Response:
 
 async def get_message(call: Call) -> Response:
     """Return the whole body and history of a message in any state."""
-    stream, queue = stream_of(call), call.queue
-    number = number_up_to(U64_MAX)(call.names["id"].decode(errors="replace"))
+    stream = stream_of(call)
+    queue = call.queue
+    parse_id = number_up_to(U64_MAX)
+    message_id = parse_id(call.names["id"].decode(errors="replace"))
     leader = await stream.leader()
-    listed = await _if_supported(queue.inspect(1, leader, id=number))
-    now_ms, messages = listed or await queue.inspect(_SHOWN, leader)
-    message = next((each for each in messages if each.id == number), None)
+    listing = await _if_supported(queue.inspect(1, leader, id=message_id))
+    # Older nodes cannot look up an id, so the message has to be among the first ready ones.
+    now_ms, messages = listing or await queue.inspect(_SHOWN, leader)
+    message = next((candidate for candidate in messages if candidate.id == message_id), None)
     if message is None:
-        raise Problem(404, f"Message {number} is no longer in this queue.")
-    clock = Clock(now_ms if listed else _current_ms(stream, now_ms))
+        raise Problem(404, f"Message {message_id} is no longer in this queue.")
+    if not listing:
+        now_ms = _current_ms(stream, now_ms)
+    clock = Clock(now_ms)
     return answers.document(
         {
             "text": printable(without_envelope(message).message),
-            "history": [event_object(each, clock) for each in message.history],
+            "history": [event_object(event, clock) for event in message.history],
         }
     )
 
 
-def _tab(text: str) -> str:
+def _parse_tab(text: str) -> str:
     if text not in STATES:
         raise MalformedError(f"expected one of {', '.join(STATES)}, got {text[:50]!a}")
     return text
 
 
-def _find(text: str) -> str:
+def _parse_find(text: str) -> str:
     short_text(text, "the search text is too long")
     return text
 
 
-_TAB = Parameter("tab", _tab, "the tab whose messages are listed")
+_TAB = Parameter("tab", _parse_tab, "the tab whose messages are listed")
 _ORIGIN = Parameter("origin", to_bytes, "only the dead letters of this queue")
 _SELECTION = (
     _TAB,
     _ORIGIN,
-    Parameter("find", _find, "only messages with this text or id"),
+    Parameter("find", _parse_find, "only messages with this text or id"),
     Parameter("reason", str, "only messages in the group with this key"),
     Parameter("group", short, "only the messages of this group"),
     Parameter("task", str, "only the calls of the task with exactly this name"),
