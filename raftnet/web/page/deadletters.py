@@ -14,8 +14,8 @@ from raftnet.web.page.queues import link_to
 from raftnet.web.page.reasons import Reasons, last_reason
 from raftnet.web.page.stream import Stream
 
-SCANNED_MAX = 100_000  # dead letters of one scan
-_REQUESTS_MAX = 500  # of one scan; a page has few messages if they are large
+SCANNED_MAX = 100_000  # the most dead letters that one scan reads
+_REQUESTS_MAX = 500  # the most requests of one scan; a page has few messages if they are large
 _SCAN_S_MAX = 20  # so that the dashboard gets an answer over a slow connection
 _ORIGINS_MAX = 20
 _CACHED_MAX = 32
@@ -28,8 +28,8 @@ class _Cached:
 
     lock: asyncio.Lock = field(default_factory=asyncio.Lock)
     summary: Object = field(default_factory=dict)
-    version: tuple = ()
-    rest_until: float = 0.0
+    version: tuple = ()  # the result of `_version` before the scan
+    rest_until: float = 0.0  # no new scan starts before this time
 
 
 _CACHES: WeakKeyDictionary[Stream, dict[tuple[str, bytes], _Cached]] = WeakKeyDictionary()
@@ -38,42 +38,51 @@ _CACHES: WeakKeyDictionary[Stream, dict[tuple[str, bytes], _Cached]] = WeakKeyDi
 async def summary(stream: Stream, queue: AsyncQueue, origin: bytes = b"") -> Object:
     """Return the counts of the ready messages in a dead-letter queue. With `origin`, the reasons
     are only those of that queue's dead letters. `stale` is true if the queue has changed since."""
-    cache, key = _CACHES.setdefault(stream, {}), (queue.name, origin)
-    cached = cache[key] = cache.pop(key, _Cached())
+    cache = _CACHES.setdefault(stream, {})
+    key = (queue.name, origin)
+    cached = cache.pop(key, _Cached())
+    cache[key] = cached  # the most recently used is last
     if len(cache) > _CACHED_MAX:
         del cache[next(iter(cache))]
     leader = await stream.leader()
     version = await _version(stream, queue, leader)
-    if not (cached.summary and cached.lock.locked()):  # only the first scan is waited for
+    # While a scan runs, other callers get the previous summary. They wait only for the first scan.
+    is_being_refreshed = cached.summary and cached.lock.locked()
+    if not is_being_refreshed:
         async with cached.lock:
             began = time.monotonic()
             if version != cached.version and began >= cached.rest_until:
-                cached.summary, cached.version = await _scan(queue, leader, origin), version
-                cached.rest_until = began + (1 + _REST) * (time.monotonic() - began)
+                cached.summary = await _scan(queue, leader, origin)
+                cached.version = version
+                took_s = time.monotonic() - began
+                cached.rest_until = began + (1 + _REST) * took_s
     return cached.summary | {"stale": version != cached.version}
 
 
 async def _version(stream: Stream, queue: AsyncQueue, leader: str) -> tuple:
     """Return a value that changes when the queue's ready messages do. The counters may be a second
     old. They start at 0 again after the queue was empty, but then its first message differs."""
-    counted, (_, first) = await asyncio.gather(
+    statistics, (_, first_page) = await asyncio.gather(
         stream.observer.queues(1, "name", prefix=queue.name),
         queue.inspect(1, leader, state="ready", preview=1),
     )
-    return (
-        first.counts.ready,
-        [each.position for each in first],
-        [
-            (each["enqueued"], each["delivered"])
-            for each in counted["queues"]
-            if each["queue"] == printable(to_bytes(queue.name)) or "queue_base64" in each
-        ],
-    )
+    first_positions = [message.position for message in first_page]
+    counters = [
+        (row["enqueued"], row["delivered"])
+        for row in statistics["queues"]
+        if row["queue"] == printable(to_bytes(queue.name)) or "queue_base64" in row
+    ]
+    return first_page.counts.ready, first_positions, counters
 
 
 async def _scan(queue: AsyncQueue, leader: str, origin: bytes) -> Object:
-    reasons, origins = Reasons(), Counter[bytes]()
-    scanned, after, deadline = 0, None, time.monotonic() + _SCAN_S_MAX
+    """Read the ready messages of a dead-letter queue, within the limits of a scan, and count them
+    by reason and by the queue that they came from."""
+    reasons = Reasons()
+    origins = Counter[bytes]()
+    scanned = 0
+    after = None
+    deadline = time.monotonic() + _SCAN_S_MAX
     for _ in range(_REQUESTS_MAX):
         _, page = await queue.inspect(
             min(PAGE_MAX, SCANNED_MAX - scanned),
@@ -83,11 +92,13 @@ async def _scan(queue: AsyncQueue, leader: str, origin: bytes) -> Object:
             preview=1,
             requests_max=1,
         )
-        reasons.add(Counter(last_reason(each) for each in page if origin in (b"", each.origin)))
-        for name, count in Counter(each.origin for each in page if each.origin).items():
+        reasons.add(Counter(last_reason(dead) for dead in page if origin in (b"", dead.origin)))
+        page_origins = Counter(dead.origin for dead in page if dead.origin)
+        for name, count in page_origins.items():
             if name in origins or name == origin or len(origins) < _ORIGINS_MAX:
                 origins[name] += count
-        scanned, after = scanned + len(page), page.after
+        scanned += len(page)
+        after = page.after
         if after is None or scanned == SCANNED_MAX or time.monotonic() > deadline:
             break
     groups = reasons.groups()

@@ -13,31 +13,32 @@ from raftnet.web.page.queues import path_of
 from raftnet.web.page.routing import page_route, stream_of
 from raftnet.web.page.stream import Stream
 
-_QUEUES_MAX, _WAIT_S = 16, 30.0
+_QUEUES_MAX = 16  # the counts of this many queues are kept
+_WAIT_S = 30.0  # how long a request waits for the count
 _COUNTS = WeakKeyDictionary[Stream, dict[bytes, SharedRead[list[tuple[bytes, int]]]]]()
 
 
 async def get_groups(call: Call) -> Response:
-    """Return the largest groups, in the form of the reasons of dead letters."""
-    stream, name = stream_of(call), call.names["queue"]
-    leader, counts = await stream.leader(), _COUNTS.setdefault(stream, {})
-    count = counts[name] = counts.pop(name, SharedRead())  # the most recently used is last
-    if len(counts) > _QUEUES_MAX:
-        del counts[next(iter(counts))]
-    found = await count.get(
+    """Return a queue's largest groups, in the same form as the reasons of dead letters."""
+    stream = stream_of(call)
+    name = call.names["queue"]
+    leader = await stream.leader()
+    reads = _COUNTS.setdefault(stream, {})
+    shared_read = reads.pop(name, SharedRead())
+    reads[name] = shared_read  # the most recently used is last
+    if len(reads) > _QUEUES_MAX:
+        del reads[next(iter(reads))]
+
+    result = await shared_read.get(
         lambda: perform(call.client, lambda _: largest_groups(leader, name)), _WAIT_S
     )
-    if isinstance(found, str):
-        raise Problem(503, f"The groups cannot be counted: {found}")
-    return answers.document(
-        {
-            "complete": True,
-            "groups": [
-                {"key": path_of(group), "label": printable(group), "count": messages}
-                for group, messages in found
-            ],
-        }
-    )
+    if isinstance(result, str):
+        raise Problem(503, f"The groups cannot be counted: {result}")
+    groups = [
+        {"key": path_of(group), "label": printable(group), "count": count}
+        for group, count in result
+    ]
+    return answers.document({"complete": True, "groups": groups})
 
 
 ROUTES = (page_route("/page/queues/{queue}/groups", get_groups),)

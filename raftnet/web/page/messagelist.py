@@ -22,6 +22,7 @@ from raftnet.web.page.reasons import keys_of, last_reason, reason_of, search_tex
 from raftnet.wire.listings import Listed
 from raftnet.wire.queueresults import Event, Inspected, LeaseUnderWay, Reason
 
+# For each tab, the state of the messages that the node is asked for.
 STATES = {
     "ready": "ready",
     "scheduled": "scheduled",
@@ -31,11 +32,12 @@ STATES = {
     "behind": "behind",
     "dead": "ready",
     "groups": "all",
-}  # by tab
+}
 PAGE_MAX = MachineConfig().shown_count_max
-REQUESTS_MAX = 10  # to the node, for one HTTP request
-PREVIEW_BYTES, _PREVIEW_LINES = 200, 3
-_NEVER_ESCAPED = re.compile(r"[A-Za-z0-9_.:-]{1,200}")  # by any encoder of JSON
+REQUESTS_MAX = 10  # the most requests to the node for one HTTP request
+PREVIEW_BYTES = 200
+_PREVIEW_LINES = 3
+_NEVER_ESCAPED = re.compile(r"[A-Za-z0-9_.:-]{1,200}")  # text that no JSON encoder escapes
 _FIGURES_NAME_MAX = 100  # characters of a task's name that a worker reports to its pool
 
 
@@ -47,16 +49,18 @@ class Clock:
 
     def time(self, ms: int) -> float | None:
         """Return seconds since 1970, or None if the time is unknown."""
-        return round(self._start + ms / 1000, 1) if ms else None
+        if not ms:
+            return None
+        return round(self._start + ms / 1000, 1)
 
 
 class Selection(NamedTuple):
-    """Some messages of a tab. Empty fields select all."""
+    """A tab, and filters for its messages. An empty field filters nothing out."""
 
     tab: str
-    find: str = ""  # in the body or a reason; a number also selects that id
-    reason: str = ""  # the key of a group (reasons.py)
-    origin: bytes = b""
+    find: str = ""  # text in the body or in a reason; a number also selects that id
+    reason: str = ""  # the key of a group of reasons (reasons.py)
+    origin: bytes = b""  # the queue that a dead letter came from
     until_ms: int = 0  # only messages that were enqueued, and last failed, by this time
     group: bytes = b""
     task: str = ""  # the exact name, or the name that the task has in the pools' figures
@@ -72,13 +76,17 @@ class Selection(NamedTuple):
     def id(self) -> int | None:
         """The id that `find` names, if it is a number."""
         is_number = self.find.isascii() and self.find.isdecimal() and len(self.find) <= 20
-        return int(self.find) if is_number and 0 < int(self.find) <= U64_MAX else None
+        if is_number and 0 < int(self.find) <= U64_MAX:
+            return int(self.find)
+        return None
 
     def admits(self, message: Listed) -> bool:
-        """Apply the conditions that the node does not."""
+        """Return whether a message passes the filters that the node does not apply itself."""
         if self.task and not _calls_task(message, self.task):
             return False
-        changed_ms = message.history[-1].ended_ms if message.history else message.sent_ms
+        changed_ms = message.sent_ms
+        if message.history:
+            changed_ms = message.history[-1].ended_ms
         return (
             self.origin in (b"", message.origin)
             and changed_ms <= (self.until_ms or U64_MAX)
@@ -94,7 +102,8 @@ class Selected(NamedTuple):
     messages: list[Listed]
     after: str | None  # the cursor for the next step; None at the end
     total: int  # all messages of the tab
-    share: float  # about this part of the tab was examined; 0 unless it must continue
+    # If the step used up its requests, the estimated fraction of the tab that it examined; else 0.
+    share: float
 
 
 async def select(
@@ -102,47 +111,55 @@ async def select(
 ) -> Selected:
     """Return up to `limit` selected messages after the cursor. The message with the selection's id
     comes first, in addition to them."""
-    state, number = STATES[selection.tab], selection.id
+    state = STATES[selection.tab]
+    wanted_id = selection.id
+    # The node searches for only one text. `admits` applies the other filters here.
+    text = to_bytes(selection.find) or search_text(selection.reason) or _task_text(selection.task)
     options: dict[str, Any] = {
         "state": state,
         "preview": selection.preview_bytes,
         "requests_max": 1,
         "group": selection.group or None,
-        "find": (
-            to_bytes(selection.find)
-            or search_text(selection.reason)
-            or _task_text(selection.task)
-            or None
-        ),
+        "find": text or None,
     }
-    found: list[Listed] = []
-    if number and after is None:
+    messages: list[Listed] = []
+    if wanted_id and after is None:
         _, page = await queue.inspect(
-            1, leader, state=state, id=number, preview=selection.preview_bytes
+            1, leader, state=state, id=wanted_id, preview=selection.preview_bytes
         )
-        found += filter(selection.admits, page)
-        limit += len(found)
-    is_filtered = selection.reason or selection.origin or selection.task
-    full = partial = 0  # messages in full pages, and pages that the node ended early
+        messages += filter(selection.admits, page)
+        limit += len(messages)
+
+    def is_match(message: Listed) -> bool:
+        return message.id != wanted_id and selection.admits(message)
+
+    is_filtered_here = selection.reason or selection.origin or selection.task
+    in_full_pages = 0  # messages
+    partial_pages = 0  # pages that the node ended early
     for _ in range(REQUESTS_MAX):
-        wanted = limit - len(found)
-        size = PAGE_MAX if is_filtered else min(wanted, PAGE_MAX)
-        now_ms, page = await queue.inspect(size, leader, after=after, **options)
-        places = [
-            at for at, each in enumerate(page) if each.id != number and selection.admits(each)
-        ]
-        if len(places) > wanted:  # only a page's end has a cursor
-            _, page = await queue.inspect(places[wanted - 1] + 1, leader, after=after, **options)
-        found += [each for each in page if each.id != number and selection.admits(each)]
+        needed = limit - len(messages)
+        page_size = min(needed, PAGE_MAX)
+        if is_filtered_here:
+            page_size = PAGE_MAX
+        now_ms, page = await queue.inspect(page_size, leader, after=after, **options)
+        positions = [position for position, message in enumerate(page) if is_match(message)]
+        if len(positions) > needed:
+            # Only a page's end has a cursor, so read a page that ends at the last needed match.
+            last_needed = positions[needed - 1]
+            _, page = await queue.inspect(last_needed + 1, leader, after=after, **options)
+        messages += filter(is_match, page)
         after = page.after
         total = page.by_state.get(state, sum(page.counts))
-        if selection.group or len(page) == size:
-            full += PAGE_MAX if selection.group else size
+        if selection.group:
+            in_full_pages += PAGE_MAX
+        elif len(page) == page_size:
+            in_full_pages += page_size
         else:
-            partial += 1
-        if after is None or len(found) >= limit:
-            return Selected(now_ms, found, after, total, 0)
-    return Selected(now_ms, found, after, total, await _share(queue, leader, after, full, partial))
+            partial_pages += 1
+        if after is None or len(messages) >= limit:
+            return Selected(now_ms, messages, after, total, share=0)
+    share = await _examined_share(queue, leader, after, in_full_pages, partial_pages)
+    return Selected(now_ms, messages, after, total, share)
 
 
 def _calls_task(message: Listed, task: str) -> bool:
@@ -163,59 +180,81 @@ def _task_text(task: str) -> bytes:
     return max(parts, key=len, default="").encode()
 
 
-async def _share(
-    queue: AsyncQueue, leader: str, after: str | None, full: int, partial: int
+async def _examined_share(
+    queue: AsyncQueue, leader: str, after: str | None, in_full_pages: int, partial_pages: int
 ) -> float:
-    """Estimate a search's progress. The node does not say how many messages it examined, so assume
-    that each took as much of a page's work limit as the next one will."""
+    """Estimate the fraction of a tab that one step of a search has examined.
+
+    `in_full_pages` counts messages. `partial_pages` counts the pages that the node ended early, at
+    its work limit. The node does not say how many messages it examined for such a page, so assume
+    that each message took as much work as the next message will."""
     _, page = await queue.inspect(1, leader, after=after)
     if not page:
         return 0
-    (sample,), counts = page, page.counts
-    work = 1 + sample.size // 1_024 + len(sample.history)
-    total = (
-        counts.scheduled + counts.retrying
-        if sample.state == "delayed"
-        else getattr(counts, sample.state)
-    )
-    return (full + partial * MachineConfig().page_work_max / work) / total
+    (sample,) = page
+    work_per_message = 1 + sample.size // 1_024 + len(sample.history)
+    if sample.state == "delayed":
+        total = page.counts.scheduled + page.counts.retrying
+    else:
+        total = getattr(page.counts, sample.state)
+    in_partial_pages = partial_pages * MachineConfig().page_work_max / work_per_message
+    return (in_full_pages + in_partial_pages) / total
 
 
 def tab_of(message: Listed) -> str:
     """Return the tab that shows a message of the queue itself."""
     if message.state == "delayed":
-        return "waiting" if message.waiting else "retrying" if message.retrying else "scheduled"
-    return "running" if message.state == "leased" else message.state
+        if message.waiting:
+            return "waiting"
+        if message.retrying:
+            return "retrying"
+        return "scheduled"
+    if message.state == "leased":
+        return "running"
+    return message.state
 
 
 def message_object(message: Inspected, clock: Clock) -> Object:
     """Return a message's row, with the start of its body."""
-    size = message.size if isinstance(message, Listed) else len(message.message)
-    start = b"\n".join(message.message[:PREVIEW_BYTES].split(b"\n")[:_PREVIEW_LINES])
+    if isinstance(message, Listed):  # it may have only a preview of its body
+        size = message.size
+    else:
+        size = len(message.message)
+    lines = message.message[:PREVIEW_BYTES].split(b"\n")
+    start = b"\n".join(lines[:_PREVIEW_LINES])
     is_cut = len(start) < size
-    last = message.history[-1] if message.history else None
-    found = {
+    decoder = codecs.getincrementaldecoder("utf-8")("backslashreplace")
+    row: Object = {
         "id": message.id,
         "size": size,
         "cut": is_cut,
-        "text": codecs.getincrementaldecoder("utf-8")("backslashreplace").decode(start, not is_cut),
+        "text": decoder.decode(start, final=not is_cut),
         "priority": message.priority,
-        # A dead letter's own count starts at 0 again.
-        "attempts": message.deliveries or (last.deliveries if last and message.origin else 0),
+        "attempts": message.deliveries,
         "sent": clock.time(message.sent_ms),
         "expires": clock.time(message.expires_ms),
-        "group": printable(message.group) if message.group else None,
-        "origin": link_to(message.origin) if message.origin else None,
-        "last": event_object(last, clock) if last else None,
-    } | task_object(message.message)
-    found |= celery_object(message.message)
+        "group": None,
+        "origin": None,
+        "last": None,
+    }
+    if message.group:
+        row["group"] = printable(message.group)
+    if message.origin:
+        row["origin"] = link_to(message.origin)
+    if message.history:
+        last_event = message.history[-1]
+        row["last"] = event_object(last_event, clock)
+        if message.origin and not message.deliveries:  # a dead letter's own count restarts at 0
+            row["attempts"] = last_event.deliveries
+    row |= task_object(message.message)
+    row |= celery_object(message.message)
     if isinstance(message, Listed):
-        found |= {
+        row |= {
             "due": clock.time(message.due_ms),
             "taken": clock.time(message.taken_ms),
             "consumer": printable(message.consumer),
         }
-    return found
+    return row
 
 
 def lease_object(lease: LeaseUnderWay, clock: Clock) -> Object:
@@ -230,13 +269,19 @@ def lease_object(lease: LeaseUnderWay, clock: Clock) -> Object:
 
 
 def event_object(event: Event, clock: Clock) -> Object:
-    """Return one step of a message's history."""
+    """Return one event of a message's history. `attempt` and `held` are None if the event did not
+    end a lease."""
+    attempt = None
+    held_s = None
+    if event.taken_ms:
+        attempt = event.deliveries
+        held_s = (event.ended_ms - event.taken_ms) / 1000
     return {
         "time": clock.time(event.ended_ms),
         "consumer": printable(event.consumer),
-        "attempt": event.deliveries if event.taken_ms else None,
-        "held": (event.ended_ms - event.taken_ms) / 1000 if event.taken_ms else None,
+        "attempt": attempt,
+        "held": held_s,
         "reason": reason_of(event),
         "failed": event.reason != Reason.REDRIVEN,
-        "raised": bool(failure_in(event.text)),
-    }  # so a pool may have stored a traceback
+        "raised": bool(failure_in(event.text)),  # if so, a pool may have stored a traceback
+    }

@@ -1,7 +1,8 @@
 """Previews of message bodies, without the envelopes of SQS.
 
-A node cuts a preview from the stored bytes, so an envelope can fill all of it. Only such messages
-are read again, with longer previews and within a limit on the bytes.
+An *envelope* holds a message's SQS attributes, and is stored before the body. A node cuts a preview
+from the stored bytes, so an envelope can fill all of it. Only such messages are read again, with
+longer previews and within a limit on the bytes.
 """
 
 import asyncio
@@ -21,18 +22,17 @@ async def body_previews(
 ) -> list[Listed]:
     """Return the messages with the size and the first `length` bytes of their bodies. A preview is
     shorter, or empty, if its message has left the queue or the limit is reached."""
-    found = {each.id: each for each in messages}
+    by_id = {message.id: message for message in messages}
     for longer in _LONGER_BYTES:
-        short = [each.id for each in found.values() if _is_short(each, length)]
-        for _, page in await asyncio.gather(
-            *(
-                queue.inspect(1, leader, id=number, preview=longer)
-                for number in short[: _READ_BYTES_MAX // longer]
-            )
-        ):
-            for each in page:
-                found[each.id] = with_data(found[each.id], each.message)
-    return [_preview(each, length) for each in found.values()]
+        short_ids = [message.id for message in by_id.values() if _is_short(message, length)]
+        reads = [
+            queue.inspect(1, leader, id=message_id, preview=longer)
+            for message_id in short_ids[: _READ_BYTES_MAX // longer]
+        ]
+        for _, page in await asyncio.gather(*reads):
+            for reread in page:
+                by_id[reread.id] = with_data(by_id[reread.id], reread.message)
+    return [_preview(message, length) for message in by_id.values()]
 
 
 def _is_short(message: Listed, length: int) -> bool:
@@ -40,12 +40,17 @@ def _is_short(message: Listed, length: int) -> bool:
     if not message.message.startswith(MARK) or len(message.message) == message.size:
         return False
     body = without_envelope(message)
-    return body.size == message.size or len(body.message) < length
+    ends_in_envelope = body.size == message.size  # an incomplete envelope is not removed
+    return ends_in_envelope or len(body.message) < length
 
 
 def _preview(message: Listed, length: int) -> Listed:
+    """Return the message without its envelope, if it has one, and then with at most `length` bytes
+    of its body. The body is empty if the bytes that were read end within the envelope."""
     if not message.message.startswith(MARK):
         return message
     body = without_envelope(message)
     ends_in_envelope = body.size == message.size > len(message.message)
-    return with_data(body, b"" if ends_in_envelope else body.message[:length])
+    if ends_in_envelope:
+        return with_data(body, b"")
+    return with_data(body, body.message[:length])

@@ -16,9 +16,9 @@ from raftnet.report.jsonforms import Object, printable
 from raftnet.wire.queueresults import Event, Inspected, Reason
 
 VARIANTS_MAX = 5  # more variants of a pattern or type are merged
-KINDS_MAX = 1_000  # types and patterns without a type that are counted
-GROUPS_MAX = 50  # that are reported
-_GAP = "…"
+KINDS_MAX = 1_000  # the most types, and patterns without a type, that are counted
+GROUPS_MAX = 50  # the most groups that are reported
+_GAP = "…"  # replaces the variable parts of a reason in its pattern
 _NO_REASON = "No failure was recorded."
 _NAMES: dict[int, str] = {
     Reason.LEASE_EXPIRED: "The lease expired.",
@@ -42,27 +42,37 @@ def reason_of(event: Event) -> str:
 
 def last_reason(message: Inspected) -> str:
     """Return the reason by which a dead letter is grouped."""
-    return reason_of(message.history[-1]) if message.history else _NO_REASON
+    if not message.history:
+        return _NO_REASON
+    return reason_of(message.history[-1])
 
 
 def keys_of(reason: str) -> list[str]:
     """Return the keys of the groups that may contain this reason, the largest group first."""
-    found = _TYPE.match(reason)
-    keys, end = ([f"type:{found[0]}"], found.end()) if found else ([], 0)
-    return [*keys, f"pattern:{reason[:end]}{_VARIABLE.sub(_GAP, reason[end:])}", f"text:{reason}"]
+    keys = []
+    type_end = 0
+    exception_type = _TYPE.match(reason)
+    if exception_type:
+        keys.append(f"type:{exception_type[0]}")
+        type_end = exception_type.end()
+    pattern = reason[:type_end] + _VARIABLE.sub(_GAP, reason[type_end:])
+    return [*keys, f"pattern:{pattern}", f"text:{reason}"]
 
 
 def search_text(key: str) -> bytes:
     """Return a text that a search finds in all messages of a group, so that the node can skip most
     others. It is empty if there is no such text."""
-    label = key.partition(":")[2]
+    _, _, label = key.partition(":")
+    # These labels come from this module, so no message contains them.
     if label in (_NO_REASON, *_NAMES.values()) or label.startswith("Reason "):
         return b""
-    return max(_NOT_LITERAL.split(label), key=len).encode("utf-8", "surrogateescape")[:255]
+    longest_literal = max(_NOT_LITERAL.split(label), key=len)
+    return longest_literal.encode("utf-8", "surrogateescape")[:255]  # the limit of a search text
 
 
 class _Group:
-    """A count, and its variants until there are too many."""
+    """The count of a group of reasons. `variants` has its smaller groups by key, and becomes None
+    when there are more than VARIANTS_MAX."""
 
     __slots__ = ("count", "variants")
 
@@ -71,7 +81,8 @@ class _Group:
         self.variants: dict[str, _Group] | None = {}
 
     def add(self, keys: list[str], count: int) -> None:
-        """Count reasons with these keys of smaller groups."""
+        """Add `count` to this group and to its smaller groups that `keys` names, the largest
+        first."""
         self.count += count
         if keys and self.variants is not None:
             self.variants.setdefault(keys[0], _Group()).add(keys[1:], count)
@@ -79,14 +90,14 @@ class _Group:
                 self.variants = None
 
     def counts(self, key: str) -> dict[str, int]:
-        """Return the counts of the smallest groups that were kept apart."""
+        """Return the counts of the smallest groups that were kept apart, by key. `key` is this
+        group's own key."""
         if not self.variants:
             return {key: self.count}
-        return {
-            found: count
-            for its_key, variant in self.variants.items()
-            for found, count in variant.counts(its_key).items()
-        }
+        counts: dict[str, int] = {}
+        for variant_key, variant in self.variants.items():
+            counts |= variant.counts(variant_key)
+        return counts
 
 
 class Reasons:
@@ -106,8 +117,10 @@ class Reasons:
 
     def groups(self) -> list[Object]:
         """Return the largest groups, the largest first."""
-        counts = [pair for key, kind in self._kinds.items() for pair in kind.counts(key).items()]
-        counts.sort(key=lambda pair: (-pair[1], pair[0]))
+        counts: list[tuple[str, int]] = []
+        for key, kind in self._kinds.items():
+            counts += kind.counts(key).items()
+        counts.sort(key=lambda pair: (-pair[1], pair[0]))  # by falling count, then by key
         return [
             {
                 "key": key,
