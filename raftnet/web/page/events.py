@@ -12,14 +12,16 @@ from raftnet.web.observer.clusterreport import ClusterReport
 from raftnet.web.page.rings import Rings
 from raftnet.wire.requests import MemberStatus, NodeStatus
 
-_KEPT = 300
+_KEPT = 300  # events
 _NEWS_S = 60.0  # how long the dashboard announces a new leader
 Event = dict[str, Any]  # time and text; for a new leader also term
 # Every release finds open outages in the plots file by the stored wording, so that must not change.
-_DOWN, _DOWN_STORED = " became unreachable", " fell silent"
+_DOWN = " became unreachable"
+_DOWN_STORED = " fell silent"
 
 
 def _reworded(events: list[Event], old: str, new: str) -> list[Event]:
+    """Return copies of the events with `old` replaced by `new` in their texts."""
     return [event | {"text": event["text"].replace(old, new)} for event in events]
 
 
@@ -31,54 +33,71 @@ class Events:
         self.all: list[Event] = _reworded(rings.read_events(), _DOWN_STORED, _DOWN)  # newest first
         self.number = 0  # increases whenever events are added
         self.silent: dict[str, float | None] = {}  # start of the outage if known, by address
-        self._led: tuple[str, int] | None = None  # address and term of the newest leader
-        self._lost: tuple[str, float] | None = None  # the last leader that failed, and when
+        self._leader: tuple[str, int] | None = None  # address and term of the newest leader
+        # The address of the last leader that failed, and the time of its failure.
+        self._failed_leader: tuple[str, float] | None = None
         self._members: dict[int, MemberStatus] = {}
-        self._seen: set[int] = set()  # ids of the members that this process saw running
+        self._seen_running: set[int] = set()  # ids of the members that this process saw running
 
     def look(self, report: ClusterReport) -> None:
         """Record the changes since the previous report."""
-        view, now = report.view, report.moment.time
-        if view.view is not None and self._rings.begin(view.cluster_id):
-            self.all = []
-        found: list[Event] = []
+        view = report.view
+        now = report.moment.time
+        if view.view is not None:
+            is_other_cluster = self._rings.begin(view.cluster_id)
+            if is_other_cluster:
+                self.all = []
+        new_events: list[Event] = []
         if view.leader is not None:
-            led = view.leader.address, view.leader.term
-            if led != self._led:
-                found.append(self._new_leader(report, *led))
-                self._led = led
-            found += self._changes(view, now)
-        found += self._silent(report)
-        found = [event for event in found if event["text"]]
-        if found:
-            self.all = sorted(found + self.all, key=lambda event: -event["time"])[:_KEPT]
+            leader = view.leader.address, view.leader.term
+            if leader != self._leader:
+                new_events.append(self._new_leader_event(report, *leader))
+                self._leader = leader
+            new_events += self._membership_events(view, now)
+        new_events += self._outage_events(report)
+        new_events = [event for event in new_events if event["text"]]
+        if new_events:
+            self.all = sorted(new_events + self.all, key=lambda event: -event["time"])[:_KEPT]
             self.number += 1
             self._rings.write_events(_reworded(self.all, _DOWN, _DOWN_STORED))
 
-    def _new_leader(self, report: ClusterReport, address: str, term: int) -> Event:
+    def _new_leader_event(self, report: ClusterReport, address: str, term: int) -> Event:
+        """Return the event of a leader's election. Its text is empty if the timeline already has
+        the event, because an earlier process recorded it."""
         now = report.moment.time
-        since_ms = report.leader.numbers.get("leader_known_ms", 0) if report.leader else 0
-        at = now - since_ms / 1000
-        known = next((event for event in self.all if event.get("term") is not None), None)
-        if known is not None and known["term"] == term:
-            return {"time": at, "text": ""}  # recorded before this process started
-        text = f"{address} became leader in term {term}"
-        old = report.view.member_at(self._led[0]) if self._led is not None else None
-        silent_ms = report.view.silent_ms(old) if old is not None else None
-        if (
-            old is not None
-            and silent_ms is not None
-            and not isinstance(report.look.found.get(old.address), NodeStatus)
-        ):
-            text += f" after {duration(max(0, silent_ms - since_ms))} without a leader"
-            self._lost = old.address, now - silent_ms / 1000
-        return {"time": round(at, 3), "text": text, "term": term}
+        leading_ms = 0
+        if report.leader:
+            leading_ms = report.leader.numbers.get("leader_known_ms", 0)
+        elected_at = now - leading_ms / 1000
+        last_election = self._last_election()
+        if last_election is not None and last_election["term"] == term:
+            return {"time": elected_at, "text": ""}
 
-    def _changes(self, view: ClusterView, now: float) -> list[Event]:
+        text = f"{address} became leader in term {term}"
+        old_leader = None
+        if self._leader is not None:
+            old_address, _ = self._leader
+            old_leader = report.view.member_at(old_address)
+        if old_leader is not None:
+            silent_ms = report.view.silent_ms(old_leader)
+            has_answered = isinstance(report.look.found.get(old_leader.address), NodeStatus)
+            if silent_ms is not None and not has_answered:
+                text += f" after {duration(max(0, silent_ms - leading_ms))} without a leader"
+                self._failed_leader = old_leader.address, now - silent_ms / 1000
+        return {"time": round(elected_at, 3), "text": text, "term": term}
+
+    def _last_election(self) -> Event | None:
+        """Return the newest event about a new leader, or None if there is none."""
+        return next((event for event in self.all if event.get("term") is not None), None)
+
+    def _membership_events(self, view: ClusterView, now: float) -> list[Event]:
         """Return events for changes of the membership."""
-        before, self._members = self._members, {member.node_id: member for member in view.members}
+        before = self._members
+        self._members = {member.node_id: member for member in view.members}
+        if not before:  # there is nothing to compare with
+            return []
         texts = []
-        for node_id, member in self._members.items() if before else ():
+        for node_id, member in self._members.items():
             old = before.get(node_id)
             if old is None:
                 texts.append(f"{member.address} joined")
@@ -86,45 +105,57 @@ class Events:
                 texts.append(f"{member.address} became a voter")
             elif old.address != member.address:
                 texts.append(f"{old.address} moved to {member.address}")
-        texts += [
-            f"{old.address} was removed"
-            for node_id, old in before.items()
-            if node_id not in self._members
-        ]
+        for node_id, old in before.items():
+            if node_id not in self._members:
+                texts.append(f"{old.address} was removed")
         return [{"time": round(now, 3), "text": text} for text in texts]
 
-    def _silent(self, report: ClusterReport) -> list[Event]:
-        """Report members that stopped running or came back. A member never seen has no outage."""
-        found, view, now = [], report.view, report.moment.time
-        answered = {node["address"]: node["answered"] or 0.0 for node in report.status["nodes"]}
+    def _outage_events(self, report: ClusterReport) -> list[Event]:
+        """Update `silent`, and return events for the members that stopped running or came back. A
+        member that this process never saw running gets no event for its outage."""
+        view = report.view
+        now = report.moment.time
+        answered_at = {node["address"]: node["answered"] or 0.0 for node in report.status["nodes"]}
+        for member in view.members:
+            # A new leader counts every member as reachable before it has heard any.
+            was_heard_by_leader = member.reachable and member.match_index
+            if member.node_id in view.nodes or was_heard_by_leader:
+                self._seen_running.add(member.node_id)
         members = view.members or self._members.values()  # last known, if no node answers
-        # A new leader counts every member as reachable before it has heard any.
-        self._seen |= {
-            member.node_id
-            for member in view.members
-            if member.node_id in view.nodes or member.reachable and member.match_index
-        }
-        gone = {member.address: member for member in members if not view.runs(member)}
-        for address, member in gone.items():
-            if address not in self.silent:
-                silent_ms = view.silent_ms(member)
-                heard = 0.0 if silent_ms is None else now - silent_ms / 1000
-                if self._lost is not None and self._lost[0] == address:
-                    heard = self._lost[1]  # its successor counts from its own election
-                # Without a leader, nodes rarely hear from each other.
-                heard = round(max(heard, answered.get(address, 0.0)), 3)
-                if member.node_id in self._seen:
-                    self.silent[address] = heard or round(now, 3)
-                    found.append({"time": self.silent[address], "text": address + _DOWN})
-                else:
-                    self.silent[address] = heard or None
-        for address in [address for address in self.silent if address not in gone]:
+        down = {member.address: member for member in members if not view.runs(member)}
+
+        events = []
+        for address, member in down.items():
+            if address in self.silent:
+                continue
+            # Without a leader, nodes rarely hear from each other, so also count an answer to us.
+            heard_at = max(self._heard_by_nodes_at(report, member), answered_at.get(address, 0.0))
+            heard_at = round(heard_at, 3)
+            if member.node_id in self._seen_running:
+                self.silent[address] = heard_at or round(now, 3)
+                events.append({"time": self.silent[address], "text": address + _DOWN})
+            else:
+                self.silent[address] = heard_at or None
+
+        no_longer_down = [address for address in self.silent if address not in down]
+        for address in no_longer_down:
             del self.silent[address]
             since = self._outage_began(address)
             if since is not None and view.member_at(address) is not None:
                 away = duration(int(1000 * (now - since)))
-                found.append({"time": round(now, 3), "text": f"{address} is back after {away}"})
-        return found
+                events.append({"time": round(now, 3), "text": f"{address} is back after {away}"})
+        return events
+
+    def _heard_by_nodes_at(self, report: ClusterReport, member: MemberStatus) -> float:
+        """Return when the other nodes last heard from a member, or 0 if that is unknown."""
+        if self._failed_leader is not None:
+            address, failed_at = self._failed_leader
+            if address == member.address:
+                return failed_at  # its successor counts from its own election
+        silent_ms = report.view.silent_ms(member)
+        if silent_ms is None:
+            return 0.0
+        return report.moment.time - silent_ms / 1000
 
     def _outage_began(self, address: str) -> float | None:
         """Return the start of the node's open outage, which an earlier process may have noted."""
@@ -137,5 +168,7 @@ class Events:
 
     def news(self, now: float) -> Event | None:
         """Return the event of a recently elected leader, or None."""
-        event = next((event for event in self.all if event.get("term") is not None), None)
-        return event if event is not None and now - event["time"] < _NEWS_S else None
+        event = self._last_election()
+        if event is not None and now - event["time"] < _NEWS_S:
+            return event
+        return None

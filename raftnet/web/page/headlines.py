@@ -1,10 +1,12 @@
 """The findings of a moment, in the order and colour in which the dashboard shows them.
 
+A *finding* is one statement of `why` about the cluster, and a *note* is a finding about a queue.
+The level of a finding is its colour: WELL is green, SOON is amber and NOW is red.
+
 The first finding is the headline. Red is for an outage, or for data in danger. Any other problem is
 amber, and so are the notes about queues, except that a pause is no problem in itself. Notes of one
-kind are joined, so they need little room.
-The headline is not green while the state shows a fault that a supplied alert reports
-(tests/report/test_alerts.py).
+kind are joined, so they need little room. The headline is not green while the state shows a fault
+that a supplied alert reports (tests/report/test_alerts.py).
 """
 
 from itertools import groupby
@@ -65,43 +67,53 @@ _NOTES: dict[int, tuple[str, str, str]] = {
 
 def finding_objects(report: ClusterReport) -> list[Object]:
     """Return the report's findings for the dashboard, the most important first."""
-    findings = [each for each in report.confirmed_findings if each.kind not in _ABOUT_QUEUES]
-    notes = [_failure_object(each) for each in failures(report.look.figures)]
-    notes += [_old_queue_object(each) for each in report.look.backlogs.old]
-    notes += [_crowded_queue_object(each) for each in report.look.backlogs.crowded]
-    notes += [
-        _note_object(list(same))
-        for _, same in groupby(notes_of(report.view), lambda note: note.kind)
+    findings = [
+        finding for finding in report.confirmed_findings if finding.kind not in _ABOUT_QUEUES
     ]
-    others = [finding_object(finding) for finding in findings if not _is_problem(finding)]
-    causes = _outage_causes(report)
-    problems = [
-        finding_object(finding) | ({"level": NOW} if finding in causes else {})
-        for finding in findings
-        if _is_problem(finding)
-    ]
+    notes = _notes_about_queues(report)
+    outage_causes = _outage_causes(report)
+    problems = []
+    others = []
+    for finding in findings:
+        shown = finding_object(finding)
+        if _is_problem(finding):
+            if finding in outage_causes:
+                shown["level"] = NOW
+            problems.append(shown)
+        else:
+            others.append(shown)
+
     if problems:
         others = [other for other in others if other["kind"] != "all_well"]
-        problems.sort(key=lambda problem: problem["level"] != NOW)
+        problems.sort(key=lambda problem: problem["level"] != NOW)  # red first
         if problems[0]["level"] != NOW:
             problems[0]["headline"] += " The cluster is still serving."
         return [*problems, *notes, *others]
-    well, view = others.pop(0), report.view
-    if well["kind"] != "all_well":  # a shard that was removed
-        return [well]
+
+    summary = others.pop(0)
+    if summary["kind"] != "all_well":  # a shard that was removed
+        return [summary]
+    view = report.view
     if view.leader is not None:
-        well["steps"] = [
-            (
-                f"{view.leader.address} is the leader"
-                + (
-                    f". {reachable_text(view)}." if len(view.voters) > 1 else " and the only voter."
-                ),
-                None,
-            )
-        ]
+        text = f"{view.leader.address} is the leader"
+        if len(view.voters) > 1:
+            text += f". {reachable_text(view)}."
+        else:
+            text += " and the only voter."
+        summary["steps"] = [(text, None)]
     if all(note["level"] == WELL for note in notes):
-        return [well, *notes, *others]
-    return [*notes, *others, well | {"headline": "The cluster itself is healthy.", "steps": []}]
+        return [summary, *notes, *others]
+    return [*notes, *others, summary | {"headline": "The cluster itself is healthy.", "steps": []}]
+
+
+def _notes_about_queues(report: ClusterReport) -> list[Object]:
+    """Return the findings about failing tasks and about queues, each with a link."""
+    notes = [_failure_object(failure) for failure in failures(report.look.figures)]
+    notes += [_old_queue_object(queue) for queue in report.look.backlogs.old]
+    notes += [_crowded_queue_object(queue) for queue in report.look.backlogs.crowded]
+    for _, same_kind in groupby(notes_of(report.view), lambda note: note.kind):
+        notes.append(_note_object(list(same_kind)))
+    return notes
 
 
 def _is_problem(finding: Finding) -> bool:
@@ -118,18 +130,18 @@ def _outage_causes(report: ClusterReport) -> list[Finding]:
     wrong = [finding for finding in report.confirmed_findings if finding.wrong]
     if view.leader is None:
         return wrong
-    causes = [
-        finding
-        for finding in wrong
-        if finding.kind == "change_stuck"
-        or finding.kind in _STOP_THE_LEADER
-        and finding.address in (view.leader.address, view.server)
-    ]
+    causes = []
+    for finding in wrong:
+        is_about_leader = finding.address in (view.leader.address, view.server)
+        stops_leader = is_about_leader and finding.kind in _STOP_THE_LEADER
+        if stops_leader or finding.kind == "change_stuck":
+            causes.append(finding)
     voters = {member.address for member in view.heard_voters}
     stopped = [
         finding for finding in wrong if finding.kind in _STOP_A_VOTER and finding.address in voters
     ]
-    if len(voters - {finding.address for finding in stopped}) < view.needed:
+    working_voters = voters - {finding.address for finding in stopped}
+    if len(working_voters) < view.needed:
         causes += stopped
     return causes
 
@@ -146,6 +158,7 @@ def _failure_object(failure: Failure) -> Object:
 
 
 def _old_queue_object(queue: OldQueue) -> Object:
+    """Return the finding for a queue whose ready messages have waited too long."""
     tab = "ready"
     advice = "Check that its consumers are running."
     if queue.leased:
@@ -161,6 +174,7 @@ def _old_queue_object(queue: OldQueue) -> Object:
 
 
 def _crowded_queue_object(queue: CrowdedQueue) -> Object:
+    """Return the finding for a queue whose held calls take up much of its room."""
     advice = "Raise the limit, or cancel those calls. A job's view says whether it is held."
     return {
         "kind": "held_calls",
@@ -175,17 +189,17 @@ def _note_object(notes: list[QueueNote]) -> Object:
     """Return one finding for the notes of one kind. `link` is the address of the worst queue. If
     there are several, `queues` names them, and `more` counts the others."""
     first = notes[0]
-    one, several, _ = _NOTES[first.kind]
+    headline_for_one, headline_for_several, _ = _NOTES[first.kind]
     kind = NoteKind(first.kind).name.lower()
-    found = {"kind": kind, "level": KINDS[kind].level, "link": _link(first)}
+    finding = {"kind": kind, "level": KINDS[kind].level, "link": _link(first)}
     if len(notes) == 1:
         text = facts(first)
         steps = [(f"{text[:1].upper()}{text[1:]}.", None)]
         if first.kind == NoteKind.LOSING_MESSAGES:
             steps.append((f"{loss_advice(first)}.", None))
-        return found | {"headline": one.format(_name(first)), "steps": steps}
-    return found | {
-        "headline": several.format(_name(first), counted(first.queues - 1, "other")),
+        return finding | {"headline": headline_for_one.format(_name(first)), "steps": steps}
+    return finding | {
+        "headline": headline_for_several.format(_name(first), counted(first.queues - 1, "other")),
         "steps": [],
         "queues": [
             {"name": _name(note), "link": _link(note), "fact": _short_fact(note)} for note in notes
@@ -199,19 +213,22 @@ def _name(note: QueueNote) -> str:
 
 
 def _short_fact(note: QueueNote) -> str:
+    """Return the note's main number, such as "12 dead", for a list of several queues."""
     if note.kind == NoteKind.LONG_JOB:
         return duration(note.age_ms)
     if note.kind == NoteKind.LOSING_MESSAGES:
         return f"{note.messages:,} expired"
-    return f"{note.messages:,} {'dead' if note.kind == NoteKind.NEW_DEAD_LETTERS else 'ready'}"
+    if note.kind == NoteKind.NEW_DEAD_LETTERS:
+        return f"{note.messages:,} dead"
+    return f"{note.messages:,} ready"
 
 
 def _link(note: QueueNote) -> str:
     """Return the address of the tab that shows the note's messages."""
-    queue, tab = note.origin or note.queue, _NOTES[note.kind][2]
     if note.origin and not note.is_direct:  # the origin's tab shows another dead-letter queue
-        queue, tab = note.queue, "ready"
-    return _tab_link(queue, tab)
+        return _tab_link(note.queue, "ready")
+    _, _, tab = _NOTES[note.kind]
+    return _tab_link(note.origin or note.queue, tab)
 
 
 def _tab_link(queue: bytes, tab: str) -> str:

@@ -14,8 +14,8 @@ from raftnet.web.observer.knownstore import KnownStore
 from raftnet.web.observer.sharedread import SharedRead
 from raftnet.web.page.headlines import finding_objects
 
-_WAIT_S = 0.5  # then a poll uses the shard's earlier headline
-_PAUSE_S_MAX = 5.0  # after a slow poll of a shard
+_WAIT_S = 0.5  # after this time, a poll uses the shard's earlier headline
+_PAUSE_S_MAX = 5.0  # the longest pause after a slow poll of a shard
 _URGENCY = {WELL: 0, SOON: 1, NOW: 2}
 
 
@@ -40,6 +40,7 @@ class OtherShards:
         return [finding for finding in findings if finding["level"] != WELL]
 
     async def _finding(self, number: int) -> Object:
+        """Return a finding that links to a shard, with the level and text of its headline."""
         headline = await self._headlines[number].get(lambda: self._headline(number), _WAIT_S)
         if isinstance(headline, str):
             headline = {"level": SOON, "headline": "It has not answered yet."}
@@ -62,8 +63,10 @@ def with_other_shards(own: list[Object], problems: list[Object]) -> list[Object]
         return own
     findings = [*own, *sorted(problems, key=_urgency, reverse=True)]
     headline = max([own[0], *problems], key=_urgency)  # the first of the most urgent
-    rest = [each for each in findings if each is not headline and each["kind"] != "all_well"]
-    return [headline, *rest]
+    others = [
+        finding for finding in findings if finding is not headline and finding["kind"] != "all_well"
+    ]
+    return [headline, *others]
 
 
 def _urgency(finding: Object) -> int:

@@ -1,12 +1,14 @@
-"""Findings of `why` for the page: a short sentence that stays the same while nothing changes, then
-what to do, with the commands by themselves, to be copied."""
+"""The findings of `why` as the dashboard shows them: a short headline that stays the same while
+nothing changes, and then the steps to take. Commands are kept apart, so that they can be copied."""
+
+from itertools import zip_longest
 
 from raftnet.client.values.advice import COMMAND
 from raftnet.report.clusterview import Finding
 from raftnet.report.kinds import KINDS, SOON, Kind
 from raftnet.report.largestfindings import KEY_ADVICE
 
-# Where the advice of `why` speaks of asking again, and the page does that by itself.
+# Replacements for the advice of `why`. It may say to ask again, which the dashboard does by itself.
 _ADVICE = {
     "all_well": "",
     "no_leader": "The nodes are electing a new leader, which takes a second or two. If it takes "
@@ -19,12 +21,15 @@ _ADVICE = {
 
 
 def finding_object(finding: Finding) -> dict:
-    """`level`: well, soon or now, which is when somebody should look; `steps`: texts, each with a
-    command or null."""
+    """Return a finding for the dashboard. Its `level` says when somebody should look at it: "well",
+    "soon" or "now". Its `steps` are pairs of a text and a command or None."""
     level, headline, needs_text = KINDS.get(finding.kind) or Kind(SOON, "")
     sentence = finding.text[:1].upper() + finding.text[1:] + "."
-    if "{}" in headline:
-        headline = headline.replace("{}", finding.address) if finding.address else ""
+    if "{}" in headline:  # a placeholder for the node's address
+        if finding.address:
+            headline = headline.replace("{}", finding.address)
+        else:
+            headline = ""
     headline = headline or sentence
     steps = _steps(_ADVICE.get(finding.kind, finding.advice))
     if needs_text:
@@ -39,13 +44,13 @@ def finding_object(finding: Finding) -> dict:
 
 
 def _steps(advice: str) -> list[tuple[str, str | None]]:
-    """What to do, and each command by itself."""
-    texts = COMMAND.split(advice)
+    """Split advice into steps. Each is a sentence, and the command that follows it or None."""
+    pieces = COMMAND.split(advice)  # texts and commands alternate
     steps: list[tuple[str, str | None]] = []
-    for at in range(0, len(texts), 2):
-        text = texts[at].strip(" ;.,")
-        command = texts[at + 1] if at + 1 < len(texts) else None
+    for text, command in zip_longest(pieces[::2], pieces[1::2]):
+        text = text.strip(" ;.,")
+        if text and not text.endswith(":"):
+            text += "."
         if text or command:
-            end = "" if not text or text.endswith(":") else "."
-            steps.append((text[:1].upper() + text[1:] + end, command))
+            steps.append((text[:1].upper() + text[1:], command))
     return steps
