@@ -1,4 +1,4 @@
-"""The page's files, which are in static/."""
+"""Serves the dashboard's files, which are in static/."""
 
 import gzip
 import hashlib
@@ -17,7 +17,7 @@ _TYPES = {
     ".js": "text/javascript; charset=utf-8",
     ".svg": "image/svg+xml",
 }
-# Nothing but these files is executed, shown or asked, and no text becomes markup.
+# The browser may run, show and request only what this server serves, and no text becomes markup.
 POLICY = (
     "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; "
     "connect-src 'self'; worker-src 'self'; base-uri 'none'; form-action 'none'; "
@@ -27,44 +27,42 @@ _ACCEPTS_GZIP = re.compile(r"(^|[ ,])gzip *(,|$|; *q=(1|0\.0*[1-9]))")
 
 
 class _File(NamedTuple):
-    kind: str
+    content_type: str
     body: bytes
     compressed: bytes
-    tag: str
+    tag: str  # the ETag
 
 
 @cache
 def _files() -> dict[str, _File]:
-    """All of them, by name: read once, so that they fit each other after an update."""
-    found = {}
+    """Return all files by name. They are read only once, so that they still match each other after
+    an update has replaced them on disk."""
+    files = {}
     for name in sorted(os.listdir(FOLDER)):
-        kind = _TYPES.get(os.path.splitext(name)[1])
-        if kind is not None:
+        content_type = _TYPES.get(os.path.splitext(name)[1])
+        if content_type is not None:
             with open(os.path.join(FOLDER, name), "rb") as file:
                 body = file.read()
-            found[name] = _File(
-                kind,
-                body,
-                gzip.compress(body, mtime=0),
-                f'"{hashlib.sha256(body).hexdigest()[:16]}"',
-            )
-    return found
+            compressed = gzip.compress(body, mtime=0)
+            tag = f'"{hashlib.sha256(body).hexdigest()[:16]}"'
+            files[name] = _File(content_type, body, compressed, tag)
+    return files
 
 
 @cache
 def version() -> str:
-    """Another one, whenever any of the files is another."""
+    """Return a hash that changes whenever any of the files does."""
     tags = "".join(file.tag for file in _files().values())
     return hashlib.sha256(tags.encode()).hexdigest()[:16]
 
 
 def serve(name: str, request: Request) -> Response:
-    """Raises Problem."""
+    """Return the response to a request for a file. Raises Problem if there is no such file."""
     file = _files().get(name)
     if file is None:
         raise Problem(404, f"the dashboard has no file {name!r}")
     headers = {
-        "Content-Type": file.kind,
+        "Content-Type": file.content_type,
         "ETag": f"W/{file.tag}",
         "Cache-Control": "no-cache",
         "Vary": "Origin, Accept-Encoding",

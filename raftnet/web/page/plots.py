@@ -1,4 +1,8 @@
-"""The plots as the dashboard draws them: the rates and totals of one period, from the rings."""
+"""The plots as the dashboard draws them: the rates and totals of one period, from rings.py.
+
+A plot has one point per *step* of time. A step is *watched* to the extent that the web process
+recorded figures during it.
+"""
 
 import time
 
@@ -17,12 +21,15 @@ class Period:
         self._rings = rings
         self._step = step
         self._now = time.time()
-        self._watched = rings.watched(step, self._now)
+        self._watched = rings.watched(step, self._now)  # the watched fraction of each step
 
     @classmethod
     def of_span(cls, rings: Rings, span_s: int) -> "Period":
         """Return the shortest period that covers `span_s` seconds, or else the longest one."""
-        return cls(rings, next((step for step in STEPS if step * POINTS >= span_s), STEPS[-1]))
+        for step in STEPS:
+            if step * POINTS >= span_s:
+                return cls(rings, step)
+        return cls(rings, STEPS[-1])
 
     def axis(self) -> Object:
         """Return the time of the first point, and the seconds between points."""
@@ -30,41 +37,45 @@ class Period:
         return {"start": first * self._step, "step": self._step}
 
     def points(self, name: bytes) -> list[Point | None]:
-        """Return a queue's stored points. An idle queue stores none, so its points are 0 for the
-        steps that the web process has watched."""
-        line = self._rings.line(name, self._step, self._now)
-        return [
-            point or (_IDLE if watched else None)
-            for point, watched in zip(line, self._watched, strict=True)
-        ]
+        """Return a queue's point for each step, or None for a step without data. An idle queue
+        stores no points, so it gets zeros for the steps that the web process has watched."""
+        stored = self._rings.line(name, self._step, self._now)
+        points = []
+        for point, watched in zip(stored, self._watched, strict=True):
+            if point is None and watched:
+                point = _IDLE
+            points.append(point)
+        return points
 
     def rates(self, points: list[Point | None], field: str) -> list[float | None]:
-        """Return the events per second in each step. If a step was only partly watched, as the
-        newest always is, the previous step makes up the rest of its time."""
+        """Return the events per second in each step, or None if too little of it was watched.
+        `field` names a field of Point. If a step was only partly watched, as the newest always is,
+        the previous step makes up the rest of its time."""
         rates: list[float | None] = []
         previous_events = previous_watched = 0.0
         for point, watched in zip(points, self._watched, strict=True):
             events = getattr(point or _IDLE, field)
-            rest = max(0.0, 1 - watched)
-            known = watched + rest * previous_watched
-            if watched and known * self._step >= _WATCHED_S_MIN:
-                rates.append(round((events + rest * previous_events) / known, 3))
+            unwatched = max(0.0, 1 - watched)
+            covered = watched + unwatched * previous_watched
+            if watched and covered * self._step >= _WATCHED_S_MIN:
+                rates.append(round((events + unwatched * previous_events) / covered, 3))
             else:
                 rates.append(None)
-            previous_events, previous_watched = events, watched
+            previous_events = events
+            previous_watched = watched
         return rates
 
     def plot(self, name: bytes) -> Object:
         """Return all lines of a queue, and the number of events of each kind in the period."""
         points = self.points(name)
-        known = [point for point in points if point is not None]
+        stored = [point for point in points if point is not None]
         lines = {
             "ready": [point and point.ready for point in points],
             "leased": [point and point.leased for point in points],
         }
         lines |= {line: self.rates(points, field) for line, field in _RATES.items()}
-        totals = {
-            line: round(self._step * sum(getattr(point, field) for point in known))
-            for line, field in _RATES.items()
-        }
+        totals = {}
+        for line, field in _RATES.items():
+            rate_sum = sum(getattr(point, field) for point in stored)
+            totals[line] = round(self._step * rate_sum)
         return self.axis() | lines | {"totals": totals}

@@ -1,7 +1,8 @@
 """Recorder: turns the leader's scans into the points of the plots, and into the Overview's totals.
 
-Each interval between two scans is recorded exactly once, so a plot's points add up to the change
-of the leader's counters. An interval whose counters cannot be compared leaves a gap.
+A *scan* is one reading of the leader's counters of all queues. Each interval between two scans is
+recorded exactly once, so a plot's points add up to the change of the leader's counters. An interval
+whose counters cannot be compared leaves a gap.
 """
 
 from raftnet.client.values.checks import to_bytes
@@ -31,14 +32,13 @@ class Recorder:
 
 def message_totals(counters: Counters) -> dict[str, int]:
     """Return the number of messages in each state. Dead letters do not count as ready."""
-    return _totals(counters, _without_plot(counters))
+    return _totals(counters, _queues_without_plot(counters))
 
 
 def _totals(counters: Counters, hidden: dict[str, QueueStatistics]) -> dict[str, int]:
-    sums = {
-        column: number or 0
-        for column, number in sums_without(counters.sums, hidden.values()).items()
-    }
+    """Return the number of messages in each state, without those of the `hidden` queues."""
+    visible_sums = sums_without(counters.sums, hidden.values())
+    sums = {column: number or 0 for column, number in visible_sums.items()}
     dead = sums.get(DEAD_READY, 0) + sums.get(OTHER_DEAD_READY, 0)
     totals = {state: sums.get(state, 0) for state in ("leased", "delayed", "behind")}
     return totals | {"ready": max(0, sums.get("ready", 0) - dead), "dead": dead}
@@ -46,7 +46,7 @@ def _totals(counters: Counters, hidden: dict[str, QueueStatistics]) -> dict[str,
 
 def _points(interval: Interval) -> list[tuple[bytes, Point]]:
     """Return the point of all queues together, and those of the queues that were not idle."""
-    hidden = _without_plot(interval.later)
+    hidden = _queues_without_plot(interval.later)
     totals = _totals(interval.later, hidden)
     points = [(ALL, _point(totals["ready"], totals["leased"], interval.rates_without(hidden)))]
     for name, queue in interval.later.queues.items():
@@ -66,7 +66,7 @@ def _point(ready: int | None, leased: int | None, rates: Rates) -> Point:
     )
 
 
-def _without_plot(counters: Counters) -> dict[str, QueueStatistics]:
+def _queues_without_plot(counters: Counters) -> dict[str, QueueStatistics]:
     return {name: queue for name, queue in counters.queues.items() if _has_no_plot(queue)}
 
 

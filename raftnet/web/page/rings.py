@@ -1,10 +1,14 @@
-"""Rings: figures of the last hours, in a file of fixed size that outlives a restart.
+"""Rings: the figures of the last hours for the plots, in a file of fixed size that survives
+restarts.
 
-The file has a place for events, and a slot for each queue, of which there is a fixed number; the
-first slot is for all queues together. A slot has a ring for each step of time. A point stands at
-the place that its time gives it, with that time: so nothing is moved, and what is older than a
-turn of the ring is seen to be old. Rules: nobody may wait for the disk, so the file is mapped into
-memory; where it cannot be had, memory alone does.
+The file has an area for events, and a fixed number of *slots*, one for each queue. The first slot
+is for all queues together. A slot has one *ring* of POINTS points for each of the STEPS, the
+lengths of time that a point can cover. A point's *moment* is its time divided by its step. The
+moment determines the point's position in the ring, and is stored with the point. So nothing is ever
+moved, and a point from an earlier turn of the ring is recognized as old.
+
+No caller may wait for the disk, so the file is mapped into memory. If no file is available, the
+figures are kept in memory only.
 """
 
 import contextlib
@@ -24,7 +28,7 @@ from raftnet.storage.defaultpaths import PARENT_NAME, directory_name, installed_
 
 try:
     import fcntl
-except ImportError:  # Windows: nobody is told that two processes share a file
+except ImportError:  # Windows: two processes that share a file are not detected
     fcntl = None  # type: ignore[assignment]
 
 STEPS = 10, 120, 960  # seconds between points
@@ -35,12 +39,13 @@ ALL = b""  # the name of the slot for all queues
 _ROOT = os.path.dirname(os.path.dirname(os.path.abspath(raftnet.__file__)))
 _MAGIC = b"raftnet plots 1\n"
 _EVENTS_BYTES = 1 << 16
-_EVENTS = struct.Struct("<I")  # length of the JSON text behind it
-_HEAD = struct.Struct("<IB255s")  # when it was written last, the name
+_EVENTS = struct.Struct("<I")  # the length of the JSON text that follows
+# A slot's header: the time of its last write, the length of the queue's name, and the name.
+_HEAD = struct.Struct("<IB255s")
 # Time / step, `watched`, `failed`, and the rest of a Point. For 0.1.0, `failed` is the upper half
 # of `watched`, which it leaves at 0.
 _POINT = struct.Struct("<IHe4f")
-_HALF_MAX = 65_504
+_HALF_MAX = 65_504  # the largest 16-bit float
 # `watched` is _UNWATCHED plus the recorded time, in ticks of the step. Up to 0.3.0, it was a small
 # number of samples, and the point stood for its whole step.
 _UNWATCHED = 1 << 15
@@ -49,12 +54,13 @@ _RING_BYTES = POINTS * _POINT.size
 _SLOT_BYTES = _HEAD.size + len(STEPS) * _RING_BYTES
 _CLUSTER_BYTES = 16
 _EVENTS_AT = len(_MAGIC) + _CLUSTER_BYTES
-_FIRST = _EVENTS_AT + _EVENTS_BYTES
+_FIRST = _EVENTS_AT + _EVENTS_BYTES  # the offset of the first slot
 SIZE = _FIRST + SLOTS * _SLOT_BYTES
 
 
 class Point(NamedTuple):
-    """What a queue held, and what came and went in a second."""
+    """A queue's numbers of ready and leased messages, and its enqueues (`into`), acknowledgements
+    (`out`) and failed attempts per second."""
 
     ready: float
     leased: float
@@ -68,11 +74,12 @@ class _Part(NamedTuple):
 
     step: int
     moment: int  # the time / step
-    share: float  # of the step
-    ticks: int  # the same, rounded so that the parts of a step add up
+    share: float  # the fraction of the step that the part covers
+    ticks: int  # the same in ticks, rounded so that the parts of a step add up
 
 
 def _parts(step: int, since: float, until: float) -> Iterator[_Part]:
+    """Split the interval from `since` to `until` at the multiples of `step`."""
     for moment in range(int(since // step), math.ceil(until / step)):
         start = max(0.0, (since - moment * step) / step)
         end = min(1.0, (until - moment * step) / step)
@@ -80,26 +87,35 @@ def _parts(step: int, since: float, until: float) -> Iterator[_Part]:
 
 
 def _ticks(watched: int) -> int:
-    return watched - _UNWATCHED if watched >= _UNWATCHED else _TICKS
+    """Return the recorded ticks of a step, from the `watched` field of its stored point."""
+    if watched >= _UNWATCHED:
+        return watched - _UNWATCHED
+    return _TICKS  # written by 0.3.0 or earlier
 
 
-def _ring(slot: int, step: int) -> int:
-    return slot + _HEAD.size + STEPS.index(step) * _RING_BYTES
+def _ring(slot_offset: int, step: int) -> int:
+    """Return the offset in the file of a slot's ring for this step."""
+    return slot_offset + _HEAD.size + STEPS.index(step) * _RING_BYTES
 
 
 def _moments(step: int, now: float) -> range:
+    """Return the moments of the points that a ring has at the time `now`, the oldest first."""
     newest = int(now) // step
     return range(newest - POINTS + 1, newest + 1)
 
 
 def default_folder(servers: Iterable[str]) -> str:
     """Return the folder for the files of a web process."""
-    return os.path.join(_ROOT, PARENT_NAME) if IS_CHECKOUT else installed_parent(servers)
+    if IS_CHECKOUT:
+        return os.path.join(_ROOT, PARENT_NAME)
+    return installed_parent(servers)
 
 
 def default_path(servers: Iterable[str], port: int) -> str | None:
-    """Where a web process keeps its file, if nobody says; None: nowhere. From a checkout beside the
-    data of nodes: where there is none, somebody tries something."""
+    """Return the default path of a web process's plots file, or None to keep no file.
+
+    In a checkout, the file is kept next to the data directories of the nodes. If there is no such
+    directory, the process is taken for an experiment, and keeps no file."""
     if not port:
         return None
     parent = default_folder(servers)
@@ -112,8 +128,8 @@ def default_path(servers: Iterable[str], port: int) -> str | None:
 
 def _claim(file: BinaryIO) -> None:
     """Mark an empty file as a plots file; raise FileExistsError if the file holds other data."""
-    found = os.fstat(file.fileno())
-    if stat.S_ISREG(found.st_mode):
+    file_status = os.fstat(file.fileno())
+    if stat.S_ISREG(file_status.st_mode):
         file.seek(0)
         head = file.read(len(_MAGIC))
         if not head:
@@ -121,7 +137,8 @@ def _claim(file: BinaryIO) -> None:
             file.flush()
             return
         # A crash can leave a plots file whose first block never reached the disk.
-        if head == _MAGIC or found.st_size == SIZE and not any(head):
+        is_zeroed = file_status.st_size == SIZE and not any(head)
+        if head == _MAGIC or is_zeroed:
             return
     raise FileExistsError(
         errno.EEXIST,
@@ -140,8 +157,9 @@ def _is_event(event: object) -> bool:
 
 
 class Rings:
-    """`path`: of the file, made where there is none; None: in memory alone. Raises OSError, also
-    if another process has the file or if it is not a plots file."""
+    """The stored points and events. The file at `path` is created if necessary; with None, they are
+    kept in memory only. Raises OSError, also if another process has locked the file or if it is not
+    a plots file."""
 
     def __init__(self, path: str | None = None) -> None:
         self._file = None
@@ -153,7 +171,8 @@ class Rings:
                 if fcntl is not None:
                     fcntl.flock(self._file, fcntl.LOCK_EX | fcntl.LOCK_NB)
                 _claim(self._file)
-                # All of it now: a map of a file that finds no room on the disk ends the process.
+                # Allocate the whole file here. If a write to the map found no room on the disk, it
+                # would kill the process.
                 self._file.write(bytes(max(0, SIZE - os.path.getsize(path))))
                 self._file.flush()
                 self._map = mmap.mmap(self._file.fileno(), SIZE)
@@ -163,26 +182,28 @@ class Rings:
         self._find_slots()
 
     def _find_slots(self) -> None:
-        self._places = {ALL: _FIRST}  # by name
-        self._free: list[int] = []
-        for place in range(SIZE - _SLOT_BYTES, _FIRST, -_SLOT_BYTES):
-            written, length, name = _HEAD.unpack_from(self._map, place)
-            if written and length:
-                self._places[name[:length]] = place
+        """Read the headers of the slots, to find each queue's slot and the free slots."""
+        self._slot_offsets = {ALL: _FIRST}  # by name
+        self._free_offsets: list[int] = []
+        for offset in range(SIZE - _SLOT_BYTES, _FIRST, -_SLOT_BYTES):
+            written_at, length, name = _HEAD.unpack_from(self._map, offset)
+            if written_at and length:
+                self._slot_offsets[name[:length]] = offset
             else:
-                self._free.append(place)
+                self._free_offsets.append(offset)
 
     def begin(self, cluster_id: bytes) -> bool:
-        """Forget all where it is another cluster than before; whether it was."""
-        at = len(_MAGIC)
-        known = self._map[at : at + _CLUSTER_BYTES]
-        if known == cluster_id:
+        """Store the id of the cluster that is recorded. If the file was about another cluster,
+        erase its points and events and return True."""
+        id_offset = len(_MAGIC)
+        stored_id = self._map[id_offset : id_offset + _CLUSTER_BYTES]
+        if stored_id == cluster_id:
             return False
-        if any(known):
-            self._map[at:] = bytes(SIZE - at)
+        if any(stored_id):
+            self._map[id_offset:] = bytes(SIZE - id_offset)
             self._find_slots()
-        self._map[at : at + _CLUSTER_BYTES] = cluster_id
-        return any(known)
+        self._map[id_offset : id_offset + _CLUSTER_BYTES] = cluster_id
+        return any(stored_id)
 
     def __enter__(self) -> Self:
         return self
@@ -191,7 +212,7 @@ class Rings:
         self.close()
 
     def close(self) -> None:
-        """Others may have the file."""
+        """Unmap and close the file, which releases its lock for other processes."""
         self._map.close()
         if self._file is not None:
             self._file.close()
@@ -201,27 +222,31 @@ class Rings:
     def add(self, points: Iterable[tuple[bytes, Point]], since: float, until: float) -> None:
         """Add each queue's point for an interval, in seconds since 1970. The interval's events are
         spread evenly over the steps that it touches."""
-        parts = [part for step in STEPS for part in _parts(step, since, until)]
+        parts: list[_Part] = []
+        for step in STEPS:
+            parts += _parts(step, since, until)
         for name, point in points:
-            place = self._places.get(name) or self._take_place(name)
-            _HEAD.pack_into(self._map, place, int(until), len(name), name)
+            offset = self._slot_offsets.get(name) or self._take_slot(name)
+            _HEAD.pack_into(self._map, offset, int(until), len(name), name)
             for part in parts:
-                self._add(_ring(place, part.step), part, point)
+                self._add_to_ring(_ring(offset, part.step), part, point)
 
-    def _add(self, ring: int, part: _Part, point: Point) -> None:
-        """A stored point keeps the highest numbers of messages, and adds up the events."""
-        place = ring + part.moment % POINTS * _POINT.size
-        moment, watched, failed, ready, leased, into, out = _POINT.unpack_from(self._map, place)
-        if moment != part.moment:
-            watched, failed, ready, leased, into, out = _UNWATCHED, 0, 0, 0, 0, 0
+    def _add_to_ring(self, ring_offset: int, part: _Part, point: Point) -> None:
+        """Merge a point into the stored point of one step. The stored point keeps the highest
+        numbers of messages, and adds up the events."""
+        offset = ring_offset + part.moment % POINTS * _POINT.size
+        moment, watched, failed, ready, leased, into, out = _POINT.unpack_from(self._map, offset)
+        if moment != part.moment:  # the stored point is from an earlier turn of the ring
+            watched = _UNWATCHED
+            failed = ready = leased = into = out = 0
         if point.failed and part.step == STEPS[0]:
             failed += point.failed * part.share
         elif point.failed:
-            failed = self._failed_in_finer_ring(ring, part)
+            failed = self._failed_in_finer_ring(ring_offset, part)
         watched = min(_UNWATCHED + _ticks(watched) + part.ticks, _HALF_MAX)
         _POINT.pack_into(
             self._map,
-            place,
+            offset,
             part.moment,
             watched,
             max(0, min(failed, _HALF_MAX)),
@@ -231,48 +256,53 @@ class Rings:
             out + point.out * part.share,
         )
 
-    def _failed_in_finer_ring(self, ring: int, part: _Part) -> float:
-        """Add up the next finer ring, because 16 bits are too few for a long running sum."""
-        ratio = part.step // STEPS[STEPS.index(part.step) - 1]
-        finer = _POINT.iter_unpack(self._map[ring - _RING_BYTES : ring])
-        return (
-            sum(failed for moment, _, failed, *_ in finer if moment // ratio == part.moment) / ratio
-        )
+    def _failed_in_finer_ring(self, ring_offset: int, part: _Part) -> float:
+        """Return a step's `failed` rate as the average of its points in the next finer ring. The
+        field has 16 bits, which are too few for a long running sum."""
+        finer_step = STEPS[STEPS.index(part.step) - 1]
+        ratio = part.step // finer_step
+        finer = _POINT.iter_unpack(self._map[ring_offset - _RING_BYTES : ring_offset])
+        total = sum(failed for moment, _, failed, *_ in finer if moment // ratio == part.moment)
+        return total / ratio
 
-    def _take_place(self, name: bytes) -> int:
-        """A free slot, or that of the queue that was written least lately."""
-        if self._free:
-            place = self._free.pop()
+    def _take_slot(self, name: bytes) -> int:
+        """Give a queue an empty slot, and return the slot's offset. If no slot is free, take the
+        one that was written least recently."""
+        if self._free_offsets:
+            offset = self._free_offsets.pop()
         else:
-            oldest = min(
-                (queue for queue in self._places if queue != ALL),
-                key=lambda queue: _HEAD.unpack_from(self._map, self._places[queue])[0],
-            )
-            place = self._places.pop(oldest)
-        self._map[place : place + _SLOT_BYTES] = bytes(_SLOT_BYTES)
-        self._places[name] = place
-        return place
+            queues = (queue for queue in self._slot_offsets if queue != ALL)
+            oldest = min(queues, key=self._written_at)
+            offset = self._slot_offsets.pop(oldest)
+        self._map[offset : offset + _SLOT_BYTES] = bytes(_SLOT_BYTES)
+        self._slot_offsets[name] = offset
+        return offset
+
+    def _written_at(self, name: bytes) -> int:
+        written_at, _, _ = _HEAD.unpack_from(self._map, self._slot_offsets[name])
+        return written_at
 
     def line(self, name: bytes, step: int, now: float) -> list[Point | None]:
         """Return the stored points of a ring, the oldest first, with None for a step that has none.
         Their rates are the events divided by the whole step, however much of it was watched."""
-        found = {
+        by_moment = {
             moment: Point(ready, leased, into, out, failed)
-            for moment, _, failed, ready, leased, into, out in self._stored(name, step)
+            for moment, _, failed, ready, leased, into, out in self._stored_points(name, step)
             if math.isfinite(failed + ready + leased + into + out)
         }
-        return [found.get(moment) for moment in _moments(step, now)]
+        return [by_moment.get(moment) for moment in _moments(step, now)]
 
     def watched(self, step: int, now: float) -> list[float]:
         """Return, for each point of a line, the share of its step that was recorded."""
-        found = {moment: _ticks(watched) for moment, watched, *_ in self._stored(ALL, step)}
-        return [found.get(moment, 0) / _TICKS for moment in _moments(step, now)]
+        ticks = {moment: _ticks(watched) for moment, watched, *_ in self._stored_points(ALL, step)}
+        return [ticks.get(moment, 0) / _TICKS for moment in _moments(step, now)]
 
-    def _stored(self, name: bytes, step: int) -> Iterable[tuple]:
-        if name not in self._places:
+    def _stored_points(self, name: bytes, step: int) -> Iterable[tuple]:
+        """Return the unpacked fields of each point in a queue's ring, in the order of the file."""
+        if name not in self._slot_offsets:
             return ()
-        ring = _ring(self._places[name], step)
-        return _POINT.iter_unpack(self._map[ring : ring + _RING_BYTES])
+        offset = _ring(self._slot_offsets[name], step)
+        return _POINT.iter_unpack(self._map[offset : offset + _RING_BYTES])
 
     # --- events
 
@@ -285,10 +315,13 @@ class Rings:
             events = json.loads(text)
         except ValueError:
             return []
-        return list(filter(_is_event, events)) if isinstance(events, list) else []
+        if not isinstance(events, list):
+            return []
+        return list(filter(_is_event, events))
 
     def write_events(self, events: list[dict]) -> None:
-        """The newest come first, and the oldest are left out if there are too many."""
+        """Store the events, which are sorted newest first. If they do not fit, leave out the
+        oldest."""
         while True:
             text = json.dumps(events).encode()
             if len(text) <= _EVENTS_BYTES - _EVENTS.size:

@@ -27,7 +27,7 @@ from raftnet.web.page.rings import STEPS, Rings
 
 PAUSE_S = 1.0  # between two moments
 _HASTE_S = 0.2  # between two moments during an election
-_CHOOSING_S = 10.0  # an election takes no longer than this
+_ELECTION_S_MAX = 10.0  # an election takes no longer than this
 _LOG = logging.getLogger(__name__)
 
 
@@ -43,24 +43,26 @@ class Stream:
         has_tokens: bool = False,
         other_shards: OtherShards | None = None,
     ) -> None:
-        self._login = {"login": True} if has_tokens else {}
+        self._login: Object = {}  # added to every moment
+        if has_tokens:
+            self._login = {"login": True}
         self._other_shards = other_shards
         self.observer = observer
         self.is_read_only = is_read_only
         self.rings = _open_rings(plots)
         self._recorder = Recorder(self.rings)
         self.events = Events(self.rings)
-        self.report: ClusterReport | None = None  # the newest
-        self._led_at = 0.0  # when a leader was last seen
-        self._watchers = 0
-        self._wanted = asyncio.Event()  # the first dashboard has connected
+        self.report: ClusterReport | None = None  # the newest report
+        self._leader_seen_at = 0.0
+        self._watchers = 0  # the number of open dashboards
+        self._first_watcher_came = asyncio.Event()  # ends the pause between two polls
         self._moment: Object = {}
-        self._changed: dict[str, int] = {}  # by field: the moment of its last change
-        self._number = 0  # of the current moment
-        self._pieces: dict[int, bytes] = {}  # encoded changes since an earlier moment
-        self._next: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        self._cluster_id = b""  # of the first leader that was seen
-        self._is_shard = False  # of that cluster
+        self._number = 0  # the sequence number of the current moment
+        self._changed_in: dict[str, int] = {}  # by field: the number of the moment that changed it
+        self._encoded_changes: dict[int, bytes] = {}  # the cached results of `_changes_since`
+        self._next_moment: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self._cluster_id = b""  # the cluster of the first leader that was seen
+        self._is_shard = False  # whether that cluster is a shard
         self.replaced: asyncio.Future[str] = asyncio.get_running_loop().create_future()
 
     def of_shard(self, observer: Observer) -> "Stream":
@@ -78,30 +80,37 @@ class Stream:
         self.rings.close()
 
     async def _run(self) -> None:
+        """Poll the cluster and handle each report, until the task is cancelled."""
         failed = False
         while True:
-            self._wanted.clear()
+            self._first_watcher_came.clear()
             try:
                 self.report = report = await self.observer.look()
-                await self._take(report)
+                await self._handle_report(report)
                 failed = False
             except Exception:  # noqa: BLE001  # logged once; the next poll may succeed
                 if not failed:
                     _LOG.exception("polling the cluster failed")
-                report, failed = None, True
+                report = None
+                failed = True
             with contextlib.suppress(TimeoutError):
-                await asyncio.wait_for(self._wanted.wait(), self._pause_s(report))
+                await asyncio.wait_for(self._first_watcher_came.wait(), self._pause_s(report))
 
     def _pause_s(self, report: ClusterReport | None) -> float:
         """Return the time until the next poll."""
         now = time.time()
         if not self._watchers:
-            return STEPS[0] + 0.1 - now % STEPS[0]  # each step of the plots has a point
+            # Poll just after the next step of the plots begins, so that each step has a point.
+            return STEPS[0] + 0.1 - now % STEPS[0]
         if report is not None and report.view.leader is not None:
-            self._led_at = now
-        return _HASTE_S if 0 < now - self._led_at < _CHOOSING_S else PAUSE_S
+            self._leader_seen_at = now
+        leaderless_s = now - self._leader_seen_at
+        if 0 < leaderless_s < _ELECTION_S_MAX:
+            return _HASTE_S
+        return PAUSE_S
 
-    async def _take(self, report: ClusterReport) -> None:
+    async def _handle_report(self, report: ClusterReport) -> None:
+        """Record a report's events and points, and publish its moment if a dashboard is open."""
         self._check_cluster(report)
         self.events.look(report)
         if report.queues is not None:
@@ -119,15 +128,16 @@ class Stream:
         leader = report.view.leader
         if leader is None or self.replaced.done():
             return
-        first = self._cluster_id = self._cluster_id or leader.cluster_id
-        if report.look.shard and first == leader.cluster_id:
+        self._cluster_id = self._cluster_id or leader.cluster_id
+        first_id = self._cluster_id
+        if report.look.shard and first_id == leader.cluster_id:
             self._is_shard = True  # the other shards are served, whatever happens to this one
         elif not self._is_shard and all(
-            status.cluster_id != first for status in report.look.answered.values()
+            status.cluster_id != first_id for status in report.look.answered.values()
         ):
             self.replaced.set_result(
                 f"{leader.address} now belongs to cluster {leader.cluster_id.hex()}, but this "
-                f"process served cluster {first.hex()}: restart it to serve the new cluster"
+                f"process served cluster {first_id.hex()}: restart it to serve the new cluster"
             )
 
     async def newest(self) -> ClusterReport:
@@ -143,51 +153,58 @@ class Stream:
         if report.view.leader is None:
             raise Problem(503, "The cluster has no leader. Retrying automatically.")
         address = report.view.leader.address
-        return OwnPart(address) if shard_of(report) else address
+        if shard_of(report):
+            return OwnPart(address)
+        return address
 
     # --- sending to dashboards
 
     def _publish(self, moment: Object) -> None:
+        """Make this the current moment, note which fields have changed, and wake all followers."""
         self._number += 1
-        for name, part in moment.items():
-            if name not in self._moment or self._moment[name] != part:
-                self._changed[name] = self._number
+        for name, value in moment.items():
+            if name not in self._moment or self._moment[name] != value:
+                self._changed_in[name] = self._number
         self._moment = moment
-        self._pieces.clear()
-        self._next.set_result(None)
-        self._next = asyncio.get_running_loop().create_future()
+        self._encoded_changes.clear()
+        self._next_moment.set_result(None)
+        self._next_moment = asyncio.get_running_loop().create_future()
 
-    def _since(self, number: int) -> bytes:
+    def _changes_since(self, number: int) -> bytes:
         """Return a stream event with everything that has changed since moment `number`."""
-        piece = self._pieces.get(number)
-        if piece is None:
-            parts = {
-                name: part for name, part in self._moment.items() if self._changed[name] > number
+        event = self._encoded_changes.get(number)
+        if event is None:
+            changes = {
+                name: value
+                for name, value in self._moment.items()
+                if self._changed_in[name] > number
             }
-            piece = self._pieces[number] = b"data: " + json.dumps(parts).encode() + b"\n\n"
-        return piece
+            event = b"data: " + json.dumps(changes).encode() + b"\n\n"
+            self._encoded_changes[number] = event
+        return event
 
     async def follow(self) -> AsyncGenerator[bytes, None]:
         """Yield the first moment in full, and then the changes."""
         self._watchers += 1
-        seen = 0
+        sent_number = 0
         try:
             if self._watchers == 1:
-                self._wanted.set()
+                self._first_watcher_came.set()
             if _is_old(self._moment.get("time", 0.0)):
-                await asyncio.shield(self._next)
+                await asyncio.shield(self._next_moment)
             while True:
-                if seen == self._number:
-                    await asyncio.shield(self._next)
-                piece, seen = self._since(seen), self._number
-                yield piece  # newer moments may arrive while a slow client reads
+                if sent_number == self._number:
+                    await asyncio.shield(self._next_moment)
+                event = self._changes_since(sent_number)
+                sent_number = self._number
+                yield event  # newer moments may arrive while a slow client reads
         finally:
             self._watchers -= 1
 
 
-def _is_old(moment: float) -> bool:
+def _is_old(data_time: float) -> bool:
     """Return whether data from this time may be stale."""
-    return time.time() - moment > 3 * PAUSE_S
+    return time.time() - data_time > 3 * PAUSE_S
 
 
 def _open_rings(path: str | None) -> Rings:
