@@ -21,7 +21,7 @@ from raftnet.web.http.messages import Response
 from raftnet.web.page.routing import number_up_to, page_route
 
 _LIMIT_MAX = 100
-_REQUESTS_MAX = 50  # to the nodes, for one HTTP request
+_REQUESTS_MAX = 50  # the most requests to the nodes for one HTTP request
 
 
 async def list_finished(call: Call) -> Response:
@@ -49,7 +49,8 @@ async def list_finished(call: Call) -> Response:
 
 
 async def find_by_id(call: Call, job_id: int) -> Found:
-    """Return the newest record of a job, or else how far back the history goes."""
+    """Search the history for a job. The result has the job's newest record, or else says how far
+    back the history goes."""
     found: Found = await perform(
         call.client, lambda _: search(call.queue.name, Query(id=job_id), limit=1)
     )

@@ -33,9 +33,8 @@ async def get_job(call: Call) -> Response:
     """Return a job's message, or its stored result and record, with its parent and its steps."""
     try:
         async with asyncio.timeout(_LIMIT_S):
-            return answers.document(
-                await _job(call, read_id(call.names["id"].decode(errors="replace")))
-            )
+            job_id = read_id(call.names["id"].decode(errors="replace"))
+            return answers.document(await _job(call, job_id))
     except TimeoutError:
         raise Problem(
             503,
@@ -45,55 +44,70 @@ async def get_job(call: Call) -> Response:
 
 
 async def _job(call: Call, id: int) -> Object:
-    def link(name: str) -> Object:
-        return link_to(to_bytes(name)) | {"shard": call.client.shard_of(name)}
-
+    """Return the data of a job's view. The job's message may be in its queue or in the dead-letter
+    queue. If it is in neither, the job is looked up in the history."""
     queue = call.queue
     now_ms, page = await queue.inspect(1, id=id)
-    if not page and (dead := dead_queue(call, call.names["queue"], await queue.describe())):
-        queue, (now_ms, page) = dead, await dead.inspect(1, id=id)
-    message, now = next(iter(page), None), time.time()
-    found: Details = await perform(
+    if not page:
+        dead = dead_queue(call, call.names["queue"], await queue.describe())
+        if dead:
+            queue = dead
+            now_ms, page = await dead.inspect(1, id=id)
+    message = next(iter(page), None)
+    now = time.time()
+    stored: Details = await perform(
         call.client, lambda _: details(JobKeys(call.queue.name, id), message, now)
     )
+
+    if message is None:
+        state = stored.outcome.state
+    elif message.origin:
+        state = "dead"
+    else:
+        state = tab_of(message)
     grant = call.service.grant
     job: Object = {
-        "queue": link(call.queue.name),
-        "stored_in": link(queue.name),
+        "queue": _link(call, call.queue.name),
+        "stored_in": _link(call, queue.name),
         "now": now,
         "message": message and message_object(without_envelope(message), Clock(now_ms)),
-        "state": found.outcome.state
-        if message is None
-        else "dead"
-        if message.origin
-        else tab_of(message),
-        "status": status_text(message, now_ms, found, now),
-        "held": found.is_held,
-        "result": excerpt(printable(found.outcome.data), _RESULT_SHOWN),
-        "progress": found.progress,
-        "parent": found.parent and {"queue": link(found.parent.queue), "id": found.parent.id},
+        "state": state,
+        "status": status_text(message, now_ms, stored, now),
+        "held": stored.is_held,
+        "result": excerpt(printable(stored.outcome.data), _RESULT_SHOWN),
+        "progress": stored.progress,
+        "parent": None,
         "may_write": grant is None or grant.role >= Role.WRITE,
-        "omitted": found.omitted,
-        "missing": found.gaps,
-        "steps": [
-            step
-            | {
-                "text": step_text(step, now),
-                "children": [
-                    child | ({"queue": link(child["queue"])} if "id" in child else {})
-                    for child in step.get("children", ())
-                ],
-            }
-            for step in found.steps
-        ],
+        "omitted": stored.omitted,
+        "missing": stored.gaps,
+        "steps": [_step_row(call, step, now) for step in stored.steps],
     }
+    if stored.parent:
+        job["parent"] = {"queue": _link(call, stored.parent.queue), "id": stored.parent.id}
     if message is None:
         await _add_record(call, id, job)
     return job
 
 
+def _link(call: Call, queue: str) -> Object:
+    """Return a link to a queue, with the shard that has the queue."""
+    return link_to(to_bytes(queue)) | {"shard": call.client.shard_of(queue)}
+
+
+def _step_row(call: Call, step: Object, now: float) -> Object:
+    """Return a workflow's step with its text, and with links to the queues of its children."""
+    text = step_text(step, now)
+    children = []
+    for child in step.get("children", ()):
+        if "id" in child:
+            child = child | {"queue": _link(call, child["queue"])}
+        children.append(child)
+    return step | {"text": text, "children": children}
+
+
 async def _add_record(call: Call, id: int, job: Object) -> None:
-    """Add what the history knows about a job that has left its queue."""
+    """Add to `job` the history's record of a job that has left its queue. If the record cannot be
+    read, add the reason to the job's `missing`."""
     is_unknown = job["state"] == "unknown"  # it has no stored result
     try:
         async with asyncio.timeout(_HISTORY_LIMIT_S):

@@ -1,5 +1,8 @@
-"""Keys as a tree: their slashes make folders. Only what is shown is read: behind the first key of a
-folder the next one asked for is the first behind the whole folder."""
+"""The data for the Keys view, which shows the keys as a tree: their slashes make folders.
+
+A listing does not read the contents of subfolders. After the first key of a subfolder, it skips to
+the first key after that whole subfolder.
+"""
 
 import codecs
 from typing import Any
@@ -10,8 +13,8 @@ from raftnet.report.jsonforms import printable
 from raftnet.web.page.queues import path_of
 from raftnet.web.page.stream import Stream
 
-_SHOWN = 100
-_ASKED = 20  # at once: their values come with them
+_SHOWN = 100  # keys and folders in one response
+_LISTED_AT_ONCE = 20  # keys per request of a listing; few, because their values come with them
 SCANNED_MAX = 20_000  # keys that one request of a search examines
 SCANNED_BYTES_MAX = 4 << 20  # it also stops once it has read this much
 _SCANNED_AT_ONCE = 2_000
@@ -22,30 +25,31 @@ _KEY_BYTES_MAX = WireConfig().queue_name_bytes_max
 async def list_folder(
     stream: Stream, client: AsyncClient, prefix: bytes, after: bytes
 ) -> dict[str, Any]:
-    """What is in a folder, behind that key. `more`: behind which the rest is; or null."""
+    """Return the subfolders and keys of the folder `prefix` that come after the key `after`. `more`
+    is the `after` for the next call, or None at the end."""
     leader = await stream.leader()
     folders: list[dict[str, Any]] = []
     keys: list[dict[str, Any]] = []
-    more = True
-    while more and len(folders) + len(keys) < _SHOWN:
-        more, found = await client.kv_page(prefix, after, _ASKED, leader)
-        more = more and bool(found)
-        for place, (key, version, value) in enumerate(found, 1):
+    has_more = True
+    while has_more and len(folders) + len(keys) < _SHOWN:
+        has_more, page = await client.kv_page(prefix, after, _LISTED_AT_ONCE, leader)
+        has_more = has_more and bool(page)
+        for position, (key, version, value) in enumerate(page, 1):
             if key <= after:
-                continue  # of a folder that is known
+                continue  # the key is in a subfolder that is already listed
             name, slash, _ = key[len(prefix) :].partition(b"/")
             after = key
             if slash:
                 folder = prefix + name + slash
                 folders.append({"name": printable(name), "path": path_of(folder)})
-                after = folder.ljust(_KEY_BYTES_MAX, b"\xff")
-                more = True
+                after = folder.ljust(_KEY_BYTES_MAX, b"\xff")  # the subfolder's last possible key
+                has_more = True
             else:
                 keys.append(_row(prefix, key, version, value))
             if len(folders) + len(keys) == _SHOWN:
-                more = more or place < len(found)
+                has_more = has_more or position < len(page)
                 break
-    return {"folders": folders, "keys": keys, "more": path_of(after) if more else None}
+    return {"folders": folders, "keys": keys, "more": _cursor(after, has_more)}
 
 
 async def search(
@@ -58,18 +62,31 @@ async def search(
     leader = await stream.leader()
     wanted = printable(find).casefold()
     keys: list[dict[str, Any]] = []
-    more, scanned, size = True, 0, 0
-    while more and len(keys) < _SHOWN and scanned < SCANNED_MAX and size < SCANNED_BYTES_MAX:
-        more, found = await client.kv_page(prefix, after, _SCANNED_AT_ONCE, leader)
-        more = more and bool(found)
-        for key, version, value in found:
+    has_more = True
+    scanned = 0
+    bytes_read = 0
+    while (
+        has_more and len(keys) < _SHOWN and scanned < SCANNED_MAX and bytes_read < SCANNED_BYTES_MAX
+    ):
+        has_more, page = await client.kv_page(prefix, after, _SCANNED_AT_ONCE, leader)
+        has_more = has_more and bool(page)
+        for key, version, value in page:
             if len(keys) == _SHOWN:
-                more = True
+                has_more = True
                 break
-            after, scanned, size = key, scanned + 1, size + len(key) + len(value)
+            after = key
+            scanned += 1
+            bytes_read += len(key) + len(value)
             if wanted in printable(key[len(prefix) :]).casefold():
                 keys.append(_row(prefix, key, version, value))
-    return {"keys": keys, "scanned": scanned, "more": path_of(after) if more else None}
+    return {"keys": keys, "scanned": scanned, "more": _cursor(after, has_more)}
+
+
+def _cursor(last_key: bytes, has_more: bool) -> str | None:
+    """Return the `after` for the next call, or None at the end."""
+    if not has_more:
+        return None
+    return path_of(last_key)
 
 
 def _row(prefix: bytes, key: bytes, version: int, value: bytes) -> dict[str, Any]:
@@ -78,12 +95,13 @@ def _row(prefix: bytes, key: bytes, version: int, value: bytes) -> dict[str, Any
         "path": path_of(key),
         "version": version,
         "size": len(value),
-        "text": _beginning(value),
+        "text": _text_preview(value),
     }
 
 
-def _beginning(value: bytes) -> str | None:
-    """Of a text; None: it is none."""
+def _text_preview(value: bytes) -> str | None:
+    """Return the first characters of a value, or None if the value does not start as UTF-8 text."""
+    # A character has at most 4 bytes. An incremental decoder accepts one that was cut in two.
     try:
         text = codecs.getincrementaldecoder("utf-8")().decode(value[: 4 * _TEXT_MAX])
     except UnicodeDecodeError:

@@ -17,10 +17,10 @@ from raftnet.web.page.stream import Stream
 from raftnet.wire.text.describevalues import MESSAGE_BYTES_SHOWN, MESSAGES_SHOWN
 
 Logs = dict[str, dict[int, Entry]]  # by address and index
-_FIRST_ASKED = 16
-_ASKED_MAX = 256
+_FIRST_BATCH = 16  # entries; each further batch is twice as large
+_BATCH_MAX = 256
 _BYTES_MAX = 2_000_000  # approximate limit on the bytes read from all nodes for one response
-_SEARCHED_MAX = 5_000  # entries
+_SEARCHED_MAX = 5_000  # the most entries that are examined for one response
 _LINES_MAX = 20  # shown per entry
 _SEARCHED_TEXT = (
     f"The search covers only the first {MESSAGE_BYTES_SHOWN} bytes of each message "
@@ -41,40 +41,49 @@ async def read_logs(
         if node in (None, status.address)
     }
     if not commits:
-        who = f"{node} is unreachable" if node else "No node is reachable"
-        raise Problem(503, f"{who}. Retrying automatically.")
-    found: list[Object] = []
+        problem = "No node is reachable"
+        if node:
+            problem = f"{node} is unreachable"
+        raise Problem(503, f"{problem}. Retrying automatically.")
+    members = {member.address for member in report.view.members if node in (None, member.address)}
+    unreachable = sorted(members - set(commits))
+
+    # Read backwards, one batch at a time. Each batch has the indexes in range(first, end).
+    rows: list[Object] = []
     end = min(before or 2**63, max(commits.values()) + 1)
-    asked, size, searched = _FIRST_ASKED, 0, 0
-    silent = sorted(
-        {member.address for member in report.view.members if node in (None, member.address)}
-        - set(commits)
-    )
-    is_held = True
-    while (
-        end > 1
-        and is_held
-        and len(found) < limit
-        and (size < _BYTES_MAX and searched < _SEARCHED_MAX)
-    ):
-        first = max(1, end - asked)
-        logs = await _ask(client, commits, first, end)
-        size += sum(len(entry.data) for log in logs.values() for entry in log.values())
-        entries = await asyncio.to_thread(_compare, logs, first, end, find)
-        is_held = any(logs.values())
-        taken = entries[: limit - len(found)]
-        found += taken
+    batch_size = _FIRST_BATCH
+    bytes_read = 0
+    searched = 0
+    has_more = end > 1  # whether a node may still have entries below `end`
+    while has_more and len(rows) < limit and bytes_read < _BYTES_MAX and searched < _SEARCHED_MAX:
+        first = max(1, end - batch_size)
+        logs = await _fetch_entries(client, commits, first, end)
+        for log in logs.values():
+            bytes_read += sum(len(entry.data) for entry in log.values())
+        matches = await asyncio.to_thread(_compare, logs, first, end, find)
+        taken = matches[: limit - len(rows)]
+        rows += taken
         searched += end - first
-        end = taken[-1]["index"] if len(taken) < len(entries) else first
-        asked = min(2 * asked, _ASKED_MAX)
-    document = {"entries": found, "silent": silent, "before": end if end > 1 and is_held else None}
+        if len(taken) < len(matches):
+            end = taken[-1]["index"]
+        else:
+            end = first
+        has_more = end > 1 and any(logs.values())
+        batch_size = min(2 * batch_size, _BATCH_MAX)
+
+    document: Object = {"entries": rows, "silent": unreachable, "before": None}
+    if has_more:
+        document["before"] = end
     if find:
         document["searched"] = _SEARCHED_TEXT
     return document
 
 
-async def _ask(client: AsyncClient, commits: dict[str, int], first: int, end: int) -> Logs:
-    """Fetch the entries in range(first, end) that each node still has."""
+async def _fetch_entries(
+    client: AsyncClient, commits: dict[str, int], first: int, end: int
+) -> Logs:
+    """Fetch the entries in range(first, end) that each node still has. `commits` has the commit
+    index of each node, by address. A node whose request fails has no entries in the result."""
 
     async def ask(address: str) -> dict[int, Entry]:
         if commits[address] < first:
@@ -88,45 +97,52 @@ async def _ask(client: AsyncClient, commits: dict[str, int], first: int, end: in
         except RaftnetError:
             return {}
 
-    return dict(zip(commits, await asyncio.gather(*map(ask, commits)), strict=True))
+    logs = await asyncio.gather(*map(ask, commits))
+    return dict(zip(commits, logs, strict=True))
 
 
 def _compare(logs: Logs, first: int, end: int, find: str) -> list[Object]:
-    """Return the most common entry at each index, newest first, with nodes that differ or lag."""
-    found = []
-    last = {address: max(log, default=0) for address, log in logs.items()}
+    """Return a row for each index in range(first, end) whose entry contains `find`, the newest
+    first. A row shows the entry that most nodes have. `absent` lists the nodes whose logs end
+    before the index, and `others` the entries that differ."""
+    rows = []
+    last_indexes = {address: max(log, default=0) for address, log in logs.items()}
     for index in range(end - 1, first - 1, -1):
         entries = {address: log[index] for address, log in logs.items() if index in log}
         if not entries:
             continue
-        (usual, _), *others = Counter(entry.data for entry in entries.values()).most_common()
-        entry = next(entry for entry in entries.values() if entry.data == usual)
+        data_counts = Counter(entry.data for entry in entries.values())
+        usual_data, *other_data = [data for data, _ in data_counts.most_common()]
+        entry = next(entry for entry in entries.values() if entry.data == usual_data)
         lines = entry_commands(entry, readable=True)
         if find and not any(find.casefold() in line.casefold() for line in lines):
             continue
-        found.append(
+        rows.append(
             {
                 "index": index,
                 "term": entry.term,
-                "lines": _some(lines),
-                "absent": sorted(address for address in logs if last[address] < index),
-                "others": [_other(data, entries) for data, _ in others],
+                "lines": _shortened(lines),
+                "absent": sorted(address for address in logs if last_indexes[address] < index),
+                "others": [_variant_object(data, entries) for data in other_data],
             }
         )
-    return found
+    return rows
 
 
-def _other(data: bytes, entries: dict[str, Entry]) -> Object:
+def _variant_object(data: bytes, entries: dict[str, Entry]) -> Object:
     """Describe an entry that some nodes have instead of the most common one."""
     nodes = sorted(address for address, entry in entries.items() if entry.data == data)
     entry = entries[nodes[0]]
     return {
         "nodes": nodes,
         "term": entry.term,
-        "lines": _some(entry_commands(entry, readable=True)),
+        "lines": _shortened(entry_commands(entry, readable=True)),
     }
 
 
-def _some(lines: list[str]) -> list[str]:
-    more = len(lines) - _LINES_MAX
-    return [*lines[:_LINES_MAX], f"and {more:,} more"] if more > 0 else lines
+def _shortened(lines: list[str]) -> list[str]:
+    """Return the first _LINES_MAX lines, followed by a count of any that are left out."""
+    omitted = len(lines) - _LINES_MAX
+    if omitted > 0:
+        return [*lines[:_LINES_MAX], f"and {omitted:,} more"]
+    return lines

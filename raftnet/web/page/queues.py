@@ -15,6 +15,7 @@ from raftnet.wire.statistics import QUEUE_COLUMNS, QueueStatistics
 _COLUMNS = ("ready", "leased", "delayed", "behind", "dead_letters")
 _DEAD = b".dead"  # dead letters are not expected to have consumers
 _ACTIVE_S = 60  # a queue has consumers for this long after a message was done
+# The statistics of a queue that the leader does not list.
 _UNUSED: Object = {"rates": dict.fromkeys(RATED, 0.0), **dict.fromkeys(QUEUE_COLUMNS, 0)}
 
 
@@ -33,33 +34,41 @@ async def list_queues(
 ) -> Object:
     """Return a page of queues. `after` is the previous page's `more`. Raises MalformedError."""
     await stream.leader()
+    previous_queue = None
+    if after:
+        previous_queue = _parse_cursor(after, order)
     # The extra queue shows whether there is a next page. A search for NAME.dead finds NAME.
-    found = await stream.observer.queues(
+    page = await stream.observer.queues(
         limit + 1,
         order,
         part=find.removesuffix(_DEAD.decode()) or find,
         has_ready=backlog,
-        after=_behind(after, order) if after else None,
+        after=previous_queue,
         fold_dead=True,
     )
-    shown = found["queues"][:limit]
-    last = shown[-1] if 0 < limit < len(found["queues"]) else None
+    shown = page["queues"][:limit]
+    cursor = None
+    if 0 < limit < len(page["queues"]):
+        last = shown[-1]
+        cursor = f"{last.get(order) or 0}/{path_of(name_of(last))}"
     celery_queues = _celery_queues(stream)
     period = Period(stream.rings, STEPS[0])
     return {
-        "time": found["time"],
-        "count": found["all_queues"].get("queues") or 0,
-        "behind": found["all_queues"].get("behind") or 0,
+        "time": page["time"],
+        "count": page["all_queues"].get("queues") or 0,
+        "behind": page["all_queues"].get("behind") or 0,
         "queues": [
             _row(queue, period) | {"celery": name_of(queue) in celery_queues} for queue in shown
         ],
         "lines": period.axis(),
         "totals_since": _totals_since(stream),
-        "more": last and f"{last.get(order) or 0}/{path_of(name_of(last))}",
+        "more": cursor,
     }
 
 
-def _behind(after: str, order: str) -> QueueStatistics:
+def _parse_cursor(after: str, order: str) -> QueueStatistics:
+    """Return the previous page's last queue, from a cursor of the form "NUMBER/NAME". The number is
+    the queue's value in the column `order`."""
     number, _, path = after.partition("/")
     if not number.isdecimal() or not path:
         raise MalformedError("after: expected the `more` value of the previous page")
@@ -69,11 +78,14 @@ def _behind(after: str, order: str) -> QueueStatistics:
 
 def name_of(queue: Object) -> bytes:
     """Return the exact name of a queue in the observer's statistics."""
-    known = queue.get("queue_base64")
-    return to_bytes(queue["queue"]) if known is None else base64.b64decode(known)
+    encoded = queue.get("queue_base64")  # present only if the name is not UTF-8
+    if encoded is None:
+        return to_bytes(queue["queue"])
+    return base64.b64decode(encoded)
 
 
 def _row(queue: Object, period: Period) -> Object:
+    """Return a queue's row in the list, with the lines of its small plots."""
     name = name_of(queue)
     points = period.points(name)
     lines = {
@@ -95,11 +107,12 @@ def _activity(queue: Object, line: list[Point | None]) -> Object:
         "in": rates["enqueued"],
         "out": rates["acknowledged"],
         "failing": rates["returned"],
-        "pool": _pool(queue, rates, line),
+        "pool": _consumer_state(queue, rates, line),
         "paused": bool(queue["paused"]),
-    } | {
-        column: queue[column]
-        for column in ("waiting", "oldest_ready_ms", "acknowledged", "returned")
+        "waiting": queue["waiting"],
+        "oldest_ready_ms": queue["oldest_ready_ms"],
+        "acknowledged": queue["acknowledged"],
+        "returned": queue["returned"],
     }
 
 
@@ -110,37 +123,48 @@ def _celery_queues(stream: Stream) -> set[bytes]:
     return set(map(to_bytes, stream.report.look.figures.celery_queues()))
 
 
-def _pool(queue: Object, rates: Object, line: list[Point | None]) -> str | None:
-    """Return the state of a queue's consumers, or None if there is no backlog and no sign of one.
+def _consumer_state(queue: Object, rates: Object, line: list[Point | None]) -> str | None:
+    """Return the state of a queue's consumers: "idle", "busy", "active", or "none" for a backlog
+    without a consumer. Return None if there is neither such a backlog nor a sign of a consumer.
 
-    A consumer that uses plain dequeues holds no lease, so only its deliveries reveal it."""
+    A consumer that uses plain dequeues holds no lease, so only its deliveries reveal it. The state
+    is then "active"."""
     if queue["waiting"]:
         return "idle"
     if queue["leased"]:
         return "busy"
     if queue["paused"]:  # its backlog says nothing about its consumers
         return None
-    recent = line[-(_ACTIVE_S // STEPS[0]) :]
-    if rates["delivered"] or queue["ready"] and any(point and point.out for point in recent):
+    if rates["delivered"]:
         return "active"
-    has_backlog = queue["ready"] and not name_of(queue).endswith(_DEAD)
-    return "none" if has_backlog and rates["delivered"] is not None else None
+    if not queue["ready"]:
+        return None
+    recent_points = line[-(_ACTIVE_S // STEPS[0]) :]
+    if any(point and point.out for point in recent_points):
+        return "active"
+    is_rate_known = rates["delivered"] is not None
+    if is_rate_known and not name_of(queue).endswith(_DEAD):
+        return "none"
+    return None
 
 
 def _totals_since(stream: Stream) -> float | None:
     """Return when the leader's process started, or None if its totals cover the whole log."""
     report = stream.report
-    numbers = report.leader.numbers if report and report.leader else {}
-    if report is None or numbers.get("counted_after", 0) <= 1:  # entry 1 founds the cluster
+    if report is None or not report.leader:
+        return None
+    numbers = report.leader.numbers
+    if numbers.get("counted_after", 0) <= 1:  # entry 1 founds the cluster
         return None
     return round(report.moment.time - numbers["uptime_ms"] / 1000)
 
 
 async def figures(stream: Stream, name: bytes) -> Object:
     """Return the figures of one queue that come from the leader's statistics."""
-    found = await stream.observer.queues(1, "name", prefix=name.decode("utf-8", "surrogateescape"))
-    counted = next((each for each in found["queues"] if name_of(each) == name), _UNUSED)
-    return _activity(counted, Period(stream.rings, STEPS[0]).points(name)) | {
+    page = await stream.observer.queues(1, "name", prefix=name.decode("utf-8", "surrogateescape"))
+    statistics = next((queue for queue in page["queues"] if name_of(queue) == name), _UNUSED)
+    points = Period(stream.rings, STEPS[0]).points(name)
+    return _activity(statistics, points) | {
         "totals_since": _totals_since(stream),
         "celery": name in _celery_queues(stream),
     }

@@ -25,12 +25,12 @@ from raftnet.web.page.plots import Period
 from raftnet.web.page.rings import ALL
 from raftnet.web.page.routing import number_up_to, page_route, stream_of
 
-_EVENTS = "text/event-stream; charset=utf-8"
+_EVENT_STREAM_TYPE = "text/event-stream; charset=utf-8"
 _COUNT_MAX = 500
 _DAY_S = 86_400
 
 
-def _order(text: str) -> str:
+def _parse_order(text: str) -> str:
     if text not in ORDERS:
         raise MalformedError(f"expected one of {', '.join(ORDERS)}, got {text[:50]!a}")
     return text
@@ -51,8 +51,8 @@ async def file(call: Call) -> Response:
 
 
 async def stream(call: Call) -> Response:
-    """Stream the moments."""
-    return Response(200, stream_of(call).follow(), {"Content-Type": _EVENTS})
+    """Send the dashboard's live updates (moment.py) as server-sent events."""
+    return Response(200, stream_of(call).follow(), {"Content-Type": _EVENT_STREAM_TYPE})
 
 
 async def events(call: Call) -> Response:
@@ -66,11 +66,11 @@ async def list_queues(call: Call) -> Response:
     return answers.document(
         await queues.list_queues(
             stream_of(call),
-            given.get("limit", 100),
-            given.get("order", "ready"),
-            given.get("find", b"").decode("utf-8", "surrogateescape"),
-            "backlog" in given,
-            given.get("after", ""),
+            limit=given.get("limit", 100),
+            order=given.get("order", "ready"),
+            find=given.get("find", b"").decode("utf-8", "surrogateescape"),
+            backlog="backlog" in given,
+            after=given.get("after", ""),
         )
     )
 
@@ -136,7 +136,7 @@ ROUTES = (
         list_queues,
         _LIMIT,
         Parameter("find", short, "only queues whose name contains this text"),
-        Parameter("order", _order, "column to sort by"),
+        Parameter("order", _parse_order, "column to sort by"),
         Parameter("backlog", str, "only queues with ready messages"),
         Parameter("after", str, "the `more` value of the previous page"),
     ),

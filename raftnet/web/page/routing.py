@@ -12,10 +12,11 @@ from raftnet.web.page.stream import Stream
 
 
 def number_up_to(most: int) -> Callable[[str], int]:
-    """Return a parser for a parameter that is a number."""
+    """Return a parser for a parameter that is an integer from 0 to `most`."""
 
     def read(text: str) -> int:
-        if not (text.isascii() and text.isdecimal() and len(text) <= 20 and int(text) <= most):
+        is_number = text.isascii() and text.isdecimal() and len(text) <= 20  # digits of 2**64
+        if not is_number or int(text) > most:
             raise MalformedError(f"expected a number from 0 to {most}, got {text[:50]!a}")
         return int(text)
 

@@ -29,39 +29,42 @@ from raftnet.web.page.stream import Stream
 SHOWN = 100  # schedules per page
 _REST_MAX_S = 5.0  # the longest pause after a slow listing
 _READ_S = 10.0  # after this time, a leader counts as unreachable
-_WAIT_S = 2.0  # for one shard of a store, so that it does not delay the others
+_WAIT_S = 2.0  # the wait for one shard of a store, so that it does not delay the others
 
 
 class _Listing(NamedTuple):
     """The schedules of one cluster. `schedules` is None if they could not be read."""
 
     schedules: list[Schedule] | None
-    late_max_s: float = 0.0
+    late_max_s: float = 0.0  # the longest delay of a tick, as the leader reports it
 
 
 _READS: WeakKeyDictionary[Stream, SharedRead[_Listing]] = WeakKeyDictionary()
 
 
 async def _listing(call: Call, shard: int) -> _Listing:
-    """Return a recent listing of a shard, or with 0 of an unsharded cluster."""
-    service = shard and await call.service.shards.get(shard) or call.service
+    """Return a recent listing of a shard's schedules. Shard 0 means an unsharded cluster."""
+    service = call.service
+    wait_s = inf
+    if shard:
+        service = await call.service.shards.get(shard) or call.service
+        wait_s = _WAIT_S
     assert service.page is not None
     shared = _READS.setdefault(service.page, SharedRead(_READ_S, _REST_MAX_S))
-    listing = await shared.get(
-        partial(_read, service.page, service.client), _WAIT_S if shard else inf
-    )
+    listing = await shared.get(partial(_read, service.page, service.client), wait_s)
     if isinstance(listing, str):
         return _Listing(None)
     return listing
 
 
 async def _read(stream: Stream, client: AsyncClient) -> _Listing:
+    """Read all schedules from the leader, unless its statistics show that there are none."""
     leader = await stream.leader()
-    status = stream.report and stream.report.leader
-    if not status:
+    statistics = stream.report and stream.report.leader
+    if not statistics:
         return _Listing(await client.schedules(None, leader))
-    late_max_s = status.numbers.get("schedule_late_ms", 0) / 1000
-    if not status.numbers.get("schedules"):  # nodes that are too old for schedules count none
+    late_max_s = statistics.numbers.get("schedule_late_ms", 0) / 1000
+    if not statistics.numbers.get("schedules"):  # nodes that are too old for schedules count none
         return _Listing([], late_max_s)
     return _Listing(await client.schedules(None, leader), late_max_s)
 
@@ -69,56 +72,60 @@ async def _read(stream: Stream, client: AsyncClient) -> _Listing:
 def schedules_object(
     listings: dict[int, _Listing], find: str, only_late: bool, start: int
 ) -> Object:
-    """Return the page that has the match at position `start`, or else the last page. The order is
-    by queue and name, so that a tick moves no button."""
+    """Return the page that has the match at position `start`, or else the last page. `listings` is
+    by shard. The order is by queue and name, so that a tick moves no button."""
     find = find.casefold()
-    every = [
-        (each, shard, lateness_s(each, listing.late_max_s) if listing.late_max_s else None)
-        for shard, listing in listings.items()
-        for each in listing.schedules or ()
-    ]
-    # A schedule that is moving may be in the listings of two shards.
-    found = {
-        each[:2]: (each, shard)
-        for each, shard, late_s in every
-        if (late_s or not only_late)
-        and (find in each.queue.casefold() or find in each.name.casefold())
-    }
-    start = max(0, min(start, len(found) - 1)) // SHOWN * SHOWN
+    late_count = 0
+    # By queue and name, because a schedule that is moving may be in the listings of two shards.
+    matches = {}
+    for shard, listing in listings.items():
+        for schedule in listing.schedules or ():
+            if listing.late_max_s and lateness_s(schedule, listing.late_max_s):
+                late_count += 1
+            elif only_late:
+                continue
+            if find in schedule.queue.casefold() or find in schedule.name.casefold():
+                matches[schedule.queue, schedule.name] = (schedule, shard)
+
+    position = max(0, min(start, len(matches) - 1))
+    page_start = position // SHOWN * SHOWN
+    rows = []
+    for key in sorted(matches)[page_start : page_start + SHOWN]:
+        schedule, shard = matches[key]
+        row = schedule_row(schedule, listings[shard].late_max_s)
+        row["path"] = path_of(to_bytes(schedule.name))
+        row["queue"] = link_to(to_bytes(schedule.queue))
+        row["shard"] = shard
+        rows.append(row)
     return {
-        "count": len(found),
-        "start": start,
+        "count": len(matches),
+        "start": page_start,
         "limit": SHOWN,
-        "late": sum(1 for _, _, late_s in every if late_s),
-        "unreachable": [shard for shard, each in listings.items() if each.schedules is None],
-        "schedules": [
-            schedule_row(each, listings[shard].late_max_s)
-            | {
-                "path": path_of(to_bytes(each.name)),
-                "queue": link_to(to_bytes(each.queue)),
-                "shard": shard,
-            }
-            for each, shard in map(found.__getitem__, sorted(found)[start : start + SHOWN])
-        ],
+        "late": late_count,
+        "unreachable": [shard for shard, listing in listings.items() if listing.schedules is None],
+        "schedules": rows,
     }
 
 
 async def get_schedules(call: Call) -> Response:
     """Return a page of the schedules, and the shards that could not be read."""
-    stream, given = stream_of(call), call.given
+    stream = stream_of(call)
+    given = call.given
     if stream.report is None:
         await stream.newest()  # finds out whether the cluster is a shard
-    known = call.service.store.map
-    shards = list(known.in_use()) if known else [0]
+    shard_map = call.service.store.map
+    shards = [0]  # an unsharded cluster
+    if shard_map:
+        shards = list(shard_map.in_use())
     listings = await asyncio.gather(*(_listing(call, shard) for shard in shards))
-    if not known and listings[0].schedules is None:
+    if not shard_map and listings[0].schedules is None:
         raise Problem(503, "The cluster has no leader that responds. Retrying automatically.")
     return answers.document(
         schedules_object(
             dict(zip(shards, listings, strict=True)),
-            as_text(given.get("find", b"")),
-            "late" in given,
-            given.get("start", 0),
+            find=as_text(given.get("find", b"")),
+            only_late="late" in given,
+            start=given.get("start", 0),
         )
     )
 

@@ -18,12 +18,16 @@ from raftnet.web.page.queues import link_to
 from raftnet.web.page.routing import stream_of
 
 _RUNNING_SHOWN = 100
-_WAIT_S = 3.0  # for one shard, so that it does not hold up the others
+_WAIT_S = 3.0  # the wait for one shard, so that it does not hold up the others
 
 
 async def _figures(call: Call, shard: int) -> Figures:
+    """Return the figures that the worker pools of a shard publish. Shard 0 means an unsharded
+    cluster. If no leader answers, the result has only a gap that says so."""
     try:
-        service = shard and await call.service.shards.get(shard) or call.service
+        service = call.service
+        if shard:
+            service = await call.service.shards.get(shard) or call.service
         assert service.page is not None
         async with asyncio.timeout(2 * _WAIT_S):
             return await service.observer.figures(await service.page.leader(), _WAIT_S)
@@ -33,30 +37,27 @@ async def _figures(call: Call, shard: int) -> Figures:
 
 async def get_tasks(call: Call) -> Response:
     """Return the tasks, the longest running jobs, and what is missing."""
-    if (stream := stream_of(call)).report is None:
+    stream = stream_of(call)
+    if stream.report is None:
         await stream.newest()  # finds out whether the cluster is a shard
-    numbers = list(known.in_use()) if (known := call.service.store.map) else [0]
-    figures, links = Figures(), dict[str, Object]()
-    for shard, part in zip(numbers, await asyncio.gather(*(_figures(call, n) for n in numbers))):
-        figures.add(part)
-        celery_queues = part.celery_queues()
-        links |= {
-            each.queue: link_to(to_bytes(each.queue))
-            | {"shard": shard, "celery": each.queue in celery_queues}
-            for each in part.records
-        }
+    shard_map = call.service.store.map
+    shards = [0]  # an unsharded cluster
+    if shard_map:
+        shards = list(shard_map.in_use())
+    figures_of_shards = await asyncio.gather(*(_figures(call, shard) for shard in shards))
+
+    figures = Figures()
+    links: dict[str, Object] = {}  # by queue
+    for shard, shard_figures in zip(shards, figures_of_shards):
+        figures.add(shard_figures)
+        celery_queues = shard_figures.celery_queues()
+        for record in shard_figures.records:
+            link = link_to(to_bytes(record.queue))
+            links[record.queue] = link | {"shard": shard, "celery": record.queue in celery_queues}
+
     find = call.given.get("find", "").casefold()
-    tasks, running = (
-        [
-            row
-            for row in rows
-            if any(
-                find in printable(to_bytes(str(row.get(column, "")))).casefold()
-                for column in ("queue", "task", "id", "task_id")
-            )
-        ]
-        for rows in (taskviews.task_rows(figures), taskviews.running_rows(figures))
-    )
+    tasks = [row for row in taskviews.task_rows(figures) if _matches(row, find)]
+    running = [row for row in taskviews.running_rows(figures) if _matches(row, find)]
     shown = running[:_RUNNING_SHOWN]
     with contextlib.suppress(RaftnetError, TimeoutError):
         async with asyncio.timeout(_WAIT_S):
@@ -75,6 +76,15 @@ async def get_tasks(call: Call) -> Response:
             "missing": taskviews.missing(figures),
         }
     )
+
+
+def _matches(row: Object, find: str) -> bool:
+    """Return whether a row's queue, task or id contains the case-folded text `find`."""
+    for column in ("queue", "task", "id", "task_id"):
+        text = printable(to_bytes(str(row.get(column, ""))))
+        if find in text.casefold():
+            return True
+    return False
 
 
 ROUTES = (
