@@ -1,7 +1,9 @@
-"""Asks nodes how they are: side by side, each within a short time.
+"""Asking: requests to individual nodes for their status and statistics, each with a short time
+limit.
 
-Rules: silent nodes cost one time limit, however many there are, and later a much shorter one. Every
-other request to a named node ends when that node is found to be silent (contact.py).
+The nodes are asked concurrently, so silent nodes delay a poll by one time limit, however many there
+are. Later polls wait much less for them. Every other request to a named node ends when that node is
+found to be silent (contact.py).
 """
 
 import asyncio
@@ -23,17 +25,17 @@ from raftnet.wire.requests import NodeStatus
 from raftnet.wire.shards import View
 from raftnet.wire.statistics import Statistics
 
-_PAGE_S = 30.0  # for one that needs a look at all queues
+_PAGE_S = 30.0  # the time limit for statistics that need a scan of all queues
 
 
 class Asking:
-    """The nodes of one client's cluster."""
+    """The sender of requests to the nodes of one client's cluster."""
 
     def __init__(self, client: AsyncClient) -> None:
         self._client = client
         client.keep_connections()
         self._contacts: dict[str, Contact] = {}  # by address
-        self.views: dict[bytes, View] = {}  # the latest of each cluster, by its id
+        self.views: dict[bytes, View] = {}  # each cluster's latest view, by cluster id
         shardmap.set_guard(client, self.guard)
 
     def _contact(self, address: str) -> Contact:
@@ -52,9 +54,13 @@ class Asking:
     async def statuses(
         self, wanted: list[str], found: dict[str, NodeStatus | str], heard: Callable[[str], None]
     ) -> None:
-        """Put into `found` how each node is, or why that is not known: the `wanted` nodes, and
-        all that they name. `heard` gets each address as it answers. A cluster's view is read if it
-        is not in `views`, and that of a shard each time that its leader answers."""
+        """Ask the `wanted` nodes for their status, and also every node that their answers name.
+
+        Each status, or a text that says why there is none, is put into `found` by address. `heard`
+        is called with the address of each node that gives its status. A cluster's view of its store
+        is read if it is not in `views` yet, and a shard's view each time that its leader
+        answers."""
+        # By address: done when a leader reports that node as unreachable.
         is_given_up: dict[str, asyncio.Future[None]] = defaultdict(asyncio.Future)
 
         def begin(addresses: list[str]) -> None:
@@ -66,10 +72,12 @@ class Asking:
         async def ask(address: str) -> None:
             answer = await self._contact(address).status(is_given_up[address])
             if isinstance(answer, NodeStatus) and storeview.has_view(answer):
+                is_leader = answer.role == "leader"
                 view = self.views.get(answer.cluster_id)
-                if view is None or view.number and answer.role == "leader":
+                if view is None or (view.number and is_leader):
                     view = await self.view(address)
-                    if view and (answer.role == "leader" or answer.cluster_id not in self.views):
+                    # A follower's view does not replace one that has arrived in the meantime.
+                    if view and (is_leader or answer.cluster_id not in self.views):
                         self.views[answer.cluster_id] = view
             found[address] = answer
             if isinstance(answer, NodeStatus):
@@ -83,21 +91,24 @@ class Asking:
             begin(wanted)
 
     async def statistics(self, address: str, queues: int = 0, **page: Any) -> Statistics | str:
-        """What that node tells in numbers, with so many queues, as Client.statistics has them; or
-        why it does not."""
-        limit_s = _PAGE_S if queues else 2 * self.limit_s(address)  # `guard` is quicker
+        """Return a node's statistics with up to `queues` queues, or a text that says why there are
+        none. `page` has further arguments for Client.statistics."""
+        if queues:
+            limit_s = _PAGE_S
+        else:
+            limit_s = 2 * self.limit_s(address)  # `guard` notices a silent node sooner
         try:
             async with asyncio.timeout(limit_s):
-                told: Statistics = await self._client.statistics(address, queues, **page)
+                statistics: Statistics = await self._client.statistics(address, queues, **page)
         except TimeoutError:
             return f"{address}: no reply within {limit_s:.2g} s"
         except RaftnetError as error:
             return str(error)
-        told.received_s = clock()
-        return told
+        statistics.received_s = clock()
+        return statistics
 
     async def view(self, address: str) -> View | None:
-        """Return a node's own view of its store, or None if it gives none."""
+        """Return a node's own view of its store, or None if the request fails."""
         try:
             async with asyncio.timeout(self.limit_s(address)):
                 return await shardmap.local_view(self._client, address)
@@ -105,7 +116,8 @@ class Asking:
             return None
 
     async def reason(self, address: str) -> str:
-        """What a node without a cluster waits for."""
+        """Return a text that says what a node without a cluster is waiting for. The node states
+        that reason when it refuses a read."""
         try:
             await ask_node(
                 self._client.endpoint.only(address),

@@ -11,7 +11,7 @@ _APART_S = 30.0  # between two samples of a node
 
 class _Sample(NamedTuple):
     at: float
-    told: Statistics
+    statistics: Statistics
 
 
 class Baselines:
@@ -25,15 +25,15 @@ class Baselines:
         that is at least WINDOW_S old, or else its first. The baseline of a node that has run for
         less than WINDOW_S is empty, so that all of its counts apply."""
         baselines = {}
-        for address, told in statistics.items():
+        for address, current in statistics.items():
             samples = self._samples.setdefault(address, deque())
             if not samples or at - samples[-1].at >= _APART_S:
-                tables = [table for table in told.tables if table.name in (NUMBERS, DURATIONS)]
-                samples.append(_Sample(at, Statistics(told.address, told.version, tables)))
+                tables = [table for table in current.tables if table.name in (NUMBERS, DURATIONS)]
+                samples.append(_Sample(at, Statistics(current.address, current.version, tables)))
             while len(samples) > 1 and at - samples[1].at >= WINDOW_S:
                 samples.popleft()
-            if told.numbers.get("uptime_ms", 0) > 1000 * WINDOW_S:
-                baselines[address] = samples[0].told
+            if current.numbers.get("uptime_ms", 0) > 1000 * WINDOW_S:
+                baselines[address] = samples[0].statistics
             else:
-                baselines[address] = Statistics(told.address, told.version, [])
+                baselines[address] = Statistics(current.address, current.version, [])
         return baselines

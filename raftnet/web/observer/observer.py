@@ -13,6 +13,9 @@ store, about the shard that is listed first.
 Nodes are polled only on demand, and nothing is written to the log. Concurrent callers share one
 poll (a "look"), so 20 dashboards and a scraper cost as much as one dashboard. No poll waits long
 for a silent node (contact.py), or for a leader that has very many queues (scans.py).
+
+A *store* is a set of clusters, its *shards*, that share one *map* of their slots and addresses. A
+shard's *view* is its own number and its own copy of that map.
 """
 
 import asyncio
@@ -47,13 +50,13 @@ from raftnet.wire.requests import NodeStatus
 from raftnet.wire.statistics import QueueStatistics, Statistics
 
 EVERY_MAX = 100_000  # maximum number of queues from `every_queue`
-_EXPLAINS_S = 10.0  # an older poll cannot show what is stuck now
+_COMPARABLE_S = 10.0  # an older poll cannot show what is stuck now
 _HEALTH_S = 0.7  # timeout of a health check
 _OTHERS_S = 0.1  # after a leader answered, other clusters' nodes get this long
 _LED_S = 1.0  # a leader that answered this recently is not asked again
 _LED_S_MAX = 3.0  # a leader is trusted for this long, unless a node contradicts it
-_FIGURES_S = 0.5  # then a poll uses the earlier figures of the pools
-_BACKLOGS_S = 0.25  # the same for the backlogs
+_FIGURES_S = 0.5  # a poll waits this long for the pools' figures, and then uses the earlier ones
+_BACKLOGS_S = 0.25  # a poll waits this long for the backlogs, and then uses the earlier ones
 _PAGES_MAX = 100  # cached queries for queues
 
 
@@ -75,6 +78,7 @@ class _Page:
 
 
 def _rounded(rates: Rates | None) -> Rates:
+    """Return the rates with three decimals. If they are unknown, each column is None."""
     if rates is None:
         return dict.fromkeys(RATED)
     return {column: rate and round(rate, 3) for column, rate in rates.items()}
@@ -89,26 +93,27 @@ class Observer:
         # shards
         self.store = store or KnownStore()
         self.store.attach(client)
-        self.shard = 0  # the one that is observed; 0: unsharded
-        self._listed: set[int] = set()  # those in the server list
+        self.shard = 0  # the number of the observed shard; 0 for an unsharded cluster
+        self._listed_shards: set[int] = set()  # the numbers of the shards in the server list
         # looks
-        self._looking: asyncio.Task[ClusterReport] | None = None
+        self._looking: asyncio.Task[ClusterReport] | None = None  # the latest poll
         self._has_asked = False  # the running poll has sent its requests
-        self._looks: Past[Look] = Past(_EXPLAINS_S)
+        self._looks: Past[Look] = Past(_COMPARABLE_S)
         self._scans = Scans(self._asking)
-        self._answered: dict[str, float] = {}  # time of the last answer, by address
+        self._answered_at: dict[str, float] = {}  # time of the last answer, by address
         self._pages: OrderedDict[tuple[object, ...], _Page] = OrderedDict()
         self._figures = SharedRead[Figures]()
         self._backlogs = SharedRead[Backlogs]()
         self._baselines = Baselines()
         # health
         self._leader: NodeStatus | None = None  # the latest leader that had a quorum
-        self._led_at = -inf  # when it reported that
-        self._checking: asyncio.Task[Look] | None = None
-        self._found: dict[str, NodeStatus | str] = {}  # answers to the latest check
-        self._complete: dict[str, NodeStatus | str] = {}  # the last round that ended
+        self._led_at = -inf  # when that leader last reported a quorum
+        self._checking: asyncio.Task[Look] | None = None  # the latest health check
+        self._check_answers: dict[str, NodeStatus | str] = {}  # the answers so far to that check
+        # The answers of the last poll or check that has ended.
+        self._complete_answers: dict[str, NodeStatus | str] = {}
         self._has_run = False  # some node has answered this process
-        self._led: asyncio.Future[None] | None = None  # done when a leader answers
+        self._leader_answered: asyncio.Future[None] | None = None  # done when a leader answers
 
     def guard(self, client: AsyncClient) -> None:
         """End another client's requests to a named node when this observer finds it silent."""
@@ -122,92 +127,110 @@ class Observer:
         if running is not None and self._has_asked:
             await asyncio.wait([running])
             if self._looking is running:  # else another caller has started a new poll
-                self._begin()
-        return await self._joined()
+                self._start_poll()
+        return await self._join_poll()
 
     async def explained(self) -> ClusterReport:
         """Return a report like `look`, polling again if its findings need confirmation."""
         report = await self.look()
         while not report.is_sure:
             await asyncio.sleep(report.moment.at + APART_S - clock())
-            report = await self._joined()
+            report = await self._join_poll()
         return report
 
-    async def _joined(self) -> ClusterReport:
+    async def _join_poll(self) -> ClusterReport:
         """Return the result of the running poll, or start a new one."""
         if self._looking is None or self._looking.done():
-            self._begin()
+            self._start_poll()
         assert self._looking is not None
         return await asyncio.shield(self._looking)  # other callers may wait for it too
 
-    def _begin(self) -> None:
+    def _start_poll(self) -> None:
         self._has_asked = False
         self._looking = asyncio.create_task(self._look())
 
     async def _look(self) -> ClusterReport:
+        """Poll the nodes once: first for their statuses, and then for their statistics."""
         await self._scans.rest()
         self._has_asked = True
-        moment, asking = Moment(clock(), time.time()), self._asking
-        own = await self._ask_all({})
-        found = own.found
-        answered = {a: s for a, s in found.items() if isinstance(s, NodeStatus)}
-        self._answered |= dict.fromkeys(answered, moment.time)
-        leader = ClusterView(own).leader
-        outside = [a for a, s in answered.items() if s.role in ("founding", "joining")]
-        scans, said = await asyncio.gather(
-            asyncio.gather(
-                *(
-                    self._scans.of_leader(address, status.term, moment.at)
-                    if status is leader
-                    else self._scans.without_queues(address)
-                    for address, status in answered.items()
-                )
-            ),
-            asyncio.gather(*map(asking.reason, outside)),
+        moment = Moment(clock(), time.time())
+        look = await self._ask_all({})
+        answered = look.answered
+        self._answered_at |= dict.fromkeys(answered, moment.time)
+        leader = ClusterView(look).leader
+
+        scan_requests = []
+        outside = []  # the addresses of nodes that belong to no cluster yet
+        for address, status in answered.items():
+            if status is leader:
+                scan_requests.append(self._scans.of_leader(address, status.term, moment.at))
+            else:
+                scan_requests.append(self._scans.without_queues(address))
+            if status.role in ("founding", "joining"):
+                outside.append(address)
+        replies, reasons = await asyncio.gather(
+            asyncio.gather(*scan_requests), asyncio.gather(*map(self._asking.reason, outside))
         )
-        scanned = {a: scan for a, scan in zip(answered, scans, strict=True) if scan is not None}
-        numbers = {a: scan.told for a, scan in scanned.items()}
-        look = own._replace(
-            said=dict(zip(outside, said, strict=True)),
-            statistics=numbers,
-            memory={a: use for a, each in numbers.items() if (use := why.memory_of(each))},
-            limits={a: each.limits for a, each in numbers.items()},
-            baselines=self._baselines.advance(moment.at, numbers),
+
+        scans = {}
+        statistics = {}
+        memory = {}
+        for address, scan in zip(answered, replies, strict=True):
+            if scan is None:
+                continue
+            scans[address] = scan
+            statistics[address] = scan.told
+            memory_use = why.memory_of(scan.told)
+            if memory_use:
+                memory[address] = memory_use
+        look = look._replace(
+            said=dict(zip(outside, reasons, strict=True)),
+            statistics=statistics,
+            memory=memory,
+            limits={address: node.limits for address, node in statistics.items()},
+            baselines=self._baselines.advance(moment.at, statistics),
         )
-        if not self.shard and all("shard" in each.numbers for each in numbers.values()):
-            asking.views.clear()  # the cluster may have become a shard
-            if numbers:
+        if not self.shard and all("shard" in node.numbers for node in statistics.values()):
+            self._asking.views.clear()  # the cluster may have become a shard
+            if statistics:
                 self._start_check()
+
         counters = None
-        for address, each in numbers.items():
+        for address, node in statistics.items():
             if answered[address] is leader:
-                counters = scanned[address].counters
-                if key_count(each):
+                counters = scans[address].counters
+                if key_count(node):  # pools publish their figures as keys
                     look = look._replace(figures=await self.figures(address, _FIGURES_S))
-                if may_have_backlogs(each):
-                    look = look._replace(backlogs=await self._recent_backlogs(address, each))
+                if may_have_backlogs(node):
+                    look = look._replace(backlogs=await self._recent_backlogs(address, node))
+
+        earlier_look = None
         earlier = self._looks.before(moment.at)
+        if earlier is not None:
+            _, earlier_look = earlier
         self._looks.note(moment.at, look)
         return ClusterReport(
-            moment, look, earlier and earlier[1], numbers, counters, dict(self._answered)
+            moment, look, earlier_look, statistics, counters, dict(self._answered_at)
         )
 
     async def figures(self, leader: str, wait_s: float) -> Figures:
         """Return recent figures of the pools. If they cannot be read, their `gaps` say why."""
-        found = await self._figures.get(
+        result = await self._figures.get(
             lambda: perform(self._client, lambda _: surveys.figures_at(leader)), wait_s
         )
-        return Figures(gaps=[surveys.gap(self.shard, found)]) if isinstance(found, str) else found
+        if isinstance(result, str):
+            return Figures(gaps=[surveys.gap(self.shard, result)])
+        return result
 
-    async def _recent_backlogs(self, leader: str, told: Statistics) -> Backlogs:
+    async def _recent_backlogs(self, leader: str, statistics: Statistics) -> Backlogs:
         """Return the recent backlogs, or none if they cannot be read."""
-        found = await self._backlogs.get(
-            lambda: perform(self._client, lambda caller: read_backlogs(caller, leader, told)),
+        result = await self._backlogs.get(
+            lambda: perform(self._client, lambda caller: read_backlogs(caller, leader, statistics)),
             _BACKLOGS_S,
         )
-        if isinstance(found, str):
+        if isinstance(result, str):
             return Backlogs()
-        return found
+        return result
 
     # --- queues
 
@@ -228,13 +251,13 @@ class Observer:
         over the last STEADY_S, and `momentary_rates` since the previous query. `all_queues` has
         the sums of all queues and their number (`queues`). `time` is in seconds since 1970.
         Raises NoAnswerError if no leader answers."""
-        question = count, order, prefix, part, has_ready, after, fold_dead
-        page = self._pages.pop(question, None) or _Page()
-        self._pages[question] = page
+        query = count, order, prefix, part, has_ready, after, fold_dead
+        page = self._pages.pop(query, None) or _Page()
+        self._pages[query] = page  # the most recently used is last
         if len(self._pages) > _PAGES_MAX:
             self._pages.popitem(last=False)
-        if page.asked is None or page.asked.done() and clock() >= page.fresh_until:
-            page.asked = asyncio.create_task(self._ask_queues(page, *question))
+        if page.asked is None or (page.asked.done() and clock() >= page.fresh_until):
+            page.asked = asyncio.create_task(self._ask_queues(page, *query))
         moment, counters = await asyncio.shield(page.asked)
         queues = []
         for name, queue in counters.queues.items():
@@ -262,14 +285,20 @@ class Observer:
         after: QueueStatistics | None,
         fold_dead: bool,
     ) -> tuple[Moment, Counters]:
-        leader = self._leader if clock() - self._led_at <= _LED_S_MAX else None
+        """Send a query for queues to the leader, and add the result to the page's rates. Returns
+        the time of the query, and the queues' counters."""
+        leader = None
+        if clock() - self._led_at <= _LED_S_MAX:
+            leader = self._leader
         if leader is None and self.has_other_cluster:
             leader = ClusterView(await self._ask_all({})).leader
             if leader is None:
-                raise NoAnswerError(f"shard {self.shard} has no leader", True)
-        address = (leader or await self._client.leader_status()).address
+                raise NoAnswerError(f"shard {self.shard} has no leader", known=True)
+        if leader is None:
+            leader = await self._client.leader_status()
+        address = leader.address
         moment = Moment(clock(), time.time())
-        told = await self._asking.statistics(
+        reply = await self._asking.statistics(
             address,
             count,
             order=order,
@@ -279,131 +308,149 @@ class Observer:
             after=after,
             fold_dead=fold_dead,
         )
-        if isinstance(told, str):
-            raise NoAnswerError(told, True)
-        counters = Counters(told, moment.at, is_filtered=True)
+        if isinstance(reply, str):
+            raise NoAnswerError(reply, known=True)
+        counters = Counters(reply, moment.at, is_filtered=True)
         page.steady.add(counters)
         page.momentary.add(counters)
         now = clock()
-        page.fresh_until = now + max(APART_S, rest_s(told, now - moment.at))
+        page.fresh_until = now + max(APART_S, rest_s(reply, now - moment.at))
         return moment, counters
 
     async def every_queue(self, leader: Statistics) -> dict[str, QueueStatistics]:
         """Return the leader's queues, at most EVERY_MAX, or {} if it does not answer. The leader
         scans all queues once for every few thousand that it returns."""
-        found: dict[str, QueueStatistics] = {}
+        by_name: dict[str, QueueStatistics] = {}
         last = None
-        while len(found) < EVERY_MAX:
-            told = await self._asking.statistics(
+        while len(by_name) < EVERY_MAX:
+            reply = await self._asking.statistics(
                 leader.address, EVERY_MAX, order=BY_NAME, after=last
             )
-            if isinstance(told, str):
+            if isinstance(reply, str):
                 return {}
-            queues = await asyncio.to_thread(getattr, told, "queues")  # decoding is slow
+            queues = await asyncio.to_thread(getattr, reply, "queues")  # decoding is slow
             if not queues:
                 break
-            found |= {queue.name: queue for queue in queues}
+            by_name |= {queue.name: queue for queue in queues}
             last = queues[-1]
-        return found
+        return by_name
 
     # --- health
 
     async def health(self) -> Health:
         """Return within a second whether the servers are one cluster, and its leader serves."""
-        if clock() - self._led_at > _LED_S or not self._complete:
+        if clock() - self._led_at > _LED_S or not self._complete_answers:
             await self._check()
-        found = self._complete
+        answers = self._complete_answers
         if self._checking is not None and not self._checking.done():
-            found = found | Look([], self._found).answered
-        now = ClusterView(self._own(found))
-        if now.split_text:
-            return Health(False, now.split_text)
-        leader, view = self._leader, shardfindings.view_of(now)
-        if view is not None and (view.is_restored or shardfindings.retired(now)):
-            return Health(
-                False,
-                next(
-                    finding.line
-                    for finding in why.explain(now.look)
-                    if finding.kind.startswith("shard_") or now.leader is None
-                ),
+            answers = answers | Look([], self._check_answers).answered
+        cluster = ClusterView(self._own_look(answers))
+        if cluster.split_text:
+            return Health(serves=False, text=cluster.split_text)
+
+        view = shardfindings.view_of(cluster)
+        if view is not None and (view.is_restored or shardfindings.retired(cluster)):
+            reasons = (
+                finding.line
+                for finding in why.explain(cluster.look)
+                if finding.kind.startswith("shard_") or cluster.leader is None
             )
+            return Health(serves=False, text=next(reasons))
+
+        leader = self._leader
         if leader is not None and clock() - self._led_at <= _LED_S_MAX:
-            return Health(True, f"{leader.address} leads in term {leader.term}")
-        return Health(False, why.explain(self._own(self._found), has_run=self._has_run)[0].line)
+            return Health(serves=True, text=f"{leader.address} leads in term {leader.term}")
+        findings = why.explain(self._own_look(self._check_answers), has_run=self._has_run)
+        return Health(serves=False, text=findings[0].line)
 
     def _start_check(self) -> asyncio.Task[Look]:
+        """Return the running health check, or start a new one."""
         if self._checking is None or self._checking.done():
-            self._found = {}
-            self._checking = asyncio.create_task(self._ask_all(self._found))
+            self._check_answers = {}
+            self._checking = asyncio.create_task(self._ask_all(self._check_answers))
         return self._checking
 
     async def _check(self) -> None:
-        """Wait until all nodes have answered, or a leader did a moment ago, or time is up."""
+        """Run a health check. It waits until all nodes have answered, or until shortly after a
+        leader has answered, but at most for _HEALTH_S. If all have answered and none is a leader
+        with a quorum, the known leader is forgotten."""
         checking = self._start_check()
-        if self._led is None or self._led.done():
-            self._led = asyncio.get_running_loop().create_future()
-        led = self._led
+        if self._leader_answered is None or self._leader_answered.done():
+            self._leader_answered = asyncio.get_running_loop().create_future()
+        leader_answered = self._leader_answered
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(_HEALTH_S):
-                either: list[asyncio.Future[Any]] = [checking, led]
+                either: list[asyncio.Future[Any]] = [checking, leader_answered]
                 await asyncio.wait(either, return_when=asyncio.FIRST_COMPLETED)
-                await asyncio.wait([checking], timeout=_OTHERS_S if self._complete else None)
-        if checking.done() and not led.done():
+                others_s = None  # the first check waits for all nodes
+                if self._complete_answers:
+                    others_s = _OTHERS_S
+                await asyncio.wait([checking], timeout=others_s)
+        if checking.done() and not leader_answered.done():
             self._leader = None
 
-    async def _ask_all(self, found: dict[str, NodeStatus | str]) -> Look:
-        """Ask the nodes, and return the result of `_own`."""
-        wanted = self._client.known_nodes
-        while wanted:
-            await self._asking.statuses(wanted, found, lambda address: self._heard(address, found))
-            own = self._own(found)
-            # The client does not know these nodes if its own shard has left the store.
-            listed = own.store.shards[own.shard - 1].addresses if own.store and own.shard else ()
-            wanted = [
-                address
-                for address in listed
-                if address not in found and ClusterView(own).view is None
-            ]
-        self._complete = found
+    async def _ask_all(self, answers: dict[str, NodeStatus | str]) -> Look:
+        """Ask all known nodes for their status, and return a look at the observed cluster. Each
+        answer is put into `answers` as it arrives, by address."""
+        to_ask = self._client.known_nodes
+        while to_ask:
+            await self._asking.statuses(
+                to_ask, answers, lambda address: self._record_status(address, answers)
+            )
+            look = self._own_look(answers)
+            # If no member of the shard has answered, try its addresses in the map. The client does
+            # not know these nodes if its own shard has left the store.
+            to_ask = []
+            if look.store and look.shard:
+                for address in look.store.shards[look.shard - 1].addresses:
+                    if address not in answers and ClusterView(look).view is None:
+                        to_ask.append(address)
+        self._complete_answers = answers
         self.store.refresh(self._asking)
-        return own
+        return look
 
-    def _heard(self, address: str, found: dict[str, NodeStatus | str]) -> None:
+    def _record_status(self, address: str, answers: dict[str, NodeStatus | str]) -> None:
         """Record the status that this address gave, for the map and the health check."""
-        status = found[address]
+        status = answers[address]
         assert isinstance(status, NodeStatus)
         self._has_run = True
-        if view := self._asking.views.get(status.cluster_id):
+        view = self._asking.views.get(status.cluster_id)
+        if view:
             self.store.learn(address, status.cluster_id, view)
-        if any(each.number for each in self._asking.views.values()) and (
-            address not in self._own(found).found
-        ):
-            return
-        if ClusterView(Look([], {status.address: status})).leader is not None:
-            self._leader, self._led_at = status, clock()
-            if self._led is not None and not self._led.done():
-                self._led.set_result(None)
+        knows_a_shard = any(known.number for known in self._asking.views.values())
+        if knows_a_shard and address not in self._own_look(answers).found:
+            return  # the node belongs to another shard
+        leads_with_quorum = ClusterView(Look([], {status.address: status})).leader is not None
+        if leads_with_quorum:
+            self._leader = status
+            self._led_at = clock()
+            if self._leader_answered is not None and not self._leader_answered.done():
+                self._leader_answered.set_result(None)
         elif self._leader is not None and self._leader.address == status.address:
             self._leader = None
 
     # --- shards
 
-    def _own(self, found: dict[str, NodeStatus | str]) -> Look:
-        """Return a look at the observed cluster alone, and note which shards are listed."""
-        client, views = self._client, self._asking.views
-        running = {status.cluster_id for status in Look([], found).answered.values()}
-        parts = storeview.split(
-            Look(
-                client.servers,
-                found,
-                has_credential=bool(client.endpoint.credentials),
-                store=self.store.map,
-                views={each: view for each, view in views.items() if each in running},
-            )
+    def _own_look(self, answers: dict[str, NodeStatus | str]) -> Look:
+        """Return a look with only the answers of the observed cluster, which is the first shard in
+        the server list. Also note that shard's number, and which shards are listed."""
+        running = {status.cluster_id for status in Look([], answers).answered.values()}
+        views = {
+            cluster_id: view
+            for cluster_id, view in self._asking.views.items()
+            if cluster_id in running
+        }
+        whole_look = Look(
+            self._client.servers,
+            answers,
+            has_credential=bool(self._client.endpoint.credentials),
+            store=self.store.map,
+            views=views,
         )
-        self.shard, self._listed = parts[0].shard, {part.shard for part in parts}
-        return parts[0]
+        shard_looks = storeview.split(whole_look)
+        self.shard = shard_looks[0].shard
+        self._listed_shards = {look.shard for look in shard_looks}
+        return shard_looks[0]
 
     async def locate(self) -> bool:
         """Find out again which shards the servers are. Returns whether any node answered."""
@@ -414,20 +461,23 @@ class Observer:
     def has_other_cluster(self) -> bool:
         """Whether the client is bound to another cluster than the observed shard, because its own
         was removed, or replaced by a backup."""
-        known = self.store.map
+        shard_map = self.store.map
         return (
-            known is not None
-            and 0 < self.shard <= len(known.shards)
+            shard_map is not None
+            and 0 < self.shard <= len(shard_map.shards)
             and (self.shard != shardmap.home_of(self._client))
         )
 
     @property
     def other_shards(self) -> set[int]:
         """The other shards in the server list; all shards, if the listed ones were removed."""
-        in_use = set(self.store.map.in_use() if self.store.map else ())
-        return (self._listed & in_use or in_use) - {self.shard}
+        if not self.store.map:
+            return set()
+        in_use = set(self.store.map.in_use())
+        listed_in_use = self._listed_shards & in_use
+        return (listed_in_use or in_use) - {self.shard}
 
     @property
     def is_split(self) -> bool:
         """Whether a server belongs to a cluster outside the store."""
-        return bool(ClusterView(self._own(self._complete)).split_text)
+        return bool(ClusterView(self._own_look(self._complete_answers)).split_text)

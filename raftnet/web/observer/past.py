@@ -2,25 +2,32 @@
 
 from typing import Generic, TypeVar
 
-APART_S = 1.0  # what moves within it does not stand still
+APART_S = 1.0  # work that makes progress within this time is not stuck
 _Value = TypeVar("_Value")
 
 
 class Past(Generic[_Value]):
-    """Remembers two moments, so that one is old enough however often somebody looks. What is older
-    than `far_s` tells nothing of now."""
+    """Remembers two values that are at least APART_S apart, so that one of them is old enough
+    however often the cluster is polled. A value older than `far_s` says nothing about the
+    present."""
 
     def __init__(self, far_s: float) -> None:
         self._far_s = far_s
-        self._kept: list[tuple[float, _Value]] = []
+        self._kept: list[tuple[float, _Value]] = []  # (time, value), the oldest first
 
     def before(self, at: float) -> tuple[float, _Value] | None:
-        """The newest that is `APART_S` older or more, with its time."""
-        return next(
-            (kept for kept in reversed(self._kept) if APART_S <= at - kept[0] <= self._far_s), None
-        )
+        """Return (time, value) for the newest value that is between APART_S and `far_s` old at the
+        time `at`, or None if there is none."""
+        for noted_at, value in reversed(self._kept):
+            if APART_S <= at - noted_at <= self._far_s:
+                return noted_at, value
+        return None
 
     def note(self, at: float, value: _Value) -> None:
-        """So it is now."""
-        if not self._kept or at - self._kept[-1][0] >= APART_S:
-            self._kept = [*self._kept[-1:], (at, value)]
+        """Remember the value of the time `at`, unless the newest one is less than APART_S old."""
+        if not self._kept:
+            self._kept = [(at, value)]
+            return
+        newest_at, _ = self._kept[-1]
+        if at - newest_at >= APART_S:
+            self._kept = [self._kept[-1], (at, value)]
