@@ -27,6 +27,7 @@ from raftnet.report.statusview import members_object, status_object
 from raftnet.web.observer.counters import Counters
 from raftnet.wire.statistics import Statistics
 
+# These fields of a node are copied from the leader's list of members.
 _OF_MEMBER = ("match_index", "rtt_ms", "rtt_slow_ms", "loss_permille")
 
 
@@ -59,7 +60,7 @@ class ClusterReport:
         self._answered = answered
 
     def time_of(self, at: float) -> float:
-        """Return a recent time of clocks.clock in seconds since 1970."""
+        """Convert a recent time of clocks.clock to seconds since 1970."""
         return self.moment.time - (self.moment.at - at)
 
     @cached_property
@@ -71,18 +72,12 @@ class ClusterReport:
     def leader(self) -> Statistics | None:
         """Return the statistics of the leader that has a quorum, or None if there are none."""
         leader = self.view.leader
-        return (
-            None
-            if leader is None
-            else next(
-                (
-                    told
-                    for address, told in self.told.items()
-                    if self.look.answered[address].node_id == leader.node_id
-                ),
-                None,
-            )
-        )
+        if leader is None:
+            return None
+        for address, statistics in self.told.items():
+            if self.look.answered[address].node_id == leader.node_id:
+                return statistics
+        return None
 
     @cached_property
     def findings(self) -> list[Finding]:
@@ -109,44 +104,53 @@ class ClusterReport:
     @cached_property
     def status(self) -> Object:
         """Return the report as a JSON object, without the queues."""
-        found = status_object(self.look.found, self.view.split_text)
+        status = status_object(self.look.found, self.view.split_text)
+        members = {}  # by node id
+        next_indexes = {}  # by node id
         leader = self.view.leader
-        members = {
-            member["node_id"]: member for member in members_object(leader.members if leader else [])
-        }
-        # The statistics were fetched after the status, and may include newer entries.
-        next_indexes = {
-            f"{peer.node_id:016x}": min(peer.next_index, leader.last_index + 1)
-            for peer in (self.leader.peers if self.leader else ())
-            if leader and peer.next_index
-        }
-        nodes = [
-            node
-            | {name: members.get(node["node_id"], {}).get(name) for name in _OF_MEMBER}
-            | {"next_index": next_indexes.get(node["node_id"])}
-            | self._told_by(node["address"])
-            for node in found["nodes"]
-        ]
-        return (
-            {
-                "time": round(self.moment.time, 3),
-                "findings": [finding.as_object() for finding in self.findings],
-            }
-            | found
-            | {"nodes": nodes}
-        )
+        if leader is not None:
+            members = {member["node_id"]: member for member in members_object(leader.members)}
+            next_indexes = self._next_indexes(leader.last_index)
 
-    def _told_by(self, address: str) -> Object:
-        """Return the fields that only this node reports."""
-        told, answered = self.told.get(address), self._answered.get(address)
-        numbers: Object = dict(told.numbers) if told else {}
-        if "voted_for" in numbers:
-            numbers["voted_for"] = f"{numbers['voted_for']:016x}" if numbers["voted_for"] else None
-        return {
-            "answered": None if answered is None else round(answered, 3),
-            "numbers": numbers,
-            "limits": {
-                limit.name: {"used": limit.used, "maximum": limit.maximum}
-                for limit in (told.limits if told else ())
-            },
+        nodes = []
+        for node in status["nodes"]:
+            member = members.get(node["node_id"], {})
+            from_leader = {name: member.get(name) for name in _OF_MEMBER}
+            from_leader["next_index"] = next_indexes.get(node["node_id"])
+            nodes.append(node | from_leader | self._own_fields(node["address"]))
+        header = {
+            "time": round(self.moment.time, 3),
+            "findings": [finding.as_object() for finding in self.findings],
         }
+        return header | status | {"nodes": nodes}
+
+    def _next_indexes(self, last_index: int) -> dict[str, int]:
+        """Return the index that the leader sends to each peer next, by node id. `last_index` is
+        from the leader's status."""
+        statistics = self.leader
+        if statistics is None:
+            return {}
+        # The statistics were fetched after the status, and may include newer entries.
+        return {
+            f"{peer.node_id:016x}": min(peer.next_index, last_index + 1)
+            for peer in statistics.peers
+            if peer.next_index
+        }
+
+    def _own_fields(self, address: str) -> Object:
+        """Return the fields of a node that come from its own answers."""
+        answered_at = self._answered.get(address)
+        if answered_at is not None:
+            answered_at = round(answered_at, 3)
+        numbers: Object = {}
+        limits = {}
+        statistics = self.told.get(address)
+        if statistics is not None:
+            numbers = dict(statistics.numbers)
+            for limit in statistics.limits:
+                limits[limit.name] = {"used": limit.used, "maximum": limit.maximum}
+        if numbers.get("voted_for"):
+            numbers["voted_for"] = f"{numbers['voted_for']:016x}"
+        elif "voted_for" in numbers:
+            numbers["voted_for"] = None
+        return {"answered": answered_at, "numbers": numbers, "limits": limits}

@@ -16,10 +16,10 @@ from raftnet.client.core.clocks import clock
 from raftnet.errors import NoAnswerError, RaftnetError
 from raftnet.wire.requests import NodeStatus
 
-NODE_S = 1.0  # for an answer, if the node is not far away
+NODE_S = 1.0  # the time limit for an answer, if the node is not far away
 _NODE_S_MAX = 8.0
 _ROUND_TRIPS = 6  # in a far node's time limit; a new connection with TLS takes four
-_BRIEF_S = 0.05  # for a node that is silent, or that its leader cannot reach
+_BRIEF_S = 0.05  # the wait for a node that is silent, or that its leader cannot reach
 _AGAIN_S = 3.0  # a silent node is asked again this often
 _LATE_S = 10.0  # a STATUS is abandoned this long after its time limit
 _Request = asyncio.Task[NodeStatus | RaftnetError]
@@ -31,11 +31,11 @@ class Contact:
     def __init__(self, client: AsyncClient, address: str) -> None:
         self._client = client
         self._address = address
-        self._requests: list[_Request] = []  # in flight, the oldest first
-        self._asked_at = -inf  # when the newest was sent
-        self._waiting_since = inf  # when the first unanswered one was sent
-        self._measured_at = -inf
-        self._took_s: deque[float] = deque(maxlen=2)
+        self._requests: list[_Request] = []  # the STATUS requests in flight, the oldest first
+        self._asked_at = -inf  # when the newest request was sent
+        self._waiting_since = inf  # when the first unanswered request was sent
+        self._measured_at = -inf  # when the latest duration was added to `_took_s`
+        self._took_s: deque[float] = deque(maxlen=2)  # the durations of the latest answers
 
     @property
     def limit_s(self) -> float:
@@ -44,7 +44,8 @@ class Contact:
 
     @property
     def _far_s(self) -> float:
-        """The time that the node's distance requires. One slow answer was only a pause."""
+        """The time limit that the node's distance requires. It uses the quicker of the last two
+        answers, because a single slow answer was only a pause."""
         return min(_NODE_S_MAX, _ROUND_TRIPS * min(self._took_s, default=0.0))
 
     @property
@@ -54,7 +55,10 @@ class Contact:
     async def status(self, is_given_up: asyncio.Future[None]) -> NodeStatus | str:
         """Return the node's status, or why there is none. The caller completes `is_given_up` if a
         leader reports the node as unreachable, which shortens the wait."""
-        request = self._shared_request() if self._is_silent else self._new_request()
+        if self._is_silent:
+            request = self._shared_request()
+        else:
+            request = self._new_request()
         deadline = clock() + self._left_s()
         await _wait_for_either(request, is_given_up, deadline - clock())
         if not request.done() and is_given_up.done():
@@ -62,16 +66,19 @@ class Contact:
             await asyncio.wait([request], timeout=min(brief_s, deadline - clock()))
         if request.done():
             answer = request.result()
-            return answer if isinstance(answer, NodeStatus) else str(answer)
+            if isinstance(answer, NodeStatus):
+                return answer
+            return str(answer)
         if is_given_up.done():
             return f"{self._address}: no reply"
         return str(self._no_reply())
 
     async def guard(self, reply: Awaitable[bytes]) -> bytes:
-        """Wait for the reply to another request, as long as the node is alive. Raises NoAnswerError
-        if it is not."""
+        """Wait for the reply to another request, as long as the node is alive. While the reply is
+        outstanding, STATUS requests probe the node. Raises NoAnswerError if a probe gets no
+        answer."""
         task = asyncio.ensure_future(reply)
-        quiet_s = self.limit_s / 2  # before each probe
+        quiet_s = self.limit_s / 2  # the wait before each probe
         try:
             if not self._is_silent:
                 await asyncio.wait([task], timeout=quiet_s)
@@ -80,9 +87,12 @@ class Contact:
                 await _wait_for_either(task, probe, self._left_s())
                 if task.done():
                     break
-                answer = probe.result() if probe.done() else self._no_reply()
+                if probe.done():
+                    answer = probe.result()
+                else:
+                    answer = self._no_reply()
                 if isinstance(answer, NoAnswerError):
-                    raise NoAnswerError(str(answer), True)  # a copy: the probe is shared
+                    raise NoAnswerError(str(answer), known=True)  # a copy: the probe is shared
                 await asyncio.wait([task], timeout=quiet_s)
             body = task.result()
             self._waiting_since = inf  # only the probe's connection may be slow
@@ -96,7 +106,7 @@ class Contact:
         return max(until_silent_s, min(_BRIEF_S, self.limit_s))
 
     def _no_reply(self) -> NoAnswerError:
-        return NoAnswerError(f"{self._address}: no reply within {self.limit_s:.2g} s", True)
+        return NoAnswerError(f"{self._address}: no reply within {self.limit_s:.2g} s", known=True)
 
     def _shared_request(self) -> _Request:
         """Return a recent STATUS that is still in flight, or else a new one."""
@@ -113,6 +123,8 @@ class Contact:
         return request
 
     async def _ask(self, began: float) -> NodeStatus | RaftnetError:
+        """Send a STATUS, and return its result or its error. Also note that the node is no longer
+        silent, and how long it took since `began`."""
         try:
             async with asyncio.timeout(self.limit_s + _LATE_S):
                 status: NodeStatus = await self._client.status(self._address)
@@ -123,7 +135,7 @@ class Contact:
                 self._waiting_since = inf
             return error
         self._waiting_since = inf
-        if began >= self._measured_at:  # or one pause would be measured twice
+        if began >= self._measured_at:  # overlapping requests would measure one pause twice
             self._measured_at = clock()
             self._took_s.append(self._measured_at - began)
         return status

@@ -1,4 +1,8 @@
-"""The leader's counters of queues, and the rates between two of its scans."""
+"""The leader's counters of queues, and the rates between two of its scans.
+
+A *scan* is one reading of the counters of the queues. Each node counts for itself, so two scans can
+be compared only if they have the same *source*.
+"""
 
 from collections import deque
 from collections.abc import Collection, Iterator, Mapping
@@ -31,19 +35,19 @@ def source_of(node: Statistics) -> Source:
 def sums_without(
     sums: Mapping[str, int | None], queues: Collection[QueueStatistics]
 ) -> dict[str, int | None]:
-    """Return the sums of all queues but these."""
-    found = dict(sums)
+    """Return the sums of all queues, minus the numbers of the given queues."""
+    remaining = dict(sums)
     for queue in queues:
         for column, number in (queue.columns() | {"queues": 1}).items():
-            total = found.get(column)
+            total = remaining.get(column)
             if total and number:
-                found[column] = max(0, total - number)
-    return found
+                remaining[column] = max(0, total - number)
+    return remaining
 
 
 class Counters:
-    """The result of one scan, at the time `at` of clocks.clock. A filtered scan may leave out any
-    queue, and an unfiltered one only those beyond its limit."""
+    """The result of one scan. `told` is the leader's reply, and `at` its time by clocks.clock. A
+    filtered scan may leave out any queue, and an unfiltered one only those beyond its limit."""
 
     def __init__(self, told: Statistics, at: float, is_filtered: bool = False) -> None:
         self.at = at
@@ -54,7 +58,9 @@ class Counters:
 
     def queue(self, name: str) -> QueueStatistics | None:
         """Return a queue's counters, which are 0 if it did not exist, or None if not known."""
-        return self.queues.get(name, _NEW_QUEUE if self._lists_all else None)
+        if self._lists_all:
+            return self.queues.get(name, _NEW_QUEUE)
+        return self.queues.get(name)
 
     def continues(self, earlier: "Counters") -> bool:
         """Return whether the differences from an earlier scan give current rates."""
@@ -91,12 +97,18 @@ class Interval(NamedTuple):
 
     def rates_without(self, names: Collection[str]) -> Rates:
         """Return the summed rates of all queues, except for these queues of the later scan."""
-        earlier = {name: queue for name in names if (queue := self.earlier.queue(name))}
+        earlier = {}  # only a queue that both scans know can be subtracted
+        for name in names:
+            queue = self.earlier.queue(name)
+            if queue is not None:
+                earlier[name] = queue
         before = sums_without(self.earlier.sums, earlier.values())
         now = sums_without(self.later.sums, [self.later.queues[name] for name in earlier])
         return {column: self._rate(before.get(column), now.get(column)) for column in RATED}
 
     def _rate(self, before: int | None, now: int | None) -> float | None:
+        """Return a counter's increase per second, or None if a value is unknown or it has
+        fallen."""
         if before is None or now is None or now < before:
             return None
         return (now - before) / self.seconds
@@ -113,12 +125,12 @@ class RateWindow:
         self.latest: Counters | None = None
 
     def add(self, counters: Counters) -> None:
-        """Note a new scan."""
+        """Note a new scan. It is kept as a sample only if the newest sample is old enough."""
         samples = self._samples
-        if samples and (
-            counters.source != samples[-1].source or counters.at - samples[-1].at > GAP_S_MAX
-        ):
-            samples.clear()
+        if samples:
+            newest = samples[-1]
+            if counters.source != newest.source or counters.at - newest.at > GAP_S_MAX:
+                samples.clear()  # the earlier scans cannot be compared with this one
         while len(samples) > 1 and counters.at - samples[1].at >= self._span_s:
             samples.popleft()
         if not samples or counters.at - samples[-1].at >= self._apart_s:
@@ -130,7 +142,8 @@ class RateWindow:
         if self.latest is None or name not in self.latest.queues:
             return None
         for interval in self._intervals(self.latest):
-            if (rates := interval.rates(name)) is not None:
+            rates = interval.rates(name)
+            if rates is not None:
                 return rates
         return None
 

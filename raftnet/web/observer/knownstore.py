@@ -1,6 +1,8 @@
 """KnownStore: the newest map of a sharded store, which all clients of a web process share.
 
-So a client needs no particular shard to find the others, even if it is new or was idle.
+The map lists the shards with their addresses. Because it is shared, a client needs no particular
+shard to find the others, even if the client is new or was idle. A shard's *view* is its own number
+and its own copy of the map.
 """
 
 import asyncio
@@ -30,42 +32,40 @@ class KnownStore:
 
     @property
     def map(self) -> ShardMap | None:
-        """The newest map."""
-        return self._own.shard_map if self._own else None
+        """The newest map, or None if no shard is known."""
+        if self._own is None:
+            return None
+        return self._own.shard_map
 
     @property
     def addresses(self) -> list[str]:
-        """The nodes of all shards."""
-        return (
-            [
-                address
-                for number in self.map.in_use()
-                for address in self.map.shards[number - 1].addresses
-            ]
-            if self.map
-            else []
-        )
+        """The addresses of the nodes of all shards."""
+        shard_map = self.map
+        addresses: list[str] = []
+        if shard_map:
+            for number in shard_map.in_use():
+                addresses += shard_map.shards[number - 1].addresses
+        return addresses
 
     def attach(self, client: AsyncClient) -> None:
-        """Give the client every later map."""
+        """Register a client, so that it receives every later map."""
         self._own = self._own or client
         self._clients.add(client)
 
     def learn(self, address: str, cluster_id: bytes, view: View) -> None:
-        """Merge the view of the node at this address, if it is a shard of this store. The
-        cluster id is NO_CLUSTER if the node has not told it."""
+        """Merge the view of the node at this address, if it is a shard of this store, and pass a
+        changed map on to all clients. The cluster id is NO_CLUSTER if the node has not reported
+        it."""
         if not view.number or self._own is None:
             return
         shardmap.meet(self._own, address, cluster_id, view)
         newest = self.map
-        if (
-            newest
-            and newest != self._shared
-            and view.map.store_id == newest.store_id
-            and view.number in newest.in_use()
-            and not view.is_restored
-        ):
-            self._shared, view = newest, view._replace(map=newest)
+        if not newest or newest == self._shared:
+            return
+        is_in_store = view.map.store_id == newest.store_id and view.number in newest.in_use()
+        if is_in_store and not view.is_restored:
+            self._shared = newest
+            view = view._replace(map=newest)
             for client in self._clients:
                 shardmap.meet(client, address, newest.shards[view.number - 1].cluster_id, view)
 
@@ -74,15 +74,17 @@ class KnownStore:
 
         async def read(shard: Shard) -> None:
             for address in shard.addresses:
-                if view := await asking.view(address):
-                    return self.learn(address, NO_CLUSTER, view)
+                view = await asking.view(address)
+                if view:
+                    self.learn(address, NO_CLUSTER, view)
+                    return
 
-        async def survey(known: ShardMap) -> None:
-            await asyncio.gather(*(read(known.shards[number - 1]) for number in known.in_use()))
+        async def survey(shard_map: ShardMap) -> None:
+            shards = [shard_map.shards[number - 1] for number in shard_map.in_use()]
+            await asyncio.gather(*map(read, shards))
 
-        if (
-            self.map
-            and clock() >= self._surveyed_at + _SURVEY_S
-            and (self._survey is None or self._survey.done())
-        ):
-            self._surveyed_at, self._survey = clock(), asyncio.create_task(survey(self.map))
+        if not self.map or clock() < self._surveyed_at + _SURVEY_S:
+            return
+        if self._survey is None or self._survey.done():
+            self._surveyed_at = clock()
+            self._survey = asyncio.create_task(survey(self.map))

@@ -12,12 +12,12 @@ from raftnet.web.observer.asking import Asking
 from raftnet.web.observer.counters import STEADY_S, Counters, RateWindow
 from raftnet.wire.statistics import Statistics
 
-QUEUES_SHOWN = 500  # the fullest queues in a report
+QUEUES_SHOWN = 500  # a report has this many of the fullest queues
 _REST = 10  # the pause after a scan, as a multiple of its duration
 _REST_S_MAX = 15.0
-_QUICK_S = 0.1  # a scan that needs no pause
+_QUICK_S = 0.1  # a scan that takes no longer than this needs no pause
 _FEW_QUEUES = 1_000
-_WAIT_S = 2.0  # for a pause, and for a scan; Prometheus allows a scrape 10 s
+_WAIT_S = 2.0  # a poll's longest wait for a pause, and for a scan; Prometheus allows a scrape 10 s
 
 
 class Scan(NamedTuple):
@@ -28,8 +28,9 @@ class Scan(NamedTuple):
 
 
 def rest_s(told: Statistics, took_s: float) -> float:
-    """Return the pause after a scan. If there was little to scan, then the network was slow or the
-    leader was paused, and a pause would not help."""
+    """Return the pause after a scan that took `took_s` and had the reply `told`. If there was
+    little to scan, then the network was slow or the leader was paused, and a pause would not
+    help."""
     if took_s <= _QUICK_S or (told.all_queues.get("queues") or 0) <= _FEW_QUEUES:
         return 0.0
     return min(_REST * took_s, _REST_S_MAX)
@@ -50,11 +51,14 @@ class Scans:
     async def rest(self) -> None:
         """Wait for the end of the pause, unless that is far off."""
         left_s = self._rests_until - clock()
-        await asyncio.sleep(left_s if left_s <= _WAIT_S else 0.0)
+        if left_s > _WAIT_S:
+            left_s = 0.0
+        await asyncio.sleep(left_s)
 
     async def of_leader(self, address: str, term: int, at: float) -> Scan | None:
-        """Return the newest scan for a poll that began at `at`, or None if the leader gives no
-        statistics."""
+        """Return the newest scan for a poll that began at `at`, or None if the leader returns no
+        statistics. Starts a new scan if one is due. While the first scan is still running, the
+        result has no queues."""
         if self._leader != (address, term):
             self._start_over(address, term)
         if not self._is_running and self._rests_until - clock() <= _WAIT_S:
@@ -70,9 +74,11 @@ class Scans:
         return await self.without_queues(address)
 
     async def without_queues(self, address: str) -> Scan | None:
-        """Return the statistics that a node has without a scan, or None if it gives none."""
-        told = await self._asking.statistics(address)
-        return Scan(told, None) if isinstance(told, Statistics) else None
+        """Return the statistics that a node has without a scan, or None if the request fails."""
+        reply = await self._asking.statistics(address)
+        if isinstance(reply, Statistics):
+            return Scan(reply, counters=None)
+        return None
 
     @property
     def _is_running(self) -> bool:
@@ -88,11 +94,13 @@ class Scans:
         self._rests_until = 0.0
 
     async def _scan(self, address: str, at: float) -> None:
-        told = await self._asking.statistics(address, QUEUES_SHOWN)
-        if isinstance(told, str):
+        """Ask the leader for its queues, store the result, and set the pause before the next
+        scan."""
+        reply = await self._asking.statistics(address, QUEUES_SHOWN)
+        if isinstance(reply, str):
             self._latest = None
             return
-        counters = Counters(told, at)
+        counters = Counters(reply, at)
         self.window.add(counters)
-        self._latest = Scan(told, counters)
-        self._rests_until = clock() + rest_s(told, clock() - self._began)
+        self._latest = Scan(reply, counters)
+        self._rests_until = clock() + rest_s(reply, clock() - self._began)

@@ -15,7 +15,8 @@ Value = TypeVar("Value")
 
 
 class SharedRead(Generic[Value]):
-    """Its result is the value, or a text that says why there is none.
+    """A read whose result all callers share. The result is the value, or a text that says why there
+    is none.
 
     A read fails after `limit_s`. The pause after a slow read is at most `rest_max_s`."""
 
@@ -28,7 +29,9 @@ class SharedRead(Generic[Value]):
         self._fresh_until = -inf
 
     async def get(self, read: Callable[[], Awaitable[Value]], wait_s: float) -> Value | str:
-        """Return the newest result. A read that is older than `wait_s` continues unawaited."""
+        """Return the newest result, and first start `read` if that result is no longer fresh. The
+        call waits for a running read only until the read is `wait_s` old. The read then continues
+        in the background, and the previous result is returned."""
         if self._reading is None and clock() >= self._fresh_until:
             self._began = clock()
             self._reading = asyncio.create_task(self._read(read))
