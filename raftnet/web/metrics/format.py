@@ -1,19 +1,22 @@
 """The text format of Prometheus, version 0.0.4.
 
-Rules: a label holds any UTF-8. Bytes of a name that are none are written as \\xNN. So that no two
-names give the same label, one that has such a text in it gets its backslashes doubled.
+A label can hold any UTF-8. The bytes of a name that are not UTF-8 are written as \\xNN. So that no
+two names give the same label, a name whose label contains \\x has its own backslashes doubled.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
-GAUGE, COUNTER, HISTOGRAM = "gauge", "counter", "histogram"
+GAUGE = "gauge"
+COUNTER = "counter"
+HISTOGRAM = "histogram"
 Number = int | float
 
 
 class Buckets(NamedTuple):
-    """A value of a histogram. `counts`: how many took no longer than each edge."""
+    """The value of a histogram. `counts` has, for each edge, the number of observations that were
+    no larger. `total` is the sum of all observations, and `times` their number."""
 
     edges: Sequence[Number]
     counts: Sequence[int]
@@ -21,11 +24,11 @@ class Buckets(NamedTuple):
     times: int
 
 
-Sample = tuple[str, Number | Buckets]  # labels as pairs() has them, and the value
+Sample = tuple[str, Number | Buckets]  # the labels, formatted by pairs(), and the value
 
 
 def label_of(name: bytes) -> str:
-    """A name as the value of a label."""
+    """Return a name as the value of a label."""
     text = name.decode("utf-8", "backslashreplace")
     if "\\x" not in text:
         return text
@@ -33,13 +36,13 @@ def label_of(name: bytes) -> str:
 
 
 def head(name: str, kind: str, text: str) -> str:
-    """The two lines before the samples."""
+    """Return the HELP and TYPE lines that precede a metric's samples."""
     escaped = text.replace("\\", "\\\\").replace("\n", "\\n")
     return f"# HELP {name} {escaped}\n# TYPE {name} {kind}\n"
 
 
 def pairs(**labels: str) -> str:
-    """Labels with their values."""
+    """Format labels as `a="1",b="2"`, without the braces."""
     return ",".join([f'{label}="{_escaped(value)}"' for label, value in labels.items()])
 
 
@@ -48,7 +51,7 @@ def _escaped(value: str) -> str:
 
 
 def lines(name: str, samples: Iterable[Sample]) -> Iterator[str]:
-    """One for each number."""
+    """Yield the lines of a metric's samples: one for a number, and several for a histogram."""
     for labels, value in samples:
         if isinstance(value, Buckets):
             edges = [f"{edge:g}" for edge in value.edges]
@@ -56,5 +59,7 @@ def lines(name: str, samples: Iterable[Sample]) -> Iterator[str]:
                 yield f'{name}_bucket{{{labels},le="{edge}"}} {count}\n'
             yield f"{name}_sum{{{labels}}} {value.total}\n"
             yield f"{name}_count{{{labels}}} {value.times}\n"
+        elif labels:
+            yield f"{name}{{{labels}}} {value}\n"
         else:
-            yield f"{name}{{{labels}}} {value}\n" if labels else f"{name} {value}\n"
+            yield f"{name} {value}\n"

@@ -1,4 +1,4 @@
-"""What this process uses, as Linux tells it; nothing elsewhere."""
+"""The resources that this process uses, read from Linux's /proc. Elsewhere, each value is None."""
 
 import os
 import re
@@ -9,7 +9,7 @@ _MAX_FDS = re.compile(r"^Max open files +(\d+)", re.MULTILINE)
 
 
 def resident_memory_bytes() -> int | None:
-    """Memory that is in use."""
+    """Return the size of the process's resident memory."""
     try:
         pages = int((_PROC / "statm").read_text().split()[1])
     except (OSError, ValueError, IndexError):
@@ -18,7 +18,7 @@ def resident_memory_bytes() -> int | None:
 
 
 def open_fds() -> int | None:
-    """File descriptors, without the one that looks."""
+    """Return the number of open file descriptors, without the one that is used to list them."""
     try:
         return len(os.listdir(_PROC / "fd")) - 1
     except OSError:
@@ -26,9 +26,11 @@ def open_fds() -> int | None:
 
 
 def max_fds() -> int | None:
-    """How many it may open; None also without a limit."""
+    """Return how many file descriptors the process may open. None also means no limit."""
     try:
-        found = _MAX_FDS.search((_PROC / "limits").read_text())
+        match = _MAX_FDS.search((_PROC / "limits").read_text())
     except OSError:
         return None
-    return int(found[1]) if found else None
+    if match is None:
+        return None
+    return int(match[1])

@@ -1,13 +1,15 @@
-"""Counters of queues that a scraper can work with.
+"""Counters of queues that never jump or fall, so that a scraper can compute rates from them.
 
-Each node counts for itself, from its own start. So the numbers of the next leader may be others,
-and `rate()` would take the difference for messages. The same would happen to the sum of the queues
-that have no name of their own, whenever one of them gets one.
+Each node counts for itself, from its own start. So the next leader may report other numbers, and
+`rate()` would take the difference for messages. A scrape labels only some queues by name (the
+*named* queues), and sums all others as the *rest*. That sum would jump too, whenever one of its
+queues becomes a named one.
 
-Rules: a counter only rises, by what surely happened between two scrapes. What happens at a queue
-while it has no name counts in the sum of the rest alone. Nodes that have counted since the cluster
-began count the same, and are as one. Of others, counters begin with 0, so that a web process that
-is started anew makes no jump either; unless that node has led all the time since it started.
+So a counter rises only by the events that certainly happened between two scrapes. The events of a
+queue count only in the rest while the queue is not named. Nodes that have counted since the cluster
+began have the same numbers, and are treated as one source. The counters of any other node are shown
+from 0, so that a restart of the web process causes no jump either. The exception is a node that has
+been the leader ever since it started.
 """
 
 from collections.abc import Mapping
@@ -17,34 +19,40 @@ from typing import NamedTuple
 from raftnet.web.observer.counters import WHOLE_HISTORY, Source, source_of
 from raftnet.wire.statistics import EVENT_COLUMNS, QueueStatistics, Statistics
 
-# A counter that is told by its reasons has no number of its own.
+
+def _has_reasons(column: str) -> bool:
+    """Return whether other columns break this one down by reason, as `returned_nack` does."""
+    return any(other.startswith(f"{column}_") for other in EVENT_COLUMNS)
+
+
+# A counter that is broken down by reason, such as `returned`, is not also shown as a total.
 COUNTED = tuple(
-    column
-    for column in EVENT_COLUMNS
-    if column != "redriven" and not any(other.startswith(f"{column}_") for other in EVENT_COLUMNS)
+    column for column in EVENT_COLUMNS if column != "redriven" and not _has_reasons(column)
 )
-_KNOWN_MAX = 10_000  # queues that were named before and are not now
-_Numbers = tuple[int, ...]
-_NONE: _Numbers = (0,) * len(COUNTED)
+_KNOWN_MAX = 10_000  # the most queues that are remembered although they are no longer named
+_Numbers = tuple[int, ...]  # counters, in the order of COUNTED
+_ZEROS: _Numbers = (0,) * len(COUNTED)
 
 
 class _Known(NamedTuple):
-    """A queue when it was named last."""
+    """A queue's counters at the last scrape that named it."""
 
-    raw: _Numbers  # as the node said
-    offset: _Numbers  # less than that is shown
-    look: int
+    raw: _Numbers  # as the node reported them
+    offset: _Numbers  # subtracted from `raw` to get the values that are shown
+    scrape: int  # the number of that scrape
 
 
 class Rising:
-    """Of one way to name queues."""
+    """The counters for one way of choosing the named queues: the fullest ones, or all."""
 
     def __init__(self) -> None:
-        self._source: Source | None = None  # whose counters they were
-        self._look = 0
+        self._source: Source | None = None  # the source of the previous scrape's counters
+        self._scrape = 0  # the number of the latest scrape
         self._known: dict[str, _Known] = {}
-        self._had_all = False  # the last look named all queues
-        self._sums = self._rest = self._rest_shown = _NONE
+        self._named_all_queues = False  # the previous scrape left no queue for the rest
+        self._totals = _ZEROS  # the sums of all queues at the previous scrape
+        self._rest = _ZEROS
+        self._rest_shown = _ZEROS  # the highest values that `_rest` has had
 
     def take(
         self,
@@ -52,43 +60,53 @@ class Rising:
         queues: Mapping[str, QueueStatistics],
         sums: Mapping[str, int | None],
     ) -> tuple[dict[str, _Numbers], _Numbers]:
-        """What to show of each queue, in the order of COUNTED, and of the rest as one."""
+        """Record a scrape. `queues` are the named queues, and `sums` the sums of all queues.
+        Returns the counters to show for each named queue, and those for the rest."""
         source = source_of(leader)
-        goes_on, self._source = source == self._source, source
-        has_all = source == WHOLE_HISTORY or leader.numbers.get("leader_changes", 0) <= 1
-        self._look += 1
+        is_same_source = source == self._source
+        self._source = source
+        needs_no_offset = source == WHOLE_HISTORY or leader.numbers.get("leader_changes", 0) <= 1
+        self._scrape += 1
+
         shown: dict[str, _Numbers] = {}
-        named = _NONE  # what the rest does not count
+        named_events = _ZEROS  # the new events of named queues, which the rest must not count
         for name, queue in queues.items():
             raw = tuple([getattr(queue, column) or 0 for column in COUNTED])
             known = self._known.get(name)
             if known is None:
-                is_new = goes_on and self._had_all
-                offset = _NONE if is_new or has_all else raw
-                if is_new:
-                    named = _sum(named, raw)
-            elif (
-                goes_on and known.look == self._look - 1 and all(map(ge, raw, known.raw))
-            ):  # else the node had forgotten it
-                offset = known.offset
-                named = _sum(named, _difference(raw, known.raw))
+                if is_same_source and self._named_all_queues:  # the queue is new
+                    offset = _ZEROS
+                    named_events = _sum(named_events, raw)
+                elif needs_no_offset:
+                    offset = _ZEROS
+                else:
+                    offset = raw
             else:
-                offset = _sum(known.offset, _difference(raw, known.raw))
-            self._known[name] = _Known(raw, offset, self._look)
+                change = _difference(raw, known.raw)
+                was_named_last_time = known.scrape == self._scrape - 1
+                # A counter has fallen if the node had forgotten the queue in the meantime.
+                if is_same_source and was_named_last_time and all(map(ge, raw, known.raw)):
+                    offset = known.offset
+                    named_events = _sum(named_events, change)
+                else:  # continue from the values that were shown last
+                    offset = _sum(known.offset, change)
+            self._known[name] = _Known(raw, offset, self._scrape)
             shown[name] = _difference(raw, offset)
-        all_of_them = tuple([sums.get(column) or 0 for column in COUNTED])
-        if goes_on:
-            all_of_them = tuple(map(max, all_of_them, self._sums))  # it may be a moment behind
-            happened = _difference(all_of_them, self._sums)
-            self._rest = _sum(self._rest, _difference(happened, named))
-        elif self._look == 1 and has_all:
-            for numbers_shown in shown.values():
-                named = _sum(named, numbers_shown)
-            self._rest = _difference(all_of_them, named)
-        self._sums = all_of_them
+
+        totals = tuple([sums.get(column) or 0 for column in COUNTED])
+        if is_same_source:
+            totals = tuple(map(max, totals, self._totals))  # the node may be a moment behind
+            all_events = _difference(totals, self._totals)
+            self._rest = _sum(self._rest, _difference(all_events, named_events))
+        elif self._scrape == 1 and needs_no_offset:
+            for counters in shown.values():
+                named_events = _sum(named_events, counters)
+            self._rest = _difference(totals, named_events)
+        self._totals = totals
         # The sums are gathered a little before the queues, so the rest may seem to fall.
         self._rest_shown = tuple(map(max, self._rest_shown, self._rest))
-        self._had_all = (sums.get("queues") or 0) <= len(queues)
+
+        self._named_all_queues = (sums.get("queues") or 0) <= len(queues)
         if len(self._known) > len(queues) + _KNOWN_MAX:
             self._known = {name: self._known[name] for name in queues}
         return shown, self._rest_shown

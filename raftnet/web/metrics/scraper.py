@@ -21,7 +21,7 @@ from raftnet.wire.statistics import QueueStatistics, Statistics
 
 _LINES_A_PIECE = 2_000
 # These gauges are also summed for the rest.
-_HELD = ("ready", "leased", "delayed", "behind", "held_bytes", "waiting", "paused")
+_GAUGES = ("ready", "leased", "delayed", "behind", "held_bytes", "waiting", "paused")
 
 
 class Scraper:
@@ -30,33 +30,35 @@ class Scraper:
     def __init__(self, observer: Observer, requests: Mapping[tuple[str, int], int]) -> None:
         self._observer = observer
         self._requests = requests
-        self._fullest, self._all = Rising(), Rising()
-        self._alone = asyncio.Lock()  # one scrape of all queues at a time
+        self._fullest = Rising()  # for scrapes that name the fullest queues
+        self._all = Rising()  # for scrapes that name all queues
+        self._all_queues_lock = asyncio.Lock()  # one scrape of all queues at a time
 
     async def text(self, with_all_queues: bool) -> Iterator[str]:
         """Return the metrics text in pieces."""
         report = await self._observer.look()
-        leader, queues, figures = report.leader, report.queues, report.look.figures
+        leader = report.leader
+        queues = report.queues
         rows: list[tuple[str, QueueStatistics]] = []
         if leader is not None and queues is not None:
             if with_all_queues:
-                async with self._alone:
+                async with self._all_queues_lock:
                     named = await self._observer.every_queue(leader)
                     rows = await asyncio.to_thread(_rows, self._all, leader, named, queues.sums)
             else:
                 rows = _rows(self._fullest, leader, queues.queues, queues.sums)
-        # a node may have been asked by two addresses
-        nodes = list({told.address: told for told in report.told.values()}.values())
-        return _pieces(
-            Scrape(
-                nodes,
-                rows,
-                self._requests,
-                len(report.view.clusters),
-                view_of(report.view),
-                figures.records if figures else (),
-            )
+        # A node may have been asked at two addresses.
+        nodes = {statistics.address: statistics for statistics in report.told.values()}
+        scrape = Scrape(
+            nodes=list(nodes.values()),
+            queues=rows,
+            requests=self._requests,
+            clusters=len(report.view.clusters),
+            view=view_of(report.view),
         )
+        if report.look.figures:
+            scrape.records = report.look.figures.records
+        return _pieces(scrape)
 
 
 def _rows(
@@ -65,31 +67,32 @@ def _rows(
     named: Mapping[str, QueueStatistics],
     sums: Mapping[str, int | None],
 ) -> list[tuple[str, QueueStatistics]]:
+    """Return the label and the numbers of each named queue, followed by a row for the rest unless
+    there is nothing in it. `sums` has the sums of all queues."""
     replies = {name: queue for name, queue in named.items() if is_celery_replies(to_bytes(name))}
     named = {name: queue for name, queue in named.items() if name not in replies}
     sums = sums_without(sums, replies.values())
     counters, rest_counters = rising.take(leader, named, sums)
-    rows = [
-        (
-            pairs(queue=label_of(name.encode("utf-8", "surrogateescape"))),
-            queue.of(name, queue.columns() | dict(zip(COUNTED, counters[name], strict=True))),
-        )
-        for name, queue in named.items()
-    ]
-    held = [
-        max(
-            0,
-            (sums.get(column) or 0) - sum(getattr(queue, column) or 0 for queue in named.values()),
-        )
-        for column in _HELD
-    ]
-    if (sums.get("queues") or 0) > len(named) or any(held) or any(rest_counters):
-        rest = dict(zip((*_HELD, *COUNTED), (*held, *rest_counters), strict=True))
+
+    rows = []
+    for name, queue in named.items():
+        label = pairs(queue=label_of(name.encode("utf-8", "surrogateescape")))
+        columns = queue.columns() | dict(zip(COUNTED, counters[name], strict=True))
+        rows.append((label, queue.of(name, columns)))
+
+    rest = {}
+    for column in _GAUGES:
+        in_named = sum(getattr(queue, column) or 0 for queue in named.values())
+        rest[column] = max(0, (sums.get(column) or 0) - in_named)
+    rest.update(zip(COUNTED, rest_counters, strict=True))
+    has_unnamed_queues = (sums.get("queues") or 0) > len(named)
+    if has_unnamed_queues or any(rest.values()):
         rows.append((pairs(queue=""), QueueStatistics.of("", rest)))
     return rows
 
 
 def _pieces(scrape: Scrape) -> Iterator[str]:
+    """Yield the text of all metrics, in pieces of about _LINES_A_PIECE lines."""
     piece: list[str] = []
     for metric in METRICS:
         piece.append(head(metric.name, metric.kind, metric.text))

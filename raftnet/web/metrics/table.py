@@ -1,8 +1,9 @@
-"""All metrics of `raftnet web`, in the order in which they are told.
+"""All metrics of `raftnet web`, in the order in which a scrape lists them.
 
-Rules (prometheus.io/docs/practices/naming): base units; counters end in _total; no label whose
-values never end, such as ids, clients or keys. What a node does not tell has no sample. The manual
-has the same table (monitoring.md, Metrics), and a test compares them.
+The names follow prometheus.io/docs/practices/naming: units are base units, counters end in _total,
+and no label has an unbounded set of values, such as ids, clients or keys. A value that a node does
+not report has no sample. The manual has the same table (monitoring.md, Metrics), and a test
+compares them.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -38,18 +39,19 @@ _REFUSED = "refused_"
 
 @dataclass(slots=True)
 class Scrape:
-    """What the samples are made of."""
+    """The data from which the samples of one scrape are made."""
 
     nodes: list[Statistics]
-    queues: list[tuple[str, QueueStatistics]]  # each with its label, as pairs() has it
+    queues: list[tuple[str, QueueStatistics]]  # each with its label, formatted by pairs()
     requests: Mapping[tuple[str, int], int]  # by route and status
-    clusters: int = 1  # that answer for the server list
-    view: View | None = None  # of the cluster, if it is a shard
-    records: Iterable[Record] = ()  # of worker pools
+    clusters: int = 1  # how many clusters answer at the addresses of the server list
+    view: View | None = None  # the cluster's view of its store, if it is a shard
+    records: Iterable[Record] = ()  # the figures that worker pools have published
 
 
 class Metric(NamedTuple):
-    """`labels`: each with its values, where these are always the same."""
+    """A metric's definition. `labels` maps each label to its possible values, or to () if they are
+    not fixed. `text` is the help text."""
 
     name: str
     kind: str
@@ -65,6 +67,7 @@ def _task(
     text: str,
     **labels: tuple[str, ...],
 ) -> Metric:
+    """Define a metric about tasks. `samples` returns the samples of one pool's record."""
     return Metric(
         f"raftnet_task_{name}",
         kind,
@@ -74,30 +77,33 @@ def _task(
     )
 
 
-# --- of queues
+# --- metrics of queues
 
 
 def _queue(
     name: str, kind: str, columns: str | dict[str, str], text: str, label: str = "reason"
 ) -> Metric:
-    """`columns`: the one that it is, or one for each value of the other label."""
-    its = (
-        {"": columns}
-        if isinstance(columns, str)
-        else {f",{pairs(**{label: value})}": column for value, column in columns.items()}
-    )
+    """Define a metric about queues. `columns` names the column of the queue statistics that has the
+    value. If it is a dict, it has a column for each value of the additional label `label`."""
+    labels: dict[str, tuple[str, ...]] = {"queue": ()}
+    if isinstance(columns, str):
+        column_by_suffix = {"": columns}
+    else:
+        labels[label] = tuple(columns)
+        column_by_suffix = {
+            f",{pairs(**{label: value})}": column for value, column in columns.items()
+        }
 
     def samples(scrape: Scrape) -> Iterator[Sample]:
-        for more, column in its.items():
+        for label_suffix, column in column_by_suffix.items():
             in_ms = column.endswith("_ms")
             for queue_label, queue in scrape.queues:
                 number = getattr(queue, column)
                 if number is not None:
-                    yield queue_label + more, number / _MS if in_ms else number
+                    if in_ms:
+                        number /= _MS
+                    yield queue_label + label_suffix, number
 
-    labels: dict[str, tuple[str, ...]] = {"queue": ()}
-    if not isinstance(columns, str):
-        labels[label] = tuple(columns)
     return Metric(f"raftnet_queue_{name}", kind, labels, text, samples)
 
 
@@ -105,11 +111,11 @@ def _by_reason(event: str, *reasons: str) -> dict[str, str]:
     return {reason: f"{event}_{reason}" for reason in reasons}
 
 
-# --- of nodes
+# --- metrics of nodes
 
 
 def _node(name: str, kind: str, number: str, text: str) -> Metric:
-    """`number`: its name among the numbers of a node."""
+    """Define a metric about nodes. `number` is the value's name in a node's statistics."""
 
     def samples(scrape: Scrape) -> Iterator[Sample]:
         for node in scrape.nodes:
@@ -129,6 +135,8 @@ def _schedule_late(scrape: Scrape) -> Iterator[Sample]:
 
 
 def _peer(name: str, number: Callable[[PeerStatistics], Number | None], text: str) -> Metric:
+    """Define a gauge with a sample for each peer of each node. `number` returns the value."""
+
     def samples(scrape: Scrape) -> Iterator[Sample]:
         for node in scrape.nodes:
             for peer in node.peers:
@@ -140,25 +148,27 @@ def _peer(name: str, number: Callable[[PeerStatistics], Number | None], text: st
 
 
 def _duration(name: str, row: bytes, text: str) -> Metric:
+    """Define a histogram from one row of the table of durations in a node's statistics."""
+
     def samples(scrape: Scrape) -> Iterator[Sample]:
         for node in scrape.nodes:
             numbers = node.rows(DURATIONS).get(row)
             if numbers is not None:
                 counts = [numbers.get(f"up_to_{edge}_ms") or 0 for edge in EDGES_MS]
-                yield (
-                    pairs(node=node.address),
-                    Buckets(
-                        [edge / _MS for edge in EDGES_MS],
-                        counts,
-                        (numbers.get("total_us") or 0) / _US,
-                        numbers.get("count") or 0,
-                    ),
+                buckets = Buckets(
+                    edges=[edge / _MS for edge in EDGES_MS],
+                    counts=counts,
+                    total=(numbers.get("total_us") or 0) / _US,
+                    times=numbers.get("count") or 0,
                 )
+                yield pairs(node=node.address), buckets
 
     return Metric(f"raftnet_{name}_duration_seconds", HISTOGRAM, {"node": ()}, text, samples)
 
 
 def _memory(name: str, field: str, text: str) -> Metric:
+    """Define a gauge from one field of each node's MemoryUse."""
+
     def samples(scrape: Scrape) -> Iterator[Sample]:
         for node in scrape.nodes:
             use = memory_of(node)
@@ -169,6 +179,8 @@ def _memory(name: str, field: str, text: str) -> Metric:
 
 
 def _limit(field: str, text: str) -> Metric:
+    """Define a gauge from one field of each limit that a node reports."""
+
     def samples(scrape: Scrape) -> Iterator[Sample]:
         for node in scrape.nodes:
             for limit in node.limits:
@@ -178,18 +190,15 @@ def _limit(field: str, text: str) -> Metric:
 
 
 def _requests(scrape: Scrape) -> Iterator[Sample]:
-    """Each ErrorCode is a result."""
+    """Yield each node's number of requests by result, which is "ok" or the name of an ErrorCode."""
     for node in scrape.nodes:
         numbers = node.numbers
-        done = numbers.get("requests_executed", 0) + numbers.get("reads_answered", 0)
-        for result, count in ((f"{_REFUSED}ok", done), *numbers.items()):
-            if result.startswith(_REFUSED):
-                yield (
-                    pairs(
-                        node=node.address, protocol="raftnet", result=result.removeprefix(_REFUSED)
-                    ),
-                    count,
-                )
+        succeeded = numbers.get("requests_executed", 0) + numbers.get("reads_answered", 0)
+        yield pairs(node=node.address, protocol="raftnet", result="ok"), succeeded
+        for name, count in numbers.items():
+            if name.startswith(_REFUSED):
+                result = name.removeprefix(_REFUSED)
+                yield pairs(node=node.address, protocol="raftnet", result=result), count
 
 
 def _connections(scrape: Scrape) -> Iterator[Sample]:
@@ -201,6 +210,8 @@ def _connections(scrape: Scrape) -> Iterator[Sample]:
 
 
 def _shard(name: str, number: Callable[[View], Number], text: str) -> Metric:
+    """Define a gauge that only a shard has. `number` returns the value from the shard's view."""
+
     def samples(scrape: Scrape) -> Iterator[Sample]:
         if scrape.view is not None:
             yield pairs(shard=str(scrape.view.number)), number(scrape.view)
@@ -208,12 +219,27 @@ def _shard(name: str, number: Callable[[View], Number], text: str) -> Metric:
     return Metric(f"raftnet_shard_{name}", GAUGE, {"shard": ()}, text, samples)
 
 
-# --- of this process
+def _round_trip_s(peer: PeerStatistics) -> Number | None:
+    if peer.rtt_ms is None:
+        return None
+    return peer.rtt_ms / _MS
 
 
-def _process(name: str, look: Callable[[], int | None], text: str) -> Metric:
+def _move_age_s(view: View) -> Number:
+    """Return the age of the shard's parcel, the slots that it is moving out, or 0 without one."""
+    if not view.parcel:
+        return 0
+    return (view.now_ms - view.parcel.packed_ms) / _MS
+
+
+# --- metrics of this process
+
+
+def _process(name: str, read_value: Callable[[], int | None], text: str) -> Metric:
+    """Define a gauge about this web process. It has no sample if `read_value` returns None."""
+
     def samples(_: Scrape) -> Iterator[Sample]:
-        value = look()
+        value = read_value()
         if value is not None:
             yield "", value
 
@@ -263,9 +289,7 @@ METRICS = (
           "Number of log entries by which the peer lags, as seen by the leader."),
     _peer("reachable", lambda peer: peer.reachable,
           "1 if the node has heard from the peer within an election timeout."),
-    _peer("round_trip_seconds",
-          lambda peer: None if peer.rtt_ms is None else peer.rtt_ms / _MS,
-          "Typical round-trip time (RTT) to the peer."),
+    _peer("round_trip_seconds", _round_trip_s, "Typical round-trip time (RTT) to the peer."),
     _duration("disk_sync", b"disk_sync",
               "Time from submitting a disk write until the data is durable."),
     _node("disk_full", GAUGE, "disk_full", "1 if the node's disk is full."),
@@ -293,8 +317,7 @@ METRICS = (
            lambda scrape: [("", scrape.clusters)]),
     _shard("restored", lambda view: int(view.is_restored),
            "1 if the shard was restored from a backup, and serves nothing until it is synced."),
-    _shard("move_age_seconds",
-           lambda view: (view.now_ms - view.parcel.packed_ms) / _MS if view.parcel else 0,
+    _shard("move_age_seconds", _move_age_s,
            "Time for which slots have been on their way from this shard, or 0."),
     Metric("raftnet_requests_total", COUNTER, {"node": (), "protocol": (), "result": ()},
            "Requests to the node; result is ok or the name of the error.", _requests),

@@ -20,21 +20,25 @@ def _labels(record: Record, task: str) -> str:
 
 
 def attempts(record: Record) -> Iterator[Sample]:
+    """Yield a pool's number of ended attempts, for each task and outcome."""
     for task, figures in record.tasks.items():
         for outcome, count in figures.outcomes.items():
             yield f"{_labels(record, task)},{pairs(outcome=outcome)}", count
 
 
 def durations(record: Record) -> Iterator[Sample]:
+    """Yield a pool's histogram of the durations of attempts, for each task."""
     for task, figures in record.tasks.items():
-        below = list(accumulate(figures.durations.get(at, 0) for at in range(len(EDGES_S))))
-        yield (
-            _labels(record, task),
-            Buckets(EDGES_S[_SHOWN], below[_SHOWN], figures.total_s, below[-1]),
+        counts = (figures.durations.get(bucket, 0) for bucket in range(len(EDGES_S)))
+        cumulative = list(accumulate(counts))
+        buckets = Buckets(
+            EDGES_S[_SHOWN], cumulative[_SHOWN], figures.total_s, times=cumulative[-1]
         )
+        yield _labels(record, task), buckets
 
 
 def running(record: Record) -> Iterator[Sample]:
+    """Yield a pool's number of running jobs, for each task."""
     counts = Counter(job.task for job in record.pool.running)
     for task in sorted({*record.tasks, *counts}):
         yield _labels(record, task), counts[task]
