@@ -1,8 +1,9 @@
-"""Source: one watch, the newest of what it told, and those who read that.
+"""Source: one watch, a buffer of its newest events, and the readers of those events.
 
-Rules: all who read the same thing share a source, if it still holds what they want. It holds
-little: where that is full, it waits for readers that take what they are given, and leaves those
-behind that do not. A reader that was left behind goes on later, behind the event that it had last.
+All readers of the same topic share a source, as long as its buffer still has the events that they
+need. The buffer is small. When it is full, the source waits for readers that keep taking events,
+and *leaves behind* the readers that do not. A reader that was left behind reconnects, and continues
+after the last event that it received.
 """
 
 import asyncio
@@ -19,14 +20,15 @@ from raftnet.report.jsonforms import watched_object
 from raftnet.web.http.messages import json_line
 from raftnet.wire.slots import INDEX_BITS
 
-HELD_BYTES = 1024 * 1024  # of events, and one more
-STALLS_S = 5.0  # a reader that took nothing for so long is not waited for
-_PIECE_BYTES = 64 * 1024  # of events that a reader is given at once
-_LOOK_S = 0.5
+HELD_BYTES = 1024 * 1024  # the size of a source's buffer; one more event may exceed it
+STALLS_S = 5.0  # a reader that has taken nothing for this long is not waited for
+_PIECE_BYTES = 64 * 1024  # a reader gets about this many bytes of events at once
+_LOOK_S = 0.5  # how often a source with a full buffer checks for stalled readers
 
 
 class Place(NamedTuple):
-    """Behind the Nth change of an entry of the log, of those that are watched."""
+    """A position in a stream: after the first `change` watched changes of the log entry `entry`.
+    Its text is the id of an event."""
 
     entry: int
     change: int
@@ -36,7 +38,7 @@ class Place(NamedTuple):
 
 
 def behind(entry: int) -> Place:
-    """All of that entry is known."""
+    """Return the place after all changes of this log entry."""
     return Place(entry + 1, 0)
 
 
@@ -44,173 +46,198 @@ FIRST = behind(1)  # before entry 2 no key changes
 
 
 class Topic(NamedTuple):
-    """What is watched."""
+    """The key, prefix or queue that is watched."""
 
     what: int  # a WatchWhat
     name: bytes
 
 
 class Reader:
-    """How far one is."""
+    """One reader's position in a source."""
 
     def __init__(self, number: int, start: Place) -> None:
-        self.number = number  # of the event that it is given next
-        self.start = start  # what is not behind it is no news
-        self.waits = False  # for the next event
-        self.took_at = clock()
-        self.is_left = False  # it reads too slowly
+        self.number = number  # the sequence number of the event that the reader gets next
+        self.start = start  # the reader already has the events up to this place
+        self.waits = False  # whether it is waiting for the next event
+        self.took_at = clock()  # when it last took events
+        self.is_left = False  # whether it was left behind, because it reads too slowly
 
 
 class Source:
-    """Tells what is behind `start`; of a queue its size."""
+    """The events of a topic after the place `start`. For a queue, an event is its new size."""
 
     def __init__(self, client: AsyncClient, topic: Topic, start: Place) -> None:
         self.topic = topic
         self.is_over = False
-        self._is_whole = True  # without a gap so far
-        self._dropped = start  # what is not behind it is held no more
-        self._told = start  # all up to here has come
-        self._events: deque[tuple[Place | None, bytes]] = deque()  # None: for all readers
-        self._first = 0  # number of the oldest
-        self._bytes = 0
+        self._is_gapless = True  # False once the watch has had to skip changes
+        self._dropped_up_to = start  # the buffer lacks the events up to this place
+        self._received_up_to = start  # all events up to this place have arrived
+        # The buffer. An event whose place is None goes to every reader, wherever that started.
+        self._events: deque[tuple[Place | None, bytes]] = deque()
+        self._oldest_number = 0  # the sequence number of the oldest event in the buffer
+        self._bytes = 0  # the size of the events in the buffer
         self._readers: set[Reader] = set()
-        self._news: asyncio.Future[None] | None = None  # readers wait
-        self._room: asyncio.Future[None] | None = None  # an event waits for readers
+        self._news: asyncio.Future[None] | None = None  # readers wait on this for an event
+        self._room: asyncio.Future[None] | None = None  # an event waits on this for buffer space
         self._watch = AsyncWatching(
             client, topic.what, topic.name, start.entry - 1, None, self._say
         )
         self._task = asyncio.create_task(self._run())
 
-    # --- in
+    # --- filling the buffer
 
     async def _run(self) -> None:
+        """Copy the watch's events into the buffer as server-sent events, until the watch ends."""
         try:
             async with self._watch as events:
                 async for event in events:
-                    place = self._place_behind(event)
+                    place = self._place_after(event)
                     data = json_line(watched_object(event))
-                    await self._add(place, b"id: %b\ndata: %b\n" % (str(place).encode(), data))
+                    await self._add_event(
+                        place, b"id: %b\ndata: %b\n" % (str(place).encode(), data)
+                    )
         except RaftnetError as error:
             self._say(str(error))
         finally:
             self.is_over = True
-            self._wake()
+            self._wake_readers()
 
-    def _place_behind(self, event: Event) -> Place:
+    def _place_after(self, event: Event) -> Place:
+        """Return the place from which a reader continues after this event, and note any gap."""
         watch = self._watch
         if self.topic.what == QUEUE:
             return behind(event.index)
         if watch.place is not None:
             return Place(*watch.place)
-        self._is_whole = False
-        # Whoever ends within a listing needs all of it again.
-        return FIRST if watch.is_listing else behind(event.index)
+        self._is_gapless = False
+        if watch.is_listing:  # a reader that stops within a listing needs all of it again
+            return FIRST
+        return behind(event.index)
 
     def _say(self, text: str) -> None:
-        """For people who read along; programs pass over it. Only events make room."""
+        """Add a comment line, which people can read and programs skip. The comment is dropped if
+        the buffer is full, because only events make room."""
         if self._bytes <= HELD_BYTES:
             line = " ".join(text.split()).encode("utf-8", "backslashreplace")
             self._append(None, b": %b\n\n" % line)
 
-    async def _add(self, place: Place, data: bytes) -> None:
+    async def _add_event(self, place: Place, data: bytes) -> None:
+        """Add an event to the buffer. If it is full, first drop old events or wait for readers."""
         while self._events and self._bytes + len(data) > HELD_BYTES:
             if not self._drop_oldest():
                 self._room = asyncio.get_running_loop().create_future()
                 await asyncio.wait([self._room], timeout=_LOOK_S)
         self._room = None
-        self._told = place
-        self._append(place if self._is_whole else None, data)
+        self._received_up_to = place
+        if self._is_gapless:
+            self._append(place, data)
+        else:
+            self._append(None, data)
 
     def _drop_oldest(self) -> bool:
-        """Unless a reader will take it."""
-        waiting = [reader for reader in self._readers if reader.number <= self._first]
-        for reader in waiting:
+        """Drop the oldest event and return True, unless an active reader still needs it. Stalled
+        readers that need the event are left behind."""
+        needing_oldest = [
+            reader for reader in self._readers if reader.number <= self._oldest_number
+        ]
+        for reader in needing_oldest:
             if reader.waits or clock() - reader.took_at <= STALLS_S:
                 return False
-        for reader in waiting:
+        for reader in needing_oldest:
             reader.is_left = True
             self._readers.discard(reader)
         place, data = self._events.popleft()
-        self._first += 1
+        self._oldest_number += 1
         self._bytes -= len(data)
-        self._dropped = place or self._dropped
+        self._dropped_up_to = place or self._dropped_up_to
         return True
 
     def _append(self, place: Place | None, data: bytes) -> None:
         self._events.append((place, data))
         self._bytes += len(data)
-        self._wake()
+        self._wake_readers()
 
-    def _wake(self) -> None:
+    def _wake_readers(self) -> None:
         if self._news is not None and not self._news.done():
             self._news.set_result(None)
 
-    # --- out
+    # --- reading from the buffer
 
     def has(self, start: Place, is_known: bool) -> bool:
-        """Whether it can tell all behind `start`. `is_known`: the log has surely come that far."""
-        if self.is_over or self.topic.what == QUEUE:
-            return not self.is_over
-        return self._is_whole and self._dropped <= start and (is_known or start <= self._reached)
+        """Return whether this source can deliver all events after `start`. `is_known` means that
+        the log has certainly reached that place."""
+        if self.is_over:
+            return False
+        if self.topic.what == QUEUE:
+            return True
+        has_all_since_start = self._is_gapless and self._dropped_up_to <= start
+        return has_all_since_start and (is_known or start <= self._reached)
 
     @property
     def _reached(self) -> Place:
-        """Nothing that is watched happened between the newest event and this."""
+        """The latest place up to which the source has received every watched change. It may be
+        later than the newest event."""
         watch = self._watch
         if self._room is not None or self._task.done() or watch.is_listing:
-            return self._told
-        return max(self._told, behind(watch.index))
+            return self._received_up_to
+        return max(self._received_up_to, behind(watch.index))
 
     def enter(self, start: Place) -> Reader:
-        """Somebody begins to read."""
-        number = self._first
+        """Add and return a reader that wants the events after `start`."""
+        number = self._oldest_number
         if self.topic.what == QUEUE:  # the newest size is all there is to know
-            number = max(number, self._first + len(self._events) - 1)
+            number = max(number, self._oldest_number + len(self._events) - 1)
         reader = Reader(number, start)
         self._readers.add(reader)
         return reader
 
     def leave(self, reader: Reader) -> None:
-        """It reads no more. Without any the watch ends."""
+        """Remove a reader. The watch ends when the last reader has left."""
         self._readers.discard(reader)
         if not self._readers:
             self.is_over = True
             self._task.cancel()
 
     async def take(self, reader: Reader, wait_s: float) -> bytes:
-        """What is new for that reader; empty: nothing within that time, or it is over."""
-        data = self._next(reader)
+        """Return the reader's next events, and wait up to `wait_s` for some. The result is empty if
+        none arrived in time, if the source has ended, or if the reader was left behind."""
+        data = self._take_buffered(reader)
         if not (data or self.is_over or reader.is_left):
             if self._news is None or self._news.done():
                 self._news = asyncio.get_running_loop().create_future()
             reader.waits = True
             await asyncio.wait([self._news], timeout=wait_s)
             reader.waits = False
-            data = self._next(reader)
+            data = self._take_buffered(reader)
         return data
 
-    def _next(self, reader: Reader) -> bytes:
+    def _take_buffered(self, reader: Reader) -> bytes:
+        """Return the reader's next events from the buffer, about _PIECE_BYTES at most, and wake an
+        event that waits for room."""
         if reader.is_left:
             return b""
         reader.took_at = clock()
-        found, size = [], 0
-        for place, data in islice(self._events, reader.number - self._first, None):
+        taken = []
+        size = 0
+        for place, data in islice(self._events, reader.number - self._oldest_number, None):
             reader.number += 1
+            # The high bits of an entry's index differ between shards. If they are lower than at the
+            # reader's start, the queue has moved, and the event is new although its place is lower.
             if (
                 place is None
                 or place > reader.start
-                or (  # or the queue has moved
-                    place.entry >> INDEX_BITS < reader.start.entry >> INDEX_BITS
-                )
+                or place.entry >> INDEX_BITS < reader.start.entry >> INDEX_BITS
             ):
-                found.append(data)
+                taken.append(data)
                 size += len(data)
                 if size >= _PIECE_BYTES:
                     break
         if self._room is not None and not self._room.done():
             self._room.set_result(None)
-        return b"".join(found)
+        return b"".join(taken)
 
     def place_of(self, reader: Reader) -> Place:
-        """Behind which a reader goes on later that has taken all."""
-        return max(reader.start, self._reached) if self._is_whole else self._reached
+        """Return the place from which a reader that has taken all events can continue later."""
+        if self._is_gapless:
+            return max(reader.start, self._reached)
+        return self._reached

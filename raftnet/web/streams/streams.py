@@ -1,12 +1,12 @@
-"""What a reader of changes is sent, as browsers know it: text/event-stream.
+"""Streams of changes as server-sent events (text/event-stream), which browsers can read.
 
-    id: 8.1                                     behind the first change of entry 8
+    id: 8.1                                     after the first change of log entry 8
     data: {"index": 8, "type": "put", ...}      as `mqclient watch --json` prints it
 
-Rules: whoever comes back with the id that it had last is told all that followed, once, by any web
-process and after any change of leader. Where that is not known any more, an event `gone` says so,
-and all that is there now follows, as `listed`. A reader is told the present id at the beginning and
-whenever nothing happened for a while: without it a quiet one would have an id that is too old.
+A reader that reconnects with its last id gets every later change exactly once, from any web process
+and after any change of leader. If those changes are no longer known, an event `gone` says so, and
+the current contents follow, marked as `listed`. A reader gets the current id at the start, and
+whenever nothing has happened for a while. Otherwise the id of a quiet stream would become too old.
 """
 
 import re
@@ -20,42 +20,50 @@ from raftnet.web.http.messages import json_line
 from raftnet.web.streams.source import FIRST, Place, Source, Topic, behind
 
 HEARTBEAT_S = 15.0
-_RETRY_MS = 1_000  # a browser comes back after so long
+_RETRY_MS = 1_000  # a browser reconnects after this time
 _ID = re.compile(r"(\d{1,18})(?:\.(\d{1,18}))?", re.ASCII)
 
 
 def read_place(text: str) -> Place:
-    """An id, or the index of an entry after which all is wanted. Raises MalformedError."""
-    found = _ID.fullmatch(text.strip())
-    if found is None:
+    """Parse an event id, or the index of the log entry after which a stream is to start. Raises
+    MalformedError."""
+    match = _ID.fullmatch(text.strip())
+    if match is None:
         raise MalformedError(f"expected an event id such as 8.1 or a log index, got {text[:50]!r}")
-    entry = int(found[1])
-    return max(FIRST, behind(entry) if found[2] is None else Place(entry, int(found[2])))
+    entry, change = match.groups()
+    if change is None:
+        place = behind(int(entry))
+    else:
+        place = Place(int(entry), int(change))
+    return max(FIRST, place)
 
 
 class Streams:
-    """Of one web process."""
+    """The streams of one web process, and the sources (source.py) that they share."""
 
     def __init__(self, client: AsyncClient) -> None:
         self._client = client
         self._sources: dict[Topic, list[Source]] = {}
 
     async def begin(self, topic: Topic, start: Place | None) -> AsyncIterator[bytes]:
-        """What is behind `start`, or from now on: then first a key as it is."""
+        """Return a stream of the changes after `start`. With None, the stream starts at the
+        present, and a stream of one key begins with that key's current value."""
         if start is not None or topic.what == QUEUE:
-            return self._pieces(topic, start or FIRST, start is None, b"")
-        # Of a prefix only the index counts, which any read gives.
+            return self._pieces(topic, start or FIRST, is_known=start is None, first=b"")
+        # For a prefix, only the current log index is needed, and a read of any key gives that.
         item = await self._client.kv_get(topic.name or b"-")
         index = self._client.read_index or 0
         first = b""
         if topic.what == KEY and item is not None:
             event = Event(PUT, topic.name, item.version, index, item.value)
             first = b"data: %b\n" % json_line(watched_object(event))
-        return self._pieces(topic, behind(index), True, first)
+        return self._pieces(topic, behind(index), is_known=True, first=first)
 
     async def _pieces(
         self, topic: Topic, start: Place, is_known: bool, first: bytes
     ) -> AsyncIterator[bytes]:
+        """Yield the bytes of a stream. `is_known` means that the log has certainly reached `start`.
+        `first` is the data line of an initial event, or empty."""
         yield b"retry: %d\nid: %b\n%b\n" % (_RETRY_MS, str(start).encode(), first)
         source = self._source(topic, start, is_known)
         reader = source.enter(start)
@@ -74,6 +82,7 @@ class Streams:
                 self._forget(source)
 
     def _source(self, topic: Topic, start: Place, is_known: bool) -> Source:
+        """Return a source that has all events after `start`. Start a new one if there is none."""
         sources = self._sources.setdefault(topic, [])
         for source in sources:
             if source.has(start, is_known):
