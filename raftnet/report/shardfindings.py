@@ -1,5 +1,10 @@
-"""The findings about shards: those that one shard's own state shows, which the web process reports
-too, and those for which `why` compares all shards of a store.
+"""The findings about shards. Some follow from one shard's own state, and the web process reports
+these too. For the others, `why` compares all shards of a store.
+
+A *store* is a set of clusters, its *shards*. Names are divided into *slots*, and the store's *map*
+says which shard owns each slot. A shard's *view* is its own number and its own copy of the map. A
+*parcel* holds the slots that are moving from one shard to another. A *look* has the answers of the
+nodes that were asked (clusterview.py).
 """
 
 from collections.abc import Iterator
@@ -20,7 +25,8 @@ from raftnet.wire.slots import FIRST_SHARD
 
 PARCEL_S = 10  # a parcel is older only if something is wrong
 SYNC = "Run `raftnet shards sync`"
-_MOVER = "mover: "  # in a node's note
+_MOVER = "mover: "  # in a node's note, this precedes the last error of the process that moves slots
+# These kinds of finding mean that a shard is down.
 _DOWN = ("nobody_answers", "no_quorum", "quorum_lost", "shard_replaced")
 
 
@@ -28,29 +34,36 @@ _DOWN = ("nobody_answers", "no_quorum", "quorum_lost", "shard_replaced")
 
 
 def view_of(now: ClusterView) -> View | None:
-    """Return the cluster's view, if it is the shard that the look is about."""
-    view, store = now.look.views.get(now.cluster_id), now.look.store
-    is_ours = (
-        view and store and (view.number, view.map.store_id) == (now.look.shard, store.store_id)
-    )
-    return view if is_ours else None
+    """Return the cluster's view if the cluster is the shard that the look is about, else None."""
+    view = now.look.views.get(now.cluster_id)
+    store = now.look.store
+    if view is None or store is None:
+        return None
+    if view.number == now.look.shard and view.map.store_id == store.store_id:
+        return view
+    return None
 
 
 def retired(now: ClusterView) -> Finding | None:
-    """Return the only finding about a cluster that has no place in its store any more."""
-    view, store, number = view_of(now), now.look.store, now.look.shard
+    """If the cluster is no longer part of its store, return the only finding to report about it.
+    Otherwise return None."""
+    view = view_of(now)
+    store = now.look.store
+    number = now.look.shard
     if store is not None and number in store.lost and not now.look.answered:
-        return Finding(
-            "shard_lost",
-            "it was given up, so its nodes must not start again",
-            f"Its slots have no owner yet: run `raftnet shards remove {number} --accept-loss` again"
-            if number in store.owners
-            else "Replace its addresses in the server list by those of other shards",
-        )
+        advice = "Replace its addresses in the server list by those of other shards"
+        if number in store.owners:
+            advice = (
+                "Its slots have no owner yet: "
+                f"run `raftnet shards remove {number} --accept-loss` again"
+            )
+        return Finding("shard_lost", "it was given up, so its nodes must not start again", advice)
     if view is None or store is None:
         return None
+
     if view.number not in store.in_use():
-        if not (view.map.slots_of(view.number) or view.is_restored or view.number in store.lost):
+        is_lost = view.number in store.lost
+        if not (view.map.slots_of(view.number) or view.is_restored or is_lost):
             return Finding(
                 "shard_removed",
                 "it was removed from the store but is still running",
@@ -58,15 +71,16 @@ def retired(now: ClusterView) -> Finding | None:
                 "remove them from server lists",
                 wrong=False,
             )
-        fate = "given up" if view.number in store.lost else "removed from the store"
-    elif (
-        view.map.shards[view.number - 1].cluster_id
-        == now.cluster_id
-        != store.shards[view.number - 1].cluster_id
-    ):
-        fate = "replaced by its backup"
+        fate = "removed from the store"
+        if is_lost:
+            fate = "given up"
     else:
-        return None
+        id_in_own_map = view.map.shards[view.number - 1].cluster_id
+        id_in_newest_map = store.shards[view.number - 1].cluster_id
+        is_replaced = now.cluster_id == id_in_own_map and now.cluster_id != id_in_newest_map
+        if not is_replaced:
+            return None
+        fate = "replaced by its backup"
     return Finding(
         "shard_given_up",
         f"it was {fate}, but {now.contact} is still running and "
@@ -78,7 +92,8 @@ def retired(now: ClusterView) -> Finding | None:
 
 def own_state(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
     """Report a shard that was restored and has not been synced, and a move that is stuck."""
-    view, leader = view_of(now), now.leader
+    view = view_of(now)
+    leader = now.leader
     if view is None or leader is None:
         return
     if view.is_restored:
@@ -87,38 +102,43 @@ def own_state(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]
             "it was restored from a backup and serves nothing",
             f"Run `raftnet shards sync {leader.address}`",
         )
-    elif view.parcel is not None and view.now_ms - view.parcel.packed_ms > 1000 * PARCEL_S:
-        error = leader.note.partition(_MOVER)[2]
+    elif view.parcel is not None:
+        age_ms = view.now_ms - view.parcel.packed_ms
+        if age_ms <= 1000 * PARCEL_S:
+            return
+        text = (
+            f"{len(view.parcel.rows)} of its slots have been on their way to shard "
+            f"{view.parcel.target} for {age_ms // 1000} s, and their names are not served"
+        )
+        _, _, error = leader.note.partition(_MOVER)
+        if error:
+            text += f" (the mover's last error: {error})"
         yield Finding(
             "move_stuck",
-            f"{len(view.parcel.rows)} of its slots have been on their way to shard "
-            f"{view.parcel.target} for {(view.now_ms - view.parcel.packed_ms) // 1000} s, and "
-            "their names are not served" + (f" (the mover's last error: {error})" if error else ""),
+            text,
             f"The move completes once shard {view.parcel.target} has a leader that this shard can "
             "reach",
         )
 
 
 def of_shard(number: int, findings: list[Finding]) -> list[Finding]:
-    """Return the findings with their shard's number, and the way out if that shard is down."""
-    way_out = (
+    """Return the findings labelled with their shard's number; unchanged if that is 0. A finding
+    that means the shard is down also gets advice on how to recover from its loss."""
+    if not number:
+        return findings
+    recovery = (
         f'. If shard {number} is lost for good, restore its backup (see "Backups" in '
         "raftnet/docs/shards.md), or give up its data with `raftnet shards remove "
         f"{number} --accept-loss`"
     )
-    return (
-        [
-            replace(
-                finding,
-                text=f"shard {number}: {finding.text}",
-                shard=number,
-                advice=finding.advice + way_out * (finding.kind in _DOWN),
-            )
-            for finding in findings
-        ]
-        if number
-        else findings
-    )
+    labelled = []
+    for finding in findings:
+        advice = finding.advice
+        if finding.kind in _DOWN:
+            advice += recovery
+        text = f"shard {number}: {finding.text}"
+        labelled.append(replace(finding, text=text, shard=number, advice=advice))
+    return labelled
 
 
 # --- all shards of a store
@@ -138,114 +158,132 @@ def token_ids(look: Look, endpoint: Endpoint, timeout_s: float, deadline: float)
     if now.leader is None or view_of(now) is None:
         return None
     try:
-        _, status, payload = requests.decode_read_reply(
-            ask_node(
-                endpoint.only(now.server),
-                Kind.READ,
-                requests.encode_read(True, tokens.encode_tokens()),
-                Kind.READ_REPLY,
-                deadline,
-                timeout_s,
-            )
+        reply = ask_node(
+            endpoint.only(now.server),
+            Kind.READ,
+            requests.encode_read(True, tokens.encode_tokens()),  # True: a local read
+            Kind.READ_REPLY,
+            deadline,
+            timeout_s,
         )
+        _, status, payload = requests.decode_read_reply(reply)
         check_status(status, payload)
-        return {row.id for row in tokens.decode_tokens_result(payload)[1]}
+        _, rows = tokens.decode_tokens_result(payload)
+        return {row.id for row in rows}
     except RaftnetError:
         return None
 
 
 def unchecked(checked: list[Checked], newest: ShardMap) -> list[int]:
-    """Return the numbers of the shards that `why` has yet to check."""
-    done = {
-        each.look.shard
-        for each in checked
-        if not retired(ClusterView(each.look._replace(store=newest)))
-        or set(newest.shards[each.look.shard - 1].addresses) <= each.look.found.keys()
-    }
+    """Return the numbers of the shards that `why` has yet to check. If a checked cluster is no
+    longer part of the store, its shard counts as checked only if all of the shard's addresses in
+    the newest map were asked."""
+    done = set()
+    for shard in checked:
+        look = shard.look
+        is_retired = retired(ClusterView(look._replace(store=newest))) is not None
+        if not is_retired or set(newest.shards[look.shard - 1].addresses) <= look.found.keys():
+            done.add(look.shard)
     return [number for number in newest.in_use() if number not in done]
 
 
 def of_store(checked: list[Checked], newest: ShardMap) -> list[Finding]:
     """Return each shard's own findings and those about the store, the most urgent first."""
-    found, members = [], []
-    for each in sorted(checked, key=lambda each: each.look.shard):
-        now = ClusterView(each.look._replace(store=newest))
-        if finding := retired(now):
-            found += of_shard(each.look.shard, [finding])
-        elif each.look.shard in newest.in_use():
-            members.append((now, each))
-    views = [view for now, _ in members if (view := view_of(now))]
-    master = next(
-        (
-            (view, each.token_ids)
-            for now, each in members
-            if now.leader
-            and (view := view_of(now))
-            and view.owns(FIRST_SHARD)
-            and view.number == newest.owner_of(FIRST_SHARD)
-        ),
-        None,
-    )
-    for now, each in members:
-        more = list(
-            _compared(now, each.token_ids, newest, master, any(view.parcel for view in views))
-        )
-        found += [
-            finding
-            for finding in each.findings
-            if finding.kind != "all_well" or not any(other.wrong for other in more)
-        ] + of_shard(now.look.shard, more)
-    return sorted(
-        found,
-        key=lambda finding: (
-            not finding.wrong,
-            finding.wrong and KINDS[finding.kind].level != NOW,
-            finding.kind not in LEADING,
-            finding.shard,
-        ),
-    )
+    findings = []
+    in_use = []
+    for shard in sorted(checked, key=lambda shard: shard.look.shard):
+        cluster = ClusterView(shard.look._replace(store=newest))
+        retirement = retired(cluster)
+        if retirement:
+            findings += of_shard(shard.look.shard, [retirement])
+        elif shard.look.shard in newest.in_use():
+            in_use.append((cluster, shard))
+
+    views = [view_of(cluster) for cluster, _ in in_use]
+    is_moving = any(view and view.parcel for view in views)
+    master = _master_tokens(in_use, newest)
+    for cluster, shard in in_use:
+        differences = list(_differences(cluster, shard.token_ids, newest, master, is_moving))
+        is_wrong = any(difference.wrong for difference in differences)
+        for finding in shard.findings:
+            if not (is_wrong and finding.kind == "all_well"):
+                findings.append(finding)
+        findings += of_shard(cluster.look.shard, differences)
+    return sorted(findings, key=_urgency)
 
 
-def _compared(
+def _urgency(finding: Finding) -> tuple[bool, bool, bool, int]:
+    """Return a sort key: problems first, the red ones before the others, and then notes. Within
+    each of these, the kinds in LEADING come first, and then the shard's number decides."""
+    is_lesser_problem = finding.wrong and KINDS[finding.kind].level != NOW
+    return not finding.wrong, is_lesser_problem, finding.kind not in LEADING, finding.shard
+
+
+class _Tokens(NamedTuple):
+    """One shard's copy of the tokens. `ids` is None if they could not be listed."""
+
+    serial: int
+    ids: set[int] | None
+
+    def differs_from(self, other: "_Tokens") -> bool:
+        if self.serial != other.serial:
+            return True
+        return self.ids is not None and other.ids is not None and self.ids != other.ids
+
+
+def _master_tokens(shards: list[tuple[ClusterView, Checked]], newest: ShardMap) -> _Tokens | None:
+    """Return the master copy of the tokens, which the owner of the slot FIRST_SHARD has. Return
+    None if that shard has no leader, or if its own map and the newest one disagree on the owner."""
+    for cluster, shard in shards:
+        view = view_of(cluster)
+        if cluster.leader is None or view is None:
+            continue
+        if view.owns(FIRST_SHARD) and view.number == newest.owner_of(FIRST_SHARD):
+            return _Tokens(view.token_serial, shard.token_ids)
+    return None
+
+
+def _differences(
     now: ClusterView,
     ids: set[int] | None,
     newest: ShardMap,
-    master: tuple[View, set[int] | None] | None,
+    master: _Tokens | None,
     is_moving: bool,
 ) -> Iterator[Finding]:
-    """Report how one shard differs from the newest map, and from the master copy of the tokens."""
-    number, view, leader = now.look.shard, now.look.views.get(now.cluster_id), now.leader
+    """Report how one shard differs from the newest map, and from the master copy of the tokens.
+    `ids` are the ids of its own tokens. While any slots are moving, the maps may differ."""
+    number = now.look.shard
+    view = now.look.views.get(now.cluster_id)
+    leader = now.leader
     listed = newest.shards[number - 1]
     if view is None or leader is None or view.is_restored:
         return
     if not view.number and leader.cluster_id == listed.cluster_id:
         yield Finding("shard_needs_sync", "it has not joined the store yet", SYNC)
-    elif view_of(now) is None:
+        return
+    if view_of(now) is None:
         yield Finding(
             "shard_replaced",
             f"{leader.address} belongs to a different cluster",
             "Start the shard's own nodes",
         )
-    elif outdated := [
-        what
-        for what, differs in (
-            ("map", view.map.merged(newest, number) != view.map and not is_moving),
-            ("addresses", listed[:2] != entry_of(leader)[:2]),
-            (
-                "tokens",
-                master
-                and (
-                    view.token_serial != master[0].token_serial
-                    or None not in (ids, master[1])
-                    and ids != master[1]
-                ),
-            ),
-        )
-        if differs
-    ]:
+        return
+
+    outdated = []
+    if view.map.merged(newest, number) != view.map and not is_moving:
+        outdated.append("map")
+    actual = entry_of(leader)
+    if (listed.cluster_id, listed.addresses) != (actual.cluster_id, actual.addresses):
+        outdated.append("addresses")
+    if master is not None and _Tokens(view.token_serial, ids).differs_from(master):
+        outdated.append("tokens")
+    if outdated:
+        verb = "are"
+        if outdated == ["map"]:
+            verb = "is"
         yield Finding(
             "shard_needs_sync",
-            f"its {' and '.join(outdated)} {'is' if outdated == ['map'] else 'are'} out of date",
+            f"its {' and '.join(outdated)} {verb} out of date",
             SYNC,
             wrong="tokens" in outdated,
         )

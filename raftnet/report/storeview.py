@@ -1,9 +1,13 @@
 """Sorts the nodes of a server list by shard, because a list may name any shards of one store.
 
-A shard's view is read from one node's own state, so a shard without a leader has one too.
+A *store* is a set of clusters, its *shards*, which its *map* lists with their addresses. A shard's
+*view* is its own number and its own copy of the map. The view is read from one node's own state, so
+a shard without a leader has one too. A *look* has the answers of the nodes that were asked
+(clusterview.py).
 """
 
 from collections.abc import Iterable
+from typing import TypeVar
 
 from raftnet.client.blocking.link import ask_node
 from raftnet.client.core.endpoint import Endpoint
@@ -16,9 +20,11 @@ from raftnet.wire.operations import Operation
 from raftnet.wire.requests import NodeStatus
 from raftnet.wire.shards import ShardMap, View
 
+_Value = TypeVar("_Value")
+
 
 def has_view(status: NodeStatus) -> bool:
-    """Return whether the node can tell its view."""
+    """Return whether the node can report a view: it is in a cluster that is new enough."""
     return bool(status.members) and status.state_version >= Operation.SHARDS.row.since
 
 
@@ -27,28 +33,25 @@ def with_views(look: Look, endpoint: Endpoint, timeout_s: float, deadline: float
 
     def ask(address: str) -> View | None:
         try:
-            return read_view(
-                ask_node(
-                    endpoint.only(address),
-                    Kind.READ,
-                    LOCAL_MAP,
-                    Kind.READ_REPLY,
-                    deadline,
-                    timeout_s,
-                )
+            reply = ask_node(
+                endpoint.only(address), Kind.READ, LOCAL_MAP, Kind.READ_REPLY, deadline, timeout_s
             )
+            return read_view(reply)
         except RaftnetError:
             return None  # other findings say why
 
-    best = {
-        status.cluster_id: address
-        for address, status in sorted(
-            look.answered.items(),
-            key=lambda pair: (pair[1].role == "leader", pair[1].applied_index),
-        )
-        if has_view(status)
-    }
-    views = ask_each(list(best.values()), ask) if best else {}
+    def preference(address: str) -> tuple[bool, int]:
+        status = answered[address]
+        return status.role == "leader", status.applied_index
+
+    answered = look.answered
+    best = {}  # the address to ask, by cluster id
+    for address in sorted(answered, key=preference):  # a better node replaces an earlier one
+        if has_view(answered[address]):
+            best[answered[address].cluster_id] = address
+    if not best:
+        return look._replace(views={})
+    views = ask_each(list(best.values()), ask)
     return look._replace(
         views={cluster_id: views[address] for cluster_id, address in best.items() if views[address]}
     )
@@ -58,8 +61,12 @@ def merged(newest: ShardMap | None, views: Iterable[View]) -> ShardMap | None:
     """Return the map merged with the views of its store. Without a map, the first shard's view
     decides which store that is."""
     for view in views:
-        if view.number and (newest is None or view.map.store_id == newest.store_id):
-            newest = view.map if newest is None else newest.learned(view)
+        if not view.number:  # the cluster is not a shard
+            continue
+        if newest is None:
+            newest = view.map
+        elif view.map.store_id == newest.store_id:
+            newest = newest.learned(view)
     return newest
 
 
@@ -69,35 +76,44 @@ def split(look: Look) -> list[Look]:
     store = merged(look.store, look.views.values())
     if store is None:
         return [look]
-    numbers = {shard.cluster_id: number for number, shard in enumerate(store.shards, 1)}
+    # Both dicts map cluster ids to shard numbers. `running` has only the shards that gave a view.
     running = {
         cluster_id: view.number
         for cluster_id, view in look.views.items()
         if view.number and view.map.store_id == store.store_id
     }
+    numbers = {shard.cluster_id: number for number, shard in enumerate(store.shards, 1)}
     numbers |= running
     cluster_of = _clusters(look.answered, store, numbers, running)
     listed = dict.fromkeys(cluster_of[address] for address in look.servers if address in cluster_of)
-    first = min(listed, key=lambda cluster_id: cluster_id not in running, default=b"")
-    parts = []
+    if not listed:
+        return [_as_lost_shard(look, store)]
+
+    # The first listed cluster that runs, or else the first listed one.
+    first = min(listed, key=lambda cluster_id: cluster_id not in running)
+    shard_looks = []
     for cluster_id in listed:
         own = {address for address in look.found if cluster_of.get(address, first) == cluster_id}
-        asked = own.union(
-            *(named_by(status) for address, status in look.answered.items() if address in own)
+        own_and_named = set(own)
+        for address, status in look.answered.items():
+            if address in own:
+                own_and_named.update(named_by(status))
+        servers = [address for address in look.servers if address in own]
+        shard_look = _only(look, own_and_named)
+        shard_looks.append(
+            shard_look._replace(servers=servers, shard=numbers[cluster_id], store=store)
         )
-        parts.append(
-            _only(look, asked)._replace(
-                servers=[address for address in look.servers if address in own],
-                shard=numbers[cluster_id],
-                store=store,
-            )
-        )
-    lost = [
-        number
-        for number in sorted(store.lost)
-        if not look.answered and {*store.shards[number - 1].addresses} & {*look.servers}
-    ]
-    return parts or [look._replace(shard=lost[0], store=store) if lost else look]
+    return shard_looks
+
+
+def _as_lost_shard(look: Look, store: ShardMap) -> Look:
+    """If no node has answered and the server list has an address of a lost shard, return the look
+    as one of that shard. Otherwise return it unchanged."""
+    if not look.answered:
+        for number in sorted(store.lost):
+            if set(store.shards[number - 1].addresses) & set(look.servers):
+                return look._replace(shard=number, store=store)
+    return look
 
 
 def _clusters(
@@ -107,38 +123,40 @@ def _clusters(
     running: dict[bytes, int],
 ) -> dict[str, bytes]:
     """Return the shards' cluster ids by address. A node's own answer counts most, then the list of
-    members of a shard, and then the map."""
-    restored = {number: cluster_id for cluster_id, number in running.items()}
-    found: dict[str, bytes] = {}
+    members of a shard, and then the map. `numbers` has the number of every shard by cluster id, and
+    `running` that of each shard that gave a view."""
+    running_id_of = {number: cluster_id for cluster_id, number in running.items()}
+    cluster_of: dict[str, bytes] = {}
     for number in store.in_use():
-        listed = store.shards[number - 1]
-        found |= dict.fromkeys(
-            listed.addresses,
-            listed.cluster_id
-            if listed.cluster_id in running
-            else restored.get(number, listed.cluster_id),
-        )
+        shard = store.shards[number - 1]
+        cluster_id = shard.cluster_id
+        if cluster_id not in running:  # the shard may have been restored, with a new cluster id
+            cluster_id = running_id_of.get(number, cluster_id)
+        cluster_of |= dict.fromkeys(shard.addresses, cluster_id)
+
     for address, status in answered.items():
         if status.cluster_id in numbers:
-            found |= dict.fromkeys(named_by(status), status.cluster_id)
-        elif address in found:  # another cluster has taken a shard's address
-            found = dict.fromkeys(named_by(status), found[address]) | found
-    return found | {
-        address: status.cluster_id
-        for address, status in answered.items()
-        if status.cluster_id in numbers
-    }
+            cluster_of |= dict.fromkeys(named_by(status), status.cluster_id)
+        elif address in cluster_of:  # another cluster has taken a shard's address
+            for member in named_by(status):
+                cluster_of.setdefault(member, cluster_of[address])
+
+    for address, status in answered.items():
+        if status.cluster_id in numbers:
+            cluster_of[address] = status.cluster_id
+    return cluster_of
 
 
 def _only(look: Look, addresses: set[str]) -> Look:
-    """Return the look without the answers of other addresses."""
+    """Return the look with only the answers of these addresses."""
+
+    def kept(by_address: dict[str, _Value]) -> dict[str, _Value]:
+        return {address: value for address, value in by_address.items() if address in addresses}
+
     return look._replace(
-        **{  # type: ignore[arg-type]
-            name: {
-                address: each
-                for address, each in getattr(look, name).items()
-                if address in addresses
-            }
-            for name in ("found", "said", "memory", "limits", "statistics")
-        }
+        found=kept(look.found),
+        said=kept(look.said),
+        memory=kept(look.memory),
+        limits=kept(look.limits),
+        statistics=kept(look.statistics),
     )
