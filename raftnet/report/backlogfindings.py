@@ -1,6 +1,7 @@
 """The findings of `why` about backlogs: old ready messages, and queues that held calls fill up.
 
-They are notes, never `wrong`, because the cluster itself works. backlogs.py reads the facts.
+A *held* call stays in its queue as a delayed message until its database transaction commits. These
+findings are notes, never `wrong`, because the cluster itself works. backlogs.py reads the facts.
 """
 
 from collections.abc import Iterator
@@ -32,7 +33,7 @@ def old_messages(now: ClusterView, before: ClusterView | None) -> Iterator[Findi
 
 
 def old_facts(queue: OldQueue) -> str:
-    """Return the details of a finding, without the name of its queue."""
+    """Return the details of an `old_messages` finding, without the name of its queue."""
     return (
         f"{counted(queue.ready, 'message')} ready, the oldest for {duration(queue.age_ms)}, "
         f"and {queue.leased:,} in flight"
@@ -57,7 +58,7 @@ def held_calls(now: ClusterView, before: ClusterView | None) -> Iterator[Finding
 
 
 def crowded_facts(queue: CrowdedQueue) -> str:
-    """Return the details of a finding, without the name of its queue."""
+    """Return the details of a `held_calls` finding, without the name of its queue."""
     return (
         f"{queue.percent} % of its {queue.option} is used, {queue.delayed:,} of "
         f"{counted(queue.messages, 'message')} are delayed, and it has calls whose database "

@@ -20,9 +20,9 @@ from raftnet.wire.statistics import OLDEST_READY_MS, QueueStatistics, Statistics
 from raftnet.wire.text.limits import NEAR_PERCENT
 
 OLD_S = 600  # the threshold of the alert RaftnetOldestMessageTooOld
-ROWS_MAX = 500  # of one scan of all queues
-CHECKED_MAX = 25  # candidates of each kind
-NAMED_MAX = 5  # queues of each kind in the result
+ROWS_MAX = 500  # the most queues that one scan of all queues returns
+CHECKED_MAX = 25  # the most candidates of each kind that are checked
+NAMED_MAX = 5  # the most queues of each kind in the result
 _SAMPLE = 100  # the ready or leased messages that are read from a queue with groups
 
 
@@ -65,33 +65,36 @@ def read_backlogs(caller: CallerState, leader: str, told: Statistics) -> Steps[B
     return Backlogs(tuple(old), tuple(crowded))
 
 
-def _rows(leader: str, told: Statistics, order: str) -> Steps[list[QueueStatistics]]:
+def _queues_by_column(
+    leader: str, statistics: Statistics, column: str
+) -> Steps[list[QueueStatistics]]:
     """Return the queues with the highest values in a column, the highest first. The leader scans
-    its queues again only if `told` does not list all of them."""
-    rows = told.queues
-    if len(rows) < (told.all_queues.get("queues") or 0):
+    its queues again only if `statistics` does not list all of them."""
+    rows = statistics.queues
+    if len(rows) < (statistics.all_queues.get("queues") or 0):
         # Folding leaves out the queues NAME.dead, whose messages are often the oldest.
         scanned = yield from cluster.statistics(
             leader,
             ROWS_MAX,
-            order,
+            column,
             prefix=b"",
             part=b"",
-            has_ready=order == OLDEST_READY_MS,
+            has_ready=column == OLDEST_READY_MS,
             after=None,
             fold_dead=True,
         )
         rows = scanned.queues
-    return sorted(rows, key=lambda row: -(getattr(row, order) or 0))
+    return sorted(rows, key=lambda row: -(getattr(row, column) or 0))
 
 
-def _old_queues(caller: CallerState, leader: str, told: Statistics) -> Steps[list[OldQueue]]:
-    if not told.all_queues.get("ready"):
+def _old_queues(caller: CallerState, leader: str, statistics: Statistics) -> Steps[list[OldQueue]]:
+    """Return the queues whose oldest ready message has waited too long without a good reason."""
+    if not statistics.all_queues.get("ready"):
         return []
-    rows = yield from _rows(leader, told, OLDEST_READY_MS)
-    candidates = _old_candidates(rows, told)
-    old_before_ms = told.numbers.get("replicated_ms", 0) - 1000 * OLD_S
-    found: list[OldQueue] = []
+    rows = yield from _queues_by_column(leader, statistics, OLDEST_READY_MS)
+    candidates = _old_candidates(rows, statistics)
+    old_before_ms = statistics.numbers.get("replicated_ms", 0) - 1000 * OLD_S
+    old_queues: list[OldQueue] = []
     for row in candidates[:CHECKED_MAX]:
         name = to_bytes(row.name)
         try:
@@ -99,34 +102,40 @@ def _old_queues(caller: CallerState, leader: str, told: Statistics) -> Steps[lis
         except RefusedError:  # the queue has moved to another shard, or a node is too old
             continue
         if not is_exempt:
-            found.append(OldQueue(name, row.ready or 0, row.leased or 0, row.oldest_ready_ms or 0))
-        if len(found) == NAMED_MAX:
+            old_queues.append(
+                OldQueue(name, row.ready or 0, row.leased or 0, row.oldest_ready_ms or 0)
+            )
+        if len(old_queues) == NAMED_MAX:
             break
-    return found
+    return old_queues
 
 
-def _old_candidates(rows: list[QueueStatistics], told: Statistics) -> list[QueueStatistics]:
+def _old_candidates(rows: list[QueueStatistics], statistics: Statistics) -> list[QueueStatistics]:
     """Return the rows with an old message, the most likely stalls first. Queues that the leader's
     own note `no_consumer` covers are left out."""
-    notes = [note for note in notes_in(told) if note.kind == NoteKind.NO_CONSUMER]
-    noted = {note.queue for note in notes}
+    notes = [note for note in notes_in(statistics) if note.kind == NoteKind.NO_CONSUMER]
+    noted_queues = {note.queue for note in notes}
+    # The leader names only some of the queues that have no consumer.
     has_unnamed = any(note.queues > len(notes) for note in notes)
     candidates = []
     for row in rows:
-        if (row.oldest_ready_ms or 0) <= 1000 * OLD_S or row.paused or row.name.endswith(".dead"):
+        is_old = (row.oldest_ready_ms or 0) > 1000 * OLD_S
+        if not is_old or row.paused or row.name.endswith(".dead"):
             continue
         is_unattended = not row.leased and not row.waiting
-        if to_bytes(row.name) in noted or (has_unnamed and is_unattended):
+        if to_bytes(row.name) in noted_queues or (has_unnamed and is_unattended):
             continue
         candidates.append(row)
-    # Consumers wait beside ready messages only if a limit holds the messages back. Dead-letter
-    # queues seldom have leases.
+    # Queues with waiting consumers come last, because consumers wait beside ready messages only if
+    # a limit holds the messages back. Queues with leases come first, because dead-letter queues
+    # seldom have any.
     candidates.sort(key=lambda row: (bool(row.waiting), not row.leased))
     return candidates
 
 
 def _is_exempt(caller: CallerState, leader: str, name: bytes, old_before_ms: int) -> Steps[bool]:
-    """Return whether old messages are normal in a queue: it has a limit, or holds dead letters."""
+    """Return whether old messages are normal in a queue: it has a limit, or holds dead letters. A
+    replicated time before `old_before_ms` counts as old."""
     description = yield from queues.describe(caller, name, leader)
     settings = description.settings
     if settings.get(Setting.RATE_PER_DAY) or settings.get(Setting.LEASED_MAX):
@@ -152,9 +161,9 @@ def _is_exempt(caller: CallerState, leader: str, name: bytes, old_before_ms: int
         return False
     # The age of a message with a group includes the time for which it waited for its turn, so a
     # stall needs other evidence.
-    if any(not each.group and each.sent_ms < old_before_ms for each in ready):
+    if any(not message.group and message.sent_ms < old_before_ms for message in ready):
         return False
-    if description.waiting:
+    if description.waiting:  # consumers are free, so the group limit holds the messages back
         return True
     _, leased = yield from messages.listing(
         name,
@@ -167,17 +176,19 @@ def _is_exempt(caller: CallerState, leader: str, name: bytes, old_before_ms: int
         preview=1,
         requests_max=1,
     )
-    return not leased or any(each.taken_ms >= old_before_ms for each in leased)
+    # The queue has stalled only if it has leases, and all of them are old.
+    return not leased or any(message.taken_ms >= old_before_ms for message in leased)
 
 
 def _crowded_queues(
-    caller: CallerState, leader: str, told: Statistics
+    caller: CallerState, leader: str, statistics: Statistics
 ) -> Steps[list[CrowdedQueue]]:
-    if not told.all_queues.get("delayed"):
+    """Return the queues that are nearly full, mostly of delayed messages, and have held calls."""
+    if not statistics.all_queues.get("delayed"):
         return []
-    rows = yield from _rows(leader, told, "delayed")
+    rows = yield from _queues_by_column(leader, statistics, "delayed")
     candidates = [row for row in rows if _is_mostly_delayed(row)]
-    found: list[CrowdedQueue] = []
+    crowded_queues: list[CrowdedQueue] = []
     for row in candidates[:CHECKED_MAX]:
         name = to_bytes(row.name)
         try:
@@ -185,14 +196,15 @@ def _crowded_queues(
             crowded = _near_its_limit(name, description)
             if crowded is None:
                 continue
+            # A held call has a marker key. One such key is proof enough.
             _, markers = yield keys.page(name + HELD.folder_bytes, b"", 1, leader)
         except (RefusedError, MalformedError):  # it has moved, or its name fits into no key
             continue
         if markers:
-            found.append(crowded)
-        if len(found) == NAMED_MAX:
+            crowded_queues.append(crowded)
+        if len(crowded_queues) == NAMED_MAX:
             break
-    return found
+    return crowded_queues
 
 
 def _is_mostly_delayed(row: QueueStatistics) -> bool:

@@ -9,18 +9,19 @@ _MANUAL = 'See "Disk failures" in raftnet/docs/operations.md'
 
 
 def nodes_with(now: ClusterView, name: str) -> dict[str, int]:
-    """Return this statistic of each member for which it is not 0, by the member's address."""
+    """Return each member's value of the statistic `name`, by address. Values of 0 are left out."""
     members = {status.address for status in now.nodes.values()}
     return {
-        told.address: told.numbers[name]
-        for told in now.look.statistics.values()
-        if told.numbers.get(name) and told.address in members
+        node.address: node.numbers[name]
+        for node in now.look.statistics.values()
+        if node.numbers.get(name) and node.address in members
     }
 
 
 def damaged_pages(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
     """Report each member that has found damaged pages since its start."""
-    stuck, damaged = nodes_with(now, "repair_stuck"), nodes_with(now, "damaged_pages")
+    stuck = nodes_with(now, "repair_stuck")
+    damaged = nodes_with(now, "damaged_pages")
     for address in stuck:
         yield Finding(
             "repair_stuck",
@@ -36,8 +37,8 @@ def damaged_pages(now: ClusterView, before: ClusterView | None) -> Iterator[Find
                 f"{address} has repaired {count:,} damaged page(s) since its "
                 "start, and nothing was lost",
                 "Check its disk",
-                False,
-                address,
+                wrong=False,
+                address=address,
             )
         elif address not in stuck:
             yield Finding(
@@ -66,20 +67,28 @@ def damaged_files(now: ClusterView, before: ClusterView | None) -> Iterator[Find
                 f"{address} has replaced {count:,} damaged file(s) since "
                 "its start, and nothing was lost",
                 "Check its disk",
-                False,
-                address,
+                wrong=False,
+                address=address,
             )
 
 
 def _stuck_advice(now: ClusterView) -> str:
-    if absent := [member.address for member in now.members if not now.runs(member)]:
-        first = f"Start {', '.join(absent)} {AS_BEFORE}. If that data is gone"
+    """Return the advice for a repair that finds no good copy of some messages."""
+    absent = [member.address for member in now.members if not now.runs(member)]
+    if absent:
+        first_step = f"Start {', '.join(absent)} {AS_BEFORE}. If that data is gone"
     else:
-        first = "Check that the nodes can reach each other. If this persists for several minutes"
-    best = max(now.nodes.values(), key=lambda status: (status.applied_index, status.last_index))
-    if best.address not in nodes_with(now, "damaged_pages"):
-        return f"Check the network between this node and {best.address}, which has the data"
+        first_step = (
+            "Check that the nodes can reach each other. If this persists for several minutes"
+        )
+    most_advanced = max(
+        now.nodes.values(), key=lambda status: (status.applied_index, status.last_index)
+    )
+    if most_advanced.address not in nodes_with(now, "damaged_pages"):
+        return (
+            f"Check the network between this node and {most_advanced.address}, which has the data"
+        )
     return (
-        f"{first}, stop all nodes, and restore a new cluster from the data directory of "
-        f"{best.address} with --restore DIR --accept-loss. {_MANUAL}"
+        f"{first_step}, stop all nodes, and restore a new cluster from the data directory of "
+        f"{most_advanced.address} with --restore DIR --accept-loss. {_MANUAL}"
     )

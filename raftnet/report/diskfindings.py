@@ -15,43 +15,45 @@ from raftnet.wire.text.limits import DISK, SHORT_DISK, near_limits
 _WANTED_SHARE = 0.1
 _AMPLE_BYTES = 1 << 30
 _WANTED_BYTES_WITHOUT_SIZE = 64 << 20  # nodes before 0.4.0 do not report their disk's size
-_HELPFUL_SHARE = 0.05  # of the free space that a disk should have; deleting less is pointless
+# Deleting less than this share of the free space that a disk should have is pointless.
+_HELPFUL_SHARE = 0.05
 
 
 def nodes_low_on_disk(now: ClusterView) -> dict[str, Statistics]:
     """Return the statistics of the nodes whose disk is low on space, by their own addresses."""
     return {
-        told.address: told
-        for told in now.look.statistics.values()
-        if told.numbers.get("disk_free_bytes", math.inf) < _wanted_free_bytes(told)
+        node.address: node
+        for node in now.look.statistics.values()
+        if node.numbers.get("disk_free_bytes", math.inf) < _wanted_free_bytes(node)
     }
 
 
-def _wanted_free_bytes(told: Statistics) -> float:
-    if "disk_size_bytes" not in told.numbers:
+def _wanted_free_bytes(node: Statistics) -> float:
+    """Return the free space below which a node's disk counts as low on space."""
+    if "disk_size_bytes" not in node.numbers:
         return _WANTED_BYTES_WITHOUT_SIZE
-    return min(_WANTED_SHARE * told.numbers["disk_size_bytes"], _AMPLE_BYTES)
+    return min(_WANTED_SHARE * node.numbers["disk_size_bytes"], _AMPLE_BYTES)
 
 
 def low_disks(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
     """Report each disk that is low on space, unless another finding covers it."""
     covered = {status.address for status in now.look.answered.values() if status.disk_full}
     covered |= set(_snapshot_needs(now))
-    for address, told in nodes_low_on_disk(now).items():
+    for address, node in nodes_low_on_disk(now).items():
         if address not in covered:
             yield Finding(
                 "disk_short",
-                _text(told),
+                _low_disk_text(node),
                 "Free some space on that disk, or enlarge it. "
                 "A node whose disk is full cannot store writes",
-                False,
-                address,
+                wrong=False,
+                address=address,
             )
 
 
-def _text(told: Statistics) -> str:
-    numbers = told.numbers
-    text = f"the disk of {told.address} has only {readable_size(numbers['disk_free_bytes'])} free"
+def _low_disk_text(node: Statistics) -> str:
+    numbers = node.numbers
+    text = f"the disk of {node.address} has only {readable_size(numbers['disk_free_bytes'])} free"
     if "disk_size_bytes" in numbers:
         text += f", of {readable_size(numbers['disk_size_bytes'])}"
     return text
@@ -59,24 +61,28 @@ def _text(told: Statistics) -> str:
 
 def helpful_bytes(now: ClusterView) -> float | None:
     """Return how much data is worth deleting to gain disk space, or None if no disk lacks space."""
+    # Collect the free space that each short disk should have.
     wanted: list[float] = list(_snapshot_needs(now).values())
-    wanted += [_wanted_free_bytes(told) for told in nodes_low_on_disk(now).values()]
+    wanted += [_wanted_free_bytes(node) for node in nodes_low_on_disk(now).values()]
     for limits in now.look.limits.values():
         near = near_limits(limits, leads=True, is_disk_full=False)
         wanted += [limit.used for limit in near if limit.name == DISK]
     if wanted:
         return _HELPFUL_SHARE * min(wanted)
     if any(status.disk_full for status in now.look.answered.values()):
-        return 0  # its size is not known
+        return 0  # the full disk's size is not known
     return None
 
 
 def _snapshot_needs(now: ClusterView) -> dict[str, int]:
-    """Return the space that a snapshot needs, for the disk that the leader finds too small."""
-    told = now.look.statistics.get(now.server) if now.leader is not None else None
-    if told is None:
+    """Return the space that a snapshot needs, by the address of the node whose disk the leader
+    finds too small."""
+    if now.leader is None:
+        return {}
+    leader = now.look.statistics.get(now.server)
+    if leader is None:
         return {}
     return {
         name.decode(errors="replace"): row.get("needed") or 0
-        for name, row in told.rows(SHORT_DISK).items()
+        for name, row in leader.rows(SHORT_DISK).items()
     }

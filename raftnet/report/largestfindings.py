@@ -28,9 +28,10 @@ from raftnet.wire.statistics import QUEUES, Statistics
 from raftnet.wire.text.describevalues import readable_size
 from raftnet.wire.text.limits import near_limits
 
-# A finding needs this share of all estimates, and this share of the memory in use.
-_SHARE_OF_DATA, _SHARE_OF_USED = 0.1, 0.01
-_KEY_BYTES = 400  # assumed for an older leader
+# To be reported, a user of memory needs both of these shares.
+_SHARE_OF_DATA = 0.1  # of the estimated size of all data
+_SHARE_OF_USED = 0.01  # of the memory in use
+_KEY_BYTES = 400  # the size of a key that is assumed for an older leader
 _KEYS = {  # by table: the finding's kind, its subject and its advice
     RESULT_KEYS: (
         "largest_results",
@@ -62,132 +63,190 @@ KEY_ADVICE = {kind: advice.replace("{}", "PREFIX") for kind, _, advice in _KEYS.
 
 
 def key_count(told: Statistics) -> int:
+    """Return the number of keys in the cluster, according to a node's statistics."""
     return sum(limit.used for limit in told.limits if limit.name == "keys_max")
 
 
 def largest_queues(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
     """Report the queues and keys that use the most of each resource that is short."""
-    told = now.look.statistics.get(now.server) if now.leader is not None else None
-    if told is None:
+    if now.leader is None:
         return
-    near = {
-        limit.name
-        for limits in now.look.limits.values()
-        for limit in near_limits(limits, leads=True, is_disk_full=False)
-    }
-    keys = {table: told.rows(table).get(b"", {}).get("memory_bytes") or 0 for table in KEY_TABLES}
-    all_keys = sum(keys.values()) or _KEY_BYTES * key_count(told)
-    ids = DEDUP_ID_BYTES * sum(count for count, _ in _ranked(told, LARGEST, "dedup_ids"))
-    found: list[tuple[int, Iterator[Finding]]] = []
-    least = _SHARE_OF_DATA * all_keys if "keys_max" in near else math.inf
+    leader = now.look.statistics.get(now.server)
+    if leader is None:
+        return
+    near = _near_limit_names(now)
+
+    # Estimate the memory of the keys and deduplication ids.
+    key_bytes = {}  # by table
+    for table in KEY_TABLES:
+        total_row = leader.rows(table).get(b"", {})
+        key_bytes[table] = total_row.get("memory_bytes") or 0
+    all_key_bytes = sum(key_bytes.values()) or _KEY_BYTES * key_count(leader)
+    most_ids = _ranked(leader, LARGEST, "dedup_ids")
+    id_bytes = DEDUP_ID_BYTES * sum(count for count, _ in most_ids)
+
+    # Each resource that is short sets a threshold, below which a user is not worth reporting. Keys
+    # use all three resources, so the lowest threshold applies to them.
+    users: list[tuple[int, Iterator[Finding]]] = []  # (bytes used, findings)
+    key_threshold = math.inf
+    if "keys_max" in near:
+        key_threshold = _SHARE_OF_DATA * all_key_bytes
+    are_ids_short = "dedup_ids_max" in near
+
     if any(findings.short_memory(now, before)):
-        messages = _message_bytes(told)
-        enough = max(
-            _SHARE_OF_DATA * (messages + all_keys + ids),
+        message_bytes = _message_bytes(leader)
+        threshold = max(
+            _SHARE_OF_DATA * (message_bytes + all_key_bytes + id_bytes),
             _SHARE_OF_USED * min(use.used for use in now.look.memory.values()),
         )
-        if (messages := messages + keys[PENDING_KEYS]) >= enough:
-            found.append((messages, _by_size(told, "memory_bytes", "memory")))
-        least, near = min(least, enough), near | ({"dedup_ids_max"} if ids >= enough else set())
+        key_threshold = min(key_threshold, threshold)
+        queue_bytes = message_bytes + key_bytes[PENDING_KEYS]
+        if queue_bytes >= threshold:
+            users.append((queue_bytes, _queues_finding(leader, "memory_bytes", "memory")))
+        if id_bytes >= threshold:
+            are_ids_short = True
+
     helpful_bytes = diskfindings.helpful_bytes(now)
-    if helpful_bytes is not None:
-        messages = (told.all_queues.get("held_bytes") or 0) + _message_bytes(told)
-        enough = max(_SHARE_OF_DATA * (messages + all_keys), helpful_bytes)
-        least = min(least, enough)
-        if messages >= enough:
-            found.append((messages, _by_size(told, "disk_bytes", "disk space", helpful_bytes)))
-    found += [(keys[table], _of_keys(told, table)) for table in _KEYS if keys[table] > least]
-    for _, some in sorted(found, key=lambda each: -each[0]):
-        yield from some
-    if "dedup_ids_max" in near and (ranked := _ranked(told, LARGEST, "dedup_ids")):
-        named = ", ".join(f"{shown_name(name)} ({ids:,})" for ids, name in ranked)
-        yield Finding(
-            "most_dedup_ids",
-            f"the queues with the most deduplication ids: {named}",
-            f"Free ids with a shorter window: `configure {_option(ranked[0][1])} "
-            "--dedup-window DURATION`",
-            wrong=False,
-        )
+    if helpful_bytes is not None:  # a disk is short of space
+        queue_bytes = (leader.all_queues.get("held_bytes") or 0) + _message_bytes(leader)
+        threshold = max(_SHARE_OF_DATA * (queue_bytes + all_key_bytes), helpful_bytes)
+        key_threshold = min(key_threshold, threshold)
+        if queue_bytes >= threshold:
+            about_disk = _queues_finding(leader, "disk_bytes", "disk space", least=helpful_bytes)
+            users.append((queue_bytes, about_disk))
+
+    for table in _KEYS:
+        if key_bytes[table] > key_threshold:
+            users.append((key_bytes[table], _keys_finding(leader, table)))
+    for _, user_findings in sorted(users, key=lambda user: -user[0]):  # the largest first
+        yield from user_findings
+    if are_ids_short and most_ids:
+        yield _dedup_ids_finding(most_ids)
 
 
-def _message_bytes(told: Statistics) -> int:
-    """Return the least memory that the messages of all queues use."""
-    sums, rows = told.all_queues, told.rows(LARGEST).values()
-    count = sum(sums.get(state) or 0 for state in ("ready", "leased", "delayed", "behind"))
-    return MESSAGE_BYTES * count + (
-        sum(
-            (row.get("memory_bytes") or 0)
-            - MESSAGE_BYTES * (row.get("messages") or 0)
-            - DEDUP_ID_BYTES * (row.get("dedup_ids") or 0)
-            for row in rows
-        )
-        if rows
-        else sums.get("held_bytes") or 0
-    )
+def _near_limit_names(now: ClusterView) -> set[str]:
+    """Return the names of the limits that any node has nearly reached."""
+    names = set()
+    for limits in now.look.limits.values():
+        for limit in near_limits(limits, leads=True, is_disk_full=False):
+            names.add(limit.name)
+    return names
 
 
-def _of_keys(told: Statistics, table: str) -> Iterator[Finding]:
-    (key_kind, subject, advice), rows = _KEYS[table], told.rows(table)
-    sizes = {name: row.get("memory_bytes") or 0 for name, row in rows.items()}
-    total = sizes.pop(b"")
-    named = ", ".join(
-        f"{shown_name(name)} ({readable_size(size)}, {counted(rows[name].get('keys') or 0, 'key')})"
-        for name, size in sizes.items()
-        if size >= _SHARE_OF_DATA * max(sizes.values())
-    )
-    first = next(iter(sizes), b"\0").decode(errors="surrogateescape")
-    word = "PREFIX" if "\0" in first else "-- " * first.startswith("-") + shell_word(first)
-    yield Finding(
-        key_kind,
-        f"{subject} use about {readable_size(total)} of memory; the largest prefixes: {named}",
-        advice.replace("{}", word),
+def _dedup_ids_finding(ranked: list[tuple[int, bytes]]) -> Finding:
+    """Return the finding about the queues with the most deduplication ids."""
+    named = ", ".join(f"{shown_name(name)} ({count:,})" for count, name in ranked)
+    _, first_queue = ranked[0]
+    return Finding(
+        "most_dedup_ids",
+        f"the queues with the most deduplication ids: {named}",
+        f"Free ids with a shorter window: `configure {_option(first_queue)} "
+        "--dedup-window DURATION`",
         wrong=False,
     )
 
 
-def _by_size(told: Statistics, column: str, resource: str, least: float = 0) -> Iterator[Finding]:
-    rows = told.rows(LARGEST)
-    ranked = sorted(
-        _ranked(told, LARGEST, column, least),
-        key=lambda each: (  # purging keeps ids
-            DEDUP_ID_BYTES * (rows[each[1]].get("dedup_ids") or 0) * (resource == "memory")
-            - each[0]
-        ),
+def _message_bytes(leader: Statistics) -> int:
+    """Return a lower bound for the memory that the messages of all queues use.
+
+    Every message has a fixed overhead. The memory beyond that is known only for the largest queues.
+    If the leader ranks no queues, the size of all bodies is used instead."""
+    sums = leader.all_queues
+    largest = leader.rows(LARGEST).values()
+    count = sum(sums.get(state) or 0 for state in ("ready", "leased", "delayed", "behind"))
+    total = MESSAGE_BYTES * count
+    if not largest:
+        return total + (sums.get("held_bytes") or 0)
+    for row in largest:
+        overhead = MESSAGE_BYTES * (row.get("messages") or 0)
+        id_bytes = DEDUP_ID_BYTES * (row.get("dedup_ids") or 0)
+        total += (row.get("memory_bytes") or 0) - overhead - id_bytes
+    return total
+
+
+def _keys_finding(leader: Statistics, table: str) -> Iterator[Finding]:
+    """Yield the finding about one table of keys, which names the table's largest prefixes."""
+    key_kind, subject, advice = _KEYS[table]
+    rows = leader.rows(table)
+    sizes = {prefix: row.get("memory_bytes") or 0 for prefix, row in rows.items()}
+    total = sizes.pop(b"")  # the row without a name has the table's total
+    prefix_texts = []
+    for prefix, size in sizes.items():
+        if size >= _SHARE_OF_DATA * max(sizes.values()):
+            keys = counted(rows[prefix].get("keys") or 0, "key")
+            prefix_texts.append(f"{shown_name(prefix)} ({readable_size(size)}, {keys})")
+    named = ", ".join(prefix_texts)
+    yield Finding(
+        key_kind,
+        f"{subject} use about {readable_size(total)} of memory; the largest prefixes: {named}",
+        advice.replace("{}", _prefix_argument(next(iter(sizes), None))),
+        wrong=False,
     )
+
+
+def _prefix_argument(prefix: bytes | None) -> str:
+    """Return a prefix as an argument of a command. The result is a placeholder if there is no
+    prefix, or if a command line cannot contain it."""
+    if prefix is None or b"\0" in prefix:
+        return "PREFIX"
+    text = prefix.decode(errors="surrogateescape")
+    if text.startswith("-"):  # it would be taken for an option
+        return "-- " + shell_word(text)
+    return shell_word(text)
+
+
+def _queues_finding(
+    leader: Statistics, column: str, resource: str, least: float = 0
+) -> Iterator[Finding]:
+    """Yield the finding about the queues that use the most of a resource, if any uses more than
+    `least` bytes. `column` has each queue's use, and `resource` is its name in the text."""
+    rows = leader.rows(LARGEST)
+
+    def freed_by_purge(entry: tuple[int, bytes]) -> int:
+        size, name = entry
+        if resource == "memory":  # a purge keeps the deduplication ids
+            return size - DEDUP_ID_BYTES * (rows[name].get("dedup_ids") or 0)
+        return size
+
+    ranked = sorted(_ranked(leader, LARGEST, column, least), key=freed_by_purge, reverse=True)
     if ranked:
-        text = f"the queues that use the most {resource}: " + ", ".join(
-            f"{shown_name(name)} (about {readable_size(size)}, "
-            f"{counted(rows[name].get('messages') or 0, 'message')})"
-            for size, name in ranked
-        )
-    elif ranked := _ranked(told, QUEUES, "held_bytes", least):
-        text = "the queues with the most bytes of messages: " + ", ".join(
-            f"{shown_name(name)} ({readable_size(size)})" for size, name in ranked
-        )
-    else:
-        return
-    if keys := key_count(told):
+        queue_texts = []
+        for size, name in ranked:
+            messages = counted(rows[name].get("messages") or 0, "message")
+            queue_texts.append(f"{shown_name(name)} (about {readable_size(size)}, {messages})")
+        text = f"the queues that use the most {resource}: " + ", ".join(queue_texts)
+    else:  # an older leader does not rank its queues
+        ranked = _ranked(leader, QUEUES, "held_bytes", least)
+        if not ranked:
+            return
+        queue_texts = [f"{shown_name(name)} ({readable_size(size)})" for size, name in ranked]
+        text = "the queues with the most bytes of messages: " + ", ".join(queue_texts)
+
+    keys = key_count(leader)
+    if keys:
         text += f"; the cluster also has {counted(keys, 'key')}"
+    _, first_queue = ranked[0]
     yield Finding(
         "largest_queues",
         text,
         "Consume or purge the messages of the first queue. Show "
-        f"it with `describe {_option(ranked[0][1])}`",
+        f"it with `describe {_option(first_queue)}`",
         wrong=False,
     )
 
 
-def _ranked(told: Statistics, table: str, column: str, least: float = 0) -> list[tuple[int, bytes]]:
-    """Return the highest values above `least` in the column, each with its queue."""
-    return sorted(
-        [
-            (value, name)
-            for name, row in told.rows(table).items()
-            if (value := row.get(column) or 0) > least
-        ],
-        reverse=True,
-    )[:LARGEST_NAMED]
+def _ranked(
+    leader: Statistics, table: str, column: str, least: float = 0
+) -> list[tuple[int, bytes]]:
+    """Return (value, queue) for a column's highest values above `least`, the highest first."""
+    entries = []
+    for name, row in leader.rows(table).items():
+        value = row.get(column) or 0
+        if value > least:
+            entries.append((value, name))
+    return sorted(entries, reverse=True)[:LARGEST_NAMED]
 
 
 def _option(name: bytes) -> str:
+    """Return the option that selects this queue on a command line, or else a placeholder."""
     return queue_option(name) or "-q QUEUE"

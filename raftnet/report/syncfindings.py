@@ -34,43 +34,45 @@ class _Syncs(NamedTuple):
 def slow_syncs(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
     """Report each member on which too many syncs have been slow."""
     unchecked = {status.address for status in now.nodes.values()}
-    for asked, told in now.look.statistics.items():
-        if told.address not in unchecked:  # no member, or it was asked by two addresses
+    for asked_address, node in now.look.statistics.items():
+        if node.address not in unchecked:  # not a member, or already checked at another address
             continue
-        unchecked.remove(told.address)
-        syncs = _slow_span(asked, now, before)
+        unchecked.remove(node.address)
+        syncs = _slow_span(asked_address, now, before)
         if syncs is None:
             continue
         yield Finding(
             "slow_syncs",
-            f"the disk of {told.address} is slow: {syncs.slow:,} of "
+            f"the disk of {node.address} is slow: {syncs.slow:,} of "
             f"{syncs.total:,} syncs in the last {duration(syncs.span_ms)} took longer "
             f"than {SLOW_MS / 1000:g} s",
             _ADVICE,
-            False,
-            told.address,
+            wrong=False,
+            address=node.address,
         )
 
 
-def _slow_span(asked: str, now: ClusterView, before: ClusterView | None) -> _Syncs | None:
-    """Return a node's syncs in a span in which too many were slow, or None."""
-    told = now.look.statistics[asked]
-    baseline = now.look.baselines.get(asked)
-    syncs = _syncs_since(baseline, told)
+def _slow_span(asked_address: str, now: ClusterView, before: ClusterView | None) -> _Syncs | None:
+    """Return a node's syncs in a span in which too many were slow, or None. The span starts at the
+    node's baseline. Without a baseline it starts at the node's start, or else at the earlier
+    look."""
+    current = now.look.statistics[asked_address]
+    baseline = now.look.baselines.get(asked_address)
+    syncs = _syncs_since(baseline, current)
     quick = syncs.total - syncs.slow
     if syncs.slow >= _SLOW_SYNCS_MIN and 100 * quick < QUICK_PERCENT_MIN * syncs.total:
         return syncs
-    if baseline is None and before is not None and asked in before.look.statistics:
-        syncs = _syncs_since(before.look.statistics[asked], told)
-        if 2 * syncs.slow > syncs.total:
+    if baseline is None and before is not None and asked_address in before.look.statistics:
+        syncs = _syncs_since(before.look.statistics[asked_address], current)
+        if 2 * syncs.slow > syncs.total:  # most of the syncs between the two looks
             return syncs
     return None
 
 
-def _syncs_since(baseline: Statistics | None, told: Statistics) -> _Syncs:
+def _syncs_since(baseline: Statistics | None, current: Statistics) -> _Syncs:
     """Return the syncs since the baseline, or since the node's start if that is later."""
-    syncs = _syncs_since_start(told)
-    if baseline is None or baseline.numbers.get("starts") != told.numbers.get("starts"):
+    syncs = _syncs_since_start(current)
+    if baseline is None or baseline.numbers.get("starts") != current.numbers.get("starts"):
         return syncs
     earlier = _syncs_since_start(baseline)
     return _Syncs(
@@ -78,8 +80,8 @@ def _syncs_since(baseline: Statistics | None, told: Statistics) -> _Syncs:
     )
 
 
-def _syncs_since_start(told: Statistics) -> _Syncs:
-    row = told.rows(DURATIONS).get(b"disk_sync", {})
+def _syncs_since_start(current: Statistics) -> _Syncs:
+    row = current.rows(DURATIONS).get(b"disk_sync", {})
     total = row.get("count") or 0
     quick = row.get(f"up_to_{SLOW_MS}_ms") or 0
-    return _Syncs(total, total - quick, told.numbers.get("uptime_ms", 0))
+    return _Syncs(total, total - quick, current.numbers.get("uptime_ms", 0))
