@@ -19,20 +19,21 @@ _ADVICE = (
 
 def has_expired_on(address: str, now: ClusterView) -> bool:
     """Return whether that node finds this client's token expired, while the leader accepts it."""
-    found = now.look.found.get(address)
-    return now.leader is not None and isinstance(found, str) and auth.EXPIRED_HERE in found
+    answer = now.look.found.get(address)
+    return now.leader is not None and isinstance(answer, str) and auth.EXPIRED_HERE in answer
 
 
 def _offsets_ms(now: ClusterView) -> dict[str, int]:
     """Return by how much each member's clock is ahead of this process's monotonic clock."""
-    return {
-        status.address: unix_ms - round(1000 * told.received_s)
-        for asked, status in now.look.answered.items()
-        if status.node_id in now.nodes
-        and (told := now.look.statistics.get(asked))
-        and told.received_s is not None
-        and (unix_ms := told.numbers.get("unix_ms"))
-    }
+    offsets = {}
+    for asked_address, status in now.look.answered.items():
+        node = now.look.statistics.get(asked_address)
+        if status.node_id not in now.nodes or node is None or node.received_s is None:
+            continue
+        unix_ms = node.numbers.get("unix_ms")
+        if unix_ms:
+            offsets[status.address] = unix_ms - round(1000 * node.received_s)
+    return offsets
 
 
 def differing_clocks(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
@@ -41,24 +42,26 @@ def differing_clocks(now: ClusterView, before: ClusterView | None) -> Iterator[F
     offsets = _offsets_ms(now)
 
     def support(address: str) -> tuple[int, bool]:
-        return (
-            sum(abs(ms - offsets[address]) <= TOLERANCE_MS for ms in offsets.values()),
-            address == now.contact,
-        )
+        """Return how many clocks agree with this node's, and whether the node wins a tie."""
+        agreeing = [ms for ms in offsets.values() if abs(ms - offsets[address]) <= TOLERANCE_MS]
+        return len(agreeing), address == now.contact
 
-    usual = max(offsets, key=support, default="")
-    for address, ms in offsets.items():
-        if abs(ahead_ms := ms - offsets[usual]) > TOLERANCE_MS:
-            side = "ahead of" if ahead_ms > 0 else "behind"
+    reference = max(offsets, key=support, default="")  # the node whose clock counts as right
+    for address, offset_ms in offsets.items():
+        ahead_ms = offset_ms - offsets[reference]
+        if abs(ahead_ms) > TOLERANCE_MS:
+            side = "behind"
+            if ahead_ms > 0:
+                side = "ahead of"
+            difference = duration(round(abs(ahead_ms), -3))  # in whole seconds
             yield Finding(
                 "clock_differs",
-                f"the clock of {address} is "
-                f"{duration(round(abs(ahead_ms), -3))} {side} the clock of {usual}",
+                f"the clock of {address} is {difference} {side} the clock of {reference}",
                 _ADVICE,
                 address=address,
             )
     for address in now.look.found:
-        if has_expired_on(address, now):  # so it gives no statistics
+        if has_expired_on(address, now):  # so it returns no statistics
             yield Finding(
                 "clock_differs",
                 f"the clock of {address} is ahead of the leader's: it "
@@ -70,25 +73,31 @@ def differing_clocks(now: ClusterView, before: ClusterView | None) -> Iterator[F
 
 def expiring_tokens(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
     """Report the tokens in use that expire within a week, by the leader's clock if it is known."""
-    leader_ms = _offsets_ms(now).get(now.leader.address) if now.leader else None
-    left_ms: dict[str, int] = {}
-    count = 0
-    for told in now.look.statistics.values():
-        unix_ms = (
-            told.numbers.get("unix_ms", 0)
-            if leader_ms is None or told.received_s is None
-            else leader_ms + round(1000 * told.received_s)
-        )
-        for name, row in told.rows(statistics.EXPIRING_TOKENS).items():
-            if 0 < (ms := (row.get("expires_ms") or 0) - unix_ms) <= statistics.EXPIRING_MS:
-                left_ms[name.decode(errors="replace")] = ms
+    leader_offset_ms = None
+    if now.leader:
+        leader_offset_ms = _offsets_ms(now).get(now.leader.address)
+
+    left_ms: dict[str, int] = {}  # the time until each token expires, by name
+    count = 0  # the number of expiring tokens, including those that the nodes do not name
+    for node in now.look.statistics.values():
+        if leader_offset_ms is None or node.received_s is None:
+            unix_ms = node.numbers.get("unix_ms", 0)
+        else:
+            unix_ms = leader_offset_ms + round(1000 * node.received_s)
+        for name, row in node.rows(statistics.EXPIRING_TOKENS).items():
+            expires_in_ms = (row.get("expires_ms") or 0) - unix_ms
+            if 0 < expires_in_ms <= statistics.EXPIRING_MS:
+                left_ms[name.decode(errors="replace")] = expires_in_ms
                 count = max(count, row.get("count") or 0, len(left_ms))
-    more = f"; at least {count:,} tokens in use expire within a week" * (count > _NAMED_MAX)
+
+    more = ""
+    if count > _NAMED_MAX:
+        more = f"; at least {count:,} tokens in use expire within a week"
     for token in sorted(left_ms, key=left_ms.__getitem__)[:_NAMED_MAX]:
         yield Finding(
             "token_expires",
             f"the token {token} is in use and expires in {duration(left_ms[token])}{more}",
             "Create a token with `token create`, "
             "give its URL to the clients, and revoke the old token",
-            False,
+            wrong=False,
         )

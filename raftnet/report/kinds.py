@@ -2,7 +2,10 @@
 
 from typing import NamedTuple
 
-WELL, SOON, NOW = "well", "soon", "now"  # when somebody should look: green, amber, red
+# The levels say when somebody should look. The dashboard shows them as green, amber and red.
+WELL = "well"
+SOON = "soon"
+NOW = "now"
 FAILING = "jobs_failing"
 # The notes that `why` prints before "all_well". Scripts may expect that finding before the others.
 LEADING = (FAILING, "old_messages", "held_calls", "slow_syncs", "losing_messages")
@@ -15,7 +18,7 @@ class Kind(NamedTuple):
 
     level: str
     headline: str  # stays the same while nothing changes; {} is the node's address
-    needs_text: bool = False  # only the finding's text says what it is about
+    needs_text: bool = False  # the headline lacks details, so the finding's text is shown too
 
 
 KINDS = {
@@ -47,14 +50,14 @@ KINDS = {
     "disk_nearly_full": Kind(
         NOW, "The disk of {} is nearly full: new messages and keys are refused."
     ),
-    "disk_short": Kind(SOON, "{} is low on disk space.", True),
+    "disk_short": Kind(SOON, "{} is low on disk space.", needs_text=True),
     "memory_full": Kind(NOW, "Memory is full: new messages and keys are refused."),
     "memory_short": Kind(SOON, "{} is low on memory."),
-    "largest_queues": Kind(SOON, "These queues are the largest.", True),
-    "largest_results": Kind(SOON, "Stored results use much of the memory.", True),
-    "largest_steps": Kind(SOON, "Stored steps use much of the memory.", True),
-    "largest_keys": Kind(SOON, "Keys use much of the memory.", True),
-    "most_dedup_ids": Kind(SOON, "These queues have the most deduplication ids.", True),
+    "largest_queues": Kind(SOON, "These queues are the largest.", needs_text=True),
+    "largest_results": Kind(SOON, "Stored results use much of the memory.", needs_text=True),
+    "largest_steps": Kind(SOON, "Stored steps use much of the memory.", needs_text=True),
+    "largest_keys": Kind(SOON, "Keys use much of the memory.", needs_text=True),
+    "most_dedup_ids": Kind(SOON, "These queues have the most deduplication ids.", needs_text=True),
     "installing": Kind(SOON, "{} is receiving a snapshot."),
     "change_stuck": Kind(SOON, "A membership change is stuck."),
     "target_not_reached": Kind(SOON, "The requested membership change is not complete."),
@@ -64,41 +67,45 @@ KINDS = {
     "voter_stuck": Kind(SOON, "{} is not catching up."),
     "voter_behind": Kind(SOON, "{} is catching up."),
     "disk_stands": Kind(SOON, "Disk writes on {} are stalled."),
-    "slow_syncs": Kind(SOON, "The disk of {} is slow.", True),
+    "slow_syncs": Kind(SOON, "The disk of {} is slow.", needs_text=True),
     "apply_stands": Kind(SOON, "{} is not applying committed entries."),
     "apply_behind": Kind(SOON, "{} is catching up."),
     "removed_runs": Kind(SOON, "{} was removed but is still running."),
     "not_taken_in": Kind(SOON, "{} is running but has not joined a cluster."),
     "no_member": Kind(SOON, "{} is not a member of the cluster."),
-    "schedule_late": Kind(SOON, "A schedule is late.", True),
-    "schedule_unknown_zone": Kind(SOON, "The leader does not know a schedule's time zone.", True),
-    "schedule_bad_rule": Kind(SOON, "The leader cannot read a schedule's rule.", True),
-    "schedule_too_far_ahead": Kind(SOON, "A schedule is planned too far ahead.", True),
-    "ticks_skipped": Kind(SOON, "A schedule has skipped ticks.", True),
-    "clock_differs": Kind(SOON, "The clock of {} differs from the other nodes'.", True),
-    "token_expires": Kind(SOON, "A token in use expires soon.", True),
+    "schedule_late": Kind(SOON, "A schedule is late.", needs_text=True),
+    "schedule_unknown_zone": Kind(
+        SOON, "The leader does not know a schedule's time zone.", needs_text=True
+    ),
+    "schedule_bad_rule": Kind(SOON, "The leader cannot read a schedule's rule.", needs_text=True),
+    "schedule_too_far_ahead": Kind(SOON, "A schedule is planned too far ahead.", needs_text=True),
+    "ticks_skipped": Kind(SOON, "A schedule has skipped ticks.", needs_text=True),
+    "clock_differs": Kind(SOON, "The clock of {} differs from the other nodes'.", needs_text=True),
+    "token_expires": Kind(SOON, "A token in use expires soon.", needs_text=True),
     "tolerates_nothing": Kind(SOON, "If one more node fails, the cluster stops."),
     "not_reached_from_here": Kind(SOON, "The web process cannot reach {}."),
     "server_unknown": Kind(SOON, "{} is in the server list but is not a member."),
-    "limit_reached": Kind(SOON, "A limit has been reached.", True),
-    "limit_near": Kind(SOON, "A limit is nearly reached.", True),
-    "credential_refused": Kind(SOON, "{} rejects the web process's credential.", True),
-    "accepts_plain": Kind(SOON, "Connections without TLS are still accepted.", True),
-    "accepts_old_secret": Kind(SOON, "The old secret is still accepted.", True),
-    FAILING: Kind(SOON, "Most attempts of a task are failing.", True),
-    "old_messages": Kind(SOON, "A queue is not keeping up.", True),
-    "held_calls": Kind(SOON, "A queue is running out of room.", True),
-    "losing_messages": Kind(SOON, "A queue is losing messages.", True),
-    "new_dead_letters": Kind(SOON, "A queue has new dead letters.", True),
-    "no_consumer": Kind(SOON, "A queue has no consumer.", True),
-    "long_job": Kind(SOON, "A job has been running for over an hour.", True),
-    "paused": Kind(WELL, "A queue is paused.", True),
+    "limit_reached": Kind(SOON, "A limit has been reached.", needs_text=True),
+    "limit_near": Kind(SOON, "A limit is nearly reached.", needs_text=True),
+    "credential_refused": Kind(SOON, "{} rejects the web process's credential.", needs_text=True),
+    "accepts_plain": Kind(SOON, "Connections without TLS are still accepted.", needs_text=True),
+    "accepts_old_secret": Kind(SOON, "The old secret is still accepted.", needs_text=True),
+    FAILING: Kind(SOON, "Most attempts of a task are failing.", needs_text=True),
+    "old_messages": Kind(SOON, "A queue is not keeping up.", needs_text=True),
+    "held_calls": Kind(SOON, "A queue is running out of room.", needs_text=True),
+    "losing_messages": Kind(SOON, "A queue is losing messages.", needs_text=True),
+    "new_dead_letters": Kind(SOON, "A queue has new dead letters.", needs_text=True),
+    "no_consumer": Kind(SOON, "A queue has no consumer.", needs_text=True),
+    "long_job": Kind(SOON, "A job has been running for over an hour.", needs_text=True),
+    "paused": Kind(WELL, "A queue is paused.", needs_text=True),
     "shard_restored": Kind(NOW, "This shard was restored, and serves nothing yet."),
-    "shard_given_up": Kind(NOW, "This shard is no longer part of the store.", True),
-    "shard_lost": Kind(NOW, "This shard was given up.", True),
+    "shard_given_up": Kind(NOW, "This shard is no longer part of the store.", needs_text=True),
+    "shard_lost": Kind(NOW, "This shard was given up.", needs_text=True),
     "shard_removed": Kind(SOON, "This shard was removed but is still running."),
-    "shard_replaced": Kind(NOW, "A different cluster runs at this shard's address.", True),
-    "shard_refuses": Kind(SOON, "This shard rejects the token.", True),
-    "shard_needs_sync": Kind(SOON, "This shard needs a sync.", True),
-    "move_stuck": Kind(NOW, "A move is stuck: its names are not served.", True),
+    "shard_replaced": Kind(
+        NOW, "A different cluster runs at this shard's address.", needs_text=True
+    ),
+    "shard_refuses": Kind(SOON, "This shard rejects the token.", needs_text=True),
+    "shard_needs_sync": Kind(SOON, "This shard needs a sync.", needs_text=True),
+    "move_stuck": Kind(NOW, "A move is stuck: its names are not served.", needs_text=True),
 }

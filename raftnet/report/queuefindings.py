@@ -42,22 +42,27 @@ _REASONS: dict[int, str] = {
 
 def notes_of(view: ClusterView) -> list[QueueNote]:
     """Return the leader's notes, the most important first."""
-    told = view.look.statistics.get(view.server) if view.leader is not None else None
-    return [] if told is None else notes_in(told)
+    if view.leader is None:
+        return []
+    statistics = view.look.statistics.get(view.server)
+    if statistics is None:
+        return []
+    return notes_in(statistics)
 
 
 def queue_notes(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
     """Report each queue that the leader names, and how many more have the same note."""
     notes = notes_of(now)
-    named = Counter(note.kind for note in notes)
-    last = {note.kind: note for note in notes}
+    named_count = Counter(note.kind for note in notes)
+    last_of_kind = {note.kind: note for note in notes}
     for note in notes:
         text = (
             f"the queue {shown_name(note.origin or note.queue)} {_PROBLEMS[note.kind]}: "
             f"{facts(note)}"
         )
-        if note is last[note.kind] and (more := note.queues - named[note.kind]) > 0:
-            text += f"; the same applies to {counted(more, 'more queue')}"
+        unnamed = note.queues - named_count[note.kind]
+        if note is last_of_kind[note.kind] and unnamed > 0:
+            text += f"; the same applies to {counted(unnamed, 'more queue')}"
         yield Finding(NoteKind(note.kind).name.lower(), text, _advice(note), wrong=False)
 
 
@@ -65,7 +70,10 @@ def facts(note: QueueNote) -> str:
     """Return the details of a note, without the name of its queue."""
     age = duration(max(1_000, note.age_ms))
     if note.kind == NoteKind.NEW_DEAD_LETTERS:
-        reason = f'"{shown(note.text)}"' if note.text else _REASONS.get(note.reason, "no reason")
+        if note.text:
+            reason = f'"{shown(note.text)}"'
+        else:
+            reason = _REASONS.get(note.reason, "no reason")
         return (
             f"{counted(note.messages, 'message')} in {shown_name(note.queue)}, the newest "
             f"{age} ago ({reason})"
@@ -76,9 +84,13 @@ def facts(note: QueueNote) -> str:
             "acknowledged"
         )
     if note.kind in (NoteKind.NO_CONSUMER, NoteKind.PAUSED):
-        oldest = f", the oldest for {age}" if note.age_ms else ""
-        return f"{counted(note.messages, 'message')} ready{oldest}"
-    consumer = f" by {shown_name(note.text)}" if note.text else ""
+        text = f"{counted(note.messages, 'message')} ready"
+        if note.age_ms:
+            text += f", the oldest for {age}"
+        return text
+    consumer = ""
+    if note.text:  # in a note about a long job, this is the consumer's name
+        consumer = f" by {shown_name(note.text)}"
     return f"message {note.message_id} has been leased{consumer} for {age}"
 
 
@@ -88,41 +100,52 @@ def loss_advice(note: QueueNote) -> str:
 
 
 def _advice(note: QueueNote) -> str:
+    """Return what to do about a note. Commands are left out if they cannot name the queue."""
     if note.kind == NoteKind.LOSING_MESSAGES:
         return loss_advice(note)
     option = queue_option(note.queue)
     if note.kind == NoteKind.NEW_DEAD_LETTERS:
-        return (
-            f"Show them with `inspect {option}`, and retry them with `redrive {option}`"
-            if option
-            else "Retry or delete them"
-        )
+        if option:
+            return f"Show them with `inspect {option}`, and retry them with `redrive {option}`"
+        return "Retry or delete them"
     if note.kind == NoteKind.PAUSED:
-        return f"Continue its deliveries with `unpause {option}`" if option else "Unpause it"
+        if option:
+            return f"Continue its deliveries with `unpause {option}`"
+        return "Unpause it"
     if note.kind == NoteKind.NO_CONSUMER:
-        return "Start a consumer" + (
-            f", or show the messages with `inspect {option}`" if option else ""
-        )
-    return "If the consumer is stuck, stop it, and the job is retried when its lease expires" + (
-        f". Show the job with `inspect {option} --id {note.message_id}`" if option else ""
-    )
+        if option:
+            return f"Start a consumer, or show the messages with `inspect {option}`"
+        return "Start a consumer"
+    advice = "If the consumer is stuck, stop it, and the job is retried when its lease expires"
+    if option:
+        advice += f". Show the job with `inspect {option} --id {note.message_id}`"
+    return advice
 
 
 def counted(count: int, noun: str) -> str:
     """Return a count with its noun, such as "1,200 messages"."""
-    return f"{count:,} {noun}{'s' * (count != 1)}"
+    if count == 1:
+        return f"{count:,} {noun}"
+    return f"{count:,} {noun}s"
 
 
 def shown(data: bytes, length_max: int = _TEXT_MAX) -> str:
     """Return the start of a user's text, with unprintable characters escaped."""
-    text = "".join(
-        each if each.isprintable() else ascii(each)[1:-1]
-        for each in data.decode("utf-8", "backslashreplace")
-    )
-    return text if len(text) <= length_max else text[: length_max - 3] + "..."
+    characters = []
+    for character in data.decode("utf-8", "backslashreplace"):
+        if character.isprintable():
+            characters.append(character)
+        else:
+            characters.append(ascii(character)[1:-1])  # without the quotes
+    text = "".join(characters)
+    if len(text) > length_max:
+        return text[: length_max - 3] + "..."
+    return text
 
 
 def shown_name(name: bytes, length_max: int = _TEXT_MAX) -> str:
     """Return a name like `shown`, in quotes if it has a space."""
     text = shown(name, length_max)
-    return f'"{text}"' if " " in text else text
+    if " " in text:
+        return f'"{text}"'
+    return text

@@ -17,9 +17,9 @@ from raftnet.raft.membership import quorum
 from raftnet.wire.requests import UNKNOWN_AGE, MemberStatus, NodeStatus
 
 NODES_ASKED_AT_ONCE = 32
-_BRIEF_S = 0.05  # for a node that is known to be unreachable
-_ROUND_TRIPS = 6  # on top of that, as the leader measured them
-_AGAIN_S = 0.5  # between two requests to a node that has answered
+_BRIEF_S = 0.05  # the wait for a node that is known to be unreachable
+_ROUND_TRIPS = 6  # that wait is longer by this many round trips, as the leader measured them
+_AGAIN_S = 0.5  # the time between two requests to a node that has answered
 Answer = NodeStatus | str  # a text says why there is no status
 
 
@@ -36,25 +36,24 @@ class _Reply(NamedTuple):
 def hears_a_quorum(leader: NodeStatus) -> bool:
     """Return whether a leader reaches enough voters to serve."""
     voters = [member for member in leader.members if member.voter]
-    return sum(voter.reachable for voter in voters) >= quorum(len(voters), leader.quorum_rule)
+    reachable = [voter for voter in voters if voter.reachable]
+    return len(reachable) >= quorum(len(voters), leader.quorum_rule)
 
 
 def given_up(answers: Iterable[NodeStatus | str]) -> list[MemberStatus]:
     """Return the members at whose address no leader with a quorum reaches a node."""
-    members = [
-        member
-        for status in answers
-        if isinstance(status, NodeStatus) and status.role == "leader" and hears_a_quorum(status)
-        for member in status.members
-    ]
+    members: list[MemberStatus] = []
+    for status in answers:
+        if isinstance(status, NodeStatus) and status.role == "leader" and hears_a_quorum(status):
+            members += status.members
     reached = {member.address for member in members if member.reachable}
     return [member for member in members if member.address not in reached]
 
 
 class RollCall:
-    """One roll call. `ask` takes an address and a timeout, and runs in a thread. `follow` returns
-    further addresses to ask for an answer. `earlier` has the answers of a moment ago, which count
-    for more than a leader's opinion."""
+    """One roll call. `ask` takes an address and a timeout, and runs in a thread. `follow` takes an
+    answer, and returns further addresses to ask. `earlier` has the answers of a roll call a moment
+    ago, which take precedence over a leader's opinion of a node."""
 
     def __init__(
         self,
@@ -68,22 +67,26 @@ class RollCall:
         self._timeout_s = timeout_s
         self._earlier = earlier
         self._wanted: dict[str, None] = {}  # all addresses, in the order of the result
-        self._found: dict[str, Answer] = {}
+        self._answers: dict[str, Answer] = {}
         self._in_flight: dict[str, float] = {}  # when each request was sent
-        self._doubted_at: dict[str, float] = {}  # since when a node is known as unreachable
-        self._slowest_s = 0.0  # of the first statuses
+        self._unreachable_since: dict[str, float] = {}  # when each node became known as unreachable
+        self._slowest_s = 0.0  # the longest time that a node took for its first status
         self._replies: queue.SimpleQueue[_Reply] = queue.SimpleQueue()
 
     def run(self, addresses: Iterable[str]) -> dict[str, Answer]:
         """Return each node's answer. An abandoned request ends by itself, after its timeout."""
         self._wanted = dict.fromkeys(addresses)
         asked_again_at = clock()
-        while missing := [address for address in self._wanted if address not in self._found]:
+        while True:
+            missing = [address for address in self._wanted if address not in self._answers]
+            if not missing:
+                break
             self._send(missing)
             ends_at = max(map(self._deadline, missing))
             again_at = asked_again_at + max(_AGAIN_S, 2 * self._slowest_s)
+            wait_s = max(0.0, min(ends_at, again_at) - clock())
             try:
-                self._take(self._replies.get(timeout=max(0.0, min(ends_at, again_at) - clock())))
+                self._record(self._replies.get(timeout=wait_s))
             except queue.Empty:
                 if clock() >= ends_at:
                     break
@@ -91,18 +94,21 @@ class RollCall:
                     asked_again_at = clock()
                     self._send(self._statuses)
         return {
-            address: self._found.get(address) or self._reason(address) for address in self._wanted
+            address: self._answers.get(address) or self._substitute_answer(address)
+            for address in self._wanted
         }
 
     @property
     def _statuses(self) -> dict[str, NodeStatus]:
         return {
             address: answer
-            for address, answer in self._found.items()
+            for address, answer in self._answers.items()
             if isinstance(answer, NodeStatus)
         }
 
     def _send(self, addresses: Iterable[str]) -> None:
+        """Ask each node that has no request in flight, in a thread of its own. At most
+        NODES_ASKED_AT_ONCE requests are in flight."""
         timeout_s = max(self._timeout_s, 2 * self._slowest_s)
         for address in addresses:
             if address not in self._in_flight and len(self._in_flight) < NODES_ASKED_AT_ONCE:
@@ -121,61 +127,66 @@ class RollCall:
         answer: Answer | Exception
         try:
             answer = self._ask(address, timeout_s)
-        except Exception as error:  # noqa: BLE001  # `_take` raises it
+        except Exception as error:  # noqa: BLE001  # `_record` raises it
             answer = error
         self._replies.put(_Reply(address, answer, clock() - began))
 
-    def _take(self, reply: _Reply) -> None:
+    def _record(self, reply: _Reply) -> None:
         """Record a reply. A node's status is replaced only by a newer status."""
         address, answer, took_s = reply
         del self._in_flight[address]
         if isinstance(answer, Exception):
             raise answer
         if isinstance(answer, NodeStatus):
-            if address not in self._found:
+            if address not in self._answers:
                 self._slowest_s = max(self._slowest_s, took_s)
-            self._found[address] = answer
+            self._answers[address] = answer
         else:
-            self._found.setdefault(address, answer)
+            self._answers.setdefault(address, answer)
         self._wanted |= dict.fromkeys(self._follow(answer))
-        self._doubted_at = {each: self._doubted_at.get(each, clock()) for each in self._doubted()}
+        self._unreachable_since = {
+            node: self._unreachable_since.get(node, clock()) for node in self._known_unreachable()
+        }
 
-    def _doubted(self) -> set[str]:
+    def _known_unreachable(self) -> set[str]:
         """Return the addresses that are known to be unreachable. Without any status there are none,
         because the network's speed is unknown."""
         statuses = self._statuses
         if not statuses:
             return set()
-        doubted = {member.address for member in given_up(statuses.values())}
+        unreachable = {member.address for member in given_up(statuses.values())}
+
         # If the server list has other names for the nodes, it may have one for each lost member.
-        members = {member.address for status in statuses.values() for member in status.members}
-        unknown = self._wanted.keys() - self._found.keys() - members
+        members: set[str] = set()
+        for status in statuses.values():
+            members.update(member.address for member in status.members)
+        unknown = self._wanted.keys() - self._answers.keys() - members
         has_other_names = any(address != status.address for address, status in statuses.items())
-        if has_other_names and len(unknown) <= len(doubted):
-            doubted |= unknown
+        if has_other_names and len(unknown) <= len(unreachable):
+            unreachable |= unknown
+
+        # For a node that was asked a moment ago, only that answer counts.
         failed = {address for address, answer in self._earlier.items() if isinstance(answer, str)}
-        return doubted.difference(self._earlier) | failed
+        return unreachable.difference(self._earlier) | failed
 
     def _deadline(self, address: str) -> float:
         """Return when to stop waiting for a node; infinity if its own timeout decides."""
-        if address not in self._doubted_at or address not in self._in_flight:
+        if address not in self._unreachable_since or address not in self._in_flight:
             return math.inf
-        round_trip_ms = max(
-            (
-                member.rtt_ms
-                for status in self._statuses.values()
-                for member in status.members
-                if member.address == address and member.rtt_ms != UNKNOWN_AGE
-            ),
-            default=0,
-        )
+        round_trip_ms = 0
+        for status in self._statuses.values():
+            for member in status.members:
+                if member.address == address and member.rtt_ms != UNKNOWN_AGE:
+                    round_trip_ms = max(round_trip_ms, member.rtt_ms)
         near_deadline = max(
-            self._doubted_at[address] + _BRIEF_S, self._in_flight[address] + 2 * self._slowest_s
+            self._unreachable_since[address] + _BRIEF_S,
+            self._in_flight[address] + 2 * self._slowest_s,
         )
         return near_deadline + _ROUND_TRIPS * round_trip_ms / 1000
 
-    def _reason(self, address: str) -> Answer:
-        """Return why there is no status of a node that is no longer waited for."""
+    def _substitute_answer(self, address: str) -> Answer:
+        """Return the answer to report for a node that is no longer waited for: its earlier answer,
+        or else a text that says why there is no status."""
         if address in self._earlier:
             return self._earlier[address]
         waited_ms = 1000 * (clock() - self._in_flight[address])

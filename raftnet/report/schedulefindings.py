@@ -19,19 +19,24 @@ def stuck_schedules(now: ClusterView, before: ClusterView | None) -> Iterator[Fi
     if now.leader is None or now.server not in now.look.statistics:
         return
     rows = now.look.statistics[now.server].rows(TABLE)
-    named = Counter(row.get("problem") for row in rows.values())
+    named_count = Counter(row.get("problem") for row in rows.values())
     for problem in Problem:
         for title, row in rows.items():
             if row.get("problem") != problem:
                 continue
             cause, advice = TEXTS[problem]
             span = duration(1000 * (row.get("seconds") or 0))
-            state = f"is {span} late" if problem in DELAYS else "is stuck"
+            if problem in DELAYS:
+                kind = "late"
+                state = f"is {span} late"
+            else:
+                kind = problem.name.lower()
+                state = "is stuck"
             if problem is Problem.TOO_FAR_AHEAD:
                 cause += f" ({span} from the leader's time)"
-            if (count := row.get("count") or 0) > named[problem]:
+            count = row.get("count") or 0  # including the schedules that the leader does not name
+            if count > named_count[problem]:
                 cause += f"; {count:,} schedules have this problem"
-            kind = "late" if problem in DELAYS else problem.name.lower()
             yield Finding(
                 f"schedule_{kind}",
                 f"the schedule {title.decode(errors='replace')} {state}: {cause}",
@@ -51,8 +56,13 @@ def skipped_ticks(now: ClusterView, before: ClusterView | None) -> Iterator[Find
         )
         ago = duration(1000 * (row.get("seconds") or 0))
         text += f" because it was late; it caught up {ago} ago"
-        if (count := row.get("count") or 0) > len(rows):
+        count = row.get("count") or 0  # including the schedules that the leader does not name
+        if count > len(rows):
             text += f"; {count:,} schedules have skipped ticks"
         yield Finding(
-            "ticks_skipped", text, stuckschedules.SKIPPED_ADVICE, False, now.leader.address
+            "ticks_skipped",
+            text,
+            stuckschedules.SKIPPED_ADVICE,
+            wrong=False,
+            address=now.leader.address,
         )

@@ -1,5 +1,9 @@
 """The findings of `why` about secrets: nodes that refuse this client, and what is left to do while
-security is turned on or the secret is changed (docs/security.md). Both take two rounds of restarts.
+security is turned on or the secret is changed (docs/security.md).
+
+Both procedures take two *rounds* of restarts. After the first round, the nodes accept the old and
+the new way to connect. After the second, they accept only the new way. An *outdated caller* is a
+client or node that still connects in the old way.
 """
 
 from collections.abc import Iterator
@@ -19,32 +23,32 @@ _MANUAL = "raftnet/docs/security.md"
 class _Change(NamedTuple):
     """One of the two procedures."""
 
-    kind: str  # of its finding
-    plain: int  # the column of its outdated callers
+    kind: str  # the kind of its finding
+    plain: int  # the value that its outdated callers have in the statistics' column `plain`
     accepted: str  # what nodes accept between the rounds
     way: str  # how an outdated caller connects
-    round_1: str  # the options of a node
-    round_2: str
+    round_1: str  # a node's options after the first round
+    round_2: str  # a node's options after the second round
     new_url: str  # the command that prints a URL for a caller
 
 
 _TURNING_ON = _Change(
-    "accepts_plain",
-    1,
-    "connections without TLS and token are",
-    "without TLS",
-    "--secret FILE --insecure",
-    "--secret FILE but without --insecure",
-    "token create NAME --secret FILE",
+    kind="accepts_plain",
+    plain=1,
+    accepted="connections without TLS and token are",
+    way="without TLS",
+    round_1="--secret FILE --insecure",
+    round_2="--secret FILE but without --insecure",
+    new_url="token create NAME --secret FILE",
 )
 _NEW_SECRET = _Change(
-    "accepts_old_secret",
-    0,
-    "the old secret is",
-    "with the old secret",
-    "--secret NEW --secret OLD",
-    "only --secret NEW",
-    "token url NAME --secret NEW",
+    kind="accepts_old_secret",
+    plain=0,
+    accepted="the old secret is",
+    way="with the old secret",
+    round_1="--secret NEW --secret OLD",
+    round_2="only --secret NEW",
+    new_url="token url NAME --secret NEW",
 )
 
 
@@ -57,14 +61,17 @@ def with_secret(command: str, look: Look) -> str:
 
 def refusals(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
     """Report nodes that refuse this client's credential, while others accept it."""
-    for address, found in now.look.found.items():
-        if not isinstance(found, Refusal) or has_expired_on(address, now):
+    for address, answer in now.look.found.items():
+        if not isinstance(answer, Refusal) or has_expired_on(address, now):
             continue
         member = now.member_at(address)
         if member is None:
-            state, advice = "it is not a member", "Check the node's address and its --secret"
-        elif now.runs(member) or now.leader is None:  # only a leader knows whom it reaches
-            state = "it is a member" if now.leader is None else "the other members can reach it"
+            state = "it is not a member"
+            advice = "Check the node's address and its --secret"
+        elif now.runs(member) or now.leader is None:
+            state = "the other members can reach it"
+            if now.leader is None:  # only a leader knows whom it reaches
+                state = "it is a member"
             advice = (
                 "If you are enabling security or rotating the secret, finish restarting the "
                 f"nodes (see {_MANUAL})"
@@ -72,7 +79,7 @@ def refusals(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
         else:
             state = "the other members cannot reach it"
             advice = "Restart the node with its data directory and the same --secret as the others"
-        reason = found.removeprefix(f"{address}: ").partition(": ")[0]  # without its advice
+        reason, _, _ = answer.removeprefix(f"{address}: ").partition(": ")  # without its advice
         yield Finding(
             "credential_refused",
             f"{address} is running but rejects this client's credential ({reason}); {state}",
@@ -83,32 +90,33 @@ def refusals(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
 
 def rounds(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
     """Report a procedure of which the second round is not finished."""
-    numbers = {
+    members = {  # the numbers in each member's statistics, by address
         status.address: now.look.statistics[asked].numbers
         for asked, status in now.look.answered.items()
         if asked in now.look.statistics and status.node_id in now.nodes
     }
-    if accepting := [address for address, each in numbers.items() if each.get("accepts_plain")]:
-        unsecured = [address for address, each in numbers.items() if not each.get("secrets")]
-        yield _next_step(now, _TURNING_ON, accepting, unsecured)
-    if accepting := [address for address, each in numbers.items() if each.get("secrets", 0) > 1]:
-        yield _next_step(now, _NEW_SECRET, accepting, [])
+    accept_plain = [node for node, numbers in members.items() if numbers.get("accepts_plain")]
+    if accept_plain:
+        unsecured = [node for node, numbers in members.items() if not numbers.get("secrets")]
+        yield _next_step(now, _TURNING_ON, accept_plain, unsecured)
+    accept_old = [node for node, numbers in members.items() if numbers.get("secrets", 0) > 1]
+    if accept_old:
+        yield _next_step(now, _NEW_SECRET, accept_old, unsecured=[])
 
 
 def _next_step(
     now: ClusterView, change: _Change, accepting: list[str], unsecured: list[str]
 ) -> Finding:
-    """Return the finding for nodes that are between the rounds."""
+    """Return the finding that says how to continue a procedure. `accepting` has the addresses of
+    the nodes that are between the rounds, and `unsecured` those of the nodes without a secret."""
     text = f"{change.accepted} still accepted by {', '.join(accepting)}"
-    connected, gone = _callers(now, change)
+    connected, disconnected = _callers(now, change)
     # Any other node has either not begun or finished. In the first case it is an outdated caller.
-    not_begun = [
-        member.address
-        for member in now.members
-        if member.address in unsecured
-        or member.address in connected
-        and member.address not in accepting
-    ]
+    not_begun = []
+    for member in now.members:
+        is_outdated_caller = member.address in connected and member.address not in accepting
+        if member.address in unsecured or is_outdated_caller:
+            not_begun.append(member.address)
     if not_begun:
         return Finding(
             change.kind,
@@ -117,9 +125,9 @@ def _next_step(
         )
     if connected:
         text += f"; currently connected {change.way}: {_listed(connected)}"
-    if gone:
-        text += f"; recently connected {change.way}: {_listed(gone)}"
-    if not connected and not gone:
+    if disconnected:
+        text += f"; recently connected {change.way}: {_listed(disconnected)}"
+    if not connected and not disconnected:
         text += f"; no other client or node has connected {change.way} in the last hour"
     if not now.look.has_credential:
         text += " (to include other clients on this host, run why again with --secret FILE)"
@@ -128,7 +136,7 @@ def _next_step(
         advice = f"Check that the unreachable members have had their first restart. Then {round_2}"
     elif connected:
         advice = f"Give each of these clients a new URL (`{change.new_url}`). Then {round_2}"
-    elif gone:
+    elif disconnected:
         advice = f"If these clients have their new URLs, {round_2}"
     else:
         advice = f"You can start the second round: {round_2}"
@@ -136,36 +144,43 @@ def _next_step(
 
 
 def _callers(now: ClusterView, change: _Change) -> tuple[list[str], list[str]]:
-    """Return the outdated callers that are connected, and those that were, with the time since."""
+    """Return two lists of outdated callers: those that are connected, and those that were connected
+    recently. An entry of the second list also says how long ago that was."""
     members = {member.address for member in now.members}
-    silent_ms: dict[str, int | None] = {}  # None: connected
+    silent_ms: dict[str, int | None] = {}  # by caller; None if it is connected to any node
     for statistics in now.look.statistics.values():
         rows = {
             describe_name(name): row
             for name, row in statistics.rows(OUTDATED_CALLERS).items()
             if row.get("plain") == change.plain
         }
-        open_ = [name for name, row in rows.items() if row.get("connections")]
-        own = [name for name in open_ if name not in members]
-        if (
-            change.plain
-            and not now.look.has_credential
-            and len(own) == 1
-            and rows[own[0]]["connections"] == 1
-        ):
-            del rows[own[0]]  # the connection that asked for these statistics
+        # Without a credential, the connection that asked for these statistics is outdated itself.
+        # Leave it out if it is the only connection of a client.
+        if change.plain and not now.look.has_credential:
+            clients = [
+                name for name, row in rows.items() if row.get("connections") and name not in members
+            ]
+            if len(clients) == 1 and rows[clients[0]]["connections"] == 1:
+                del rows[clients[0]]
+
         for name, row in rows.items():
-            since = row.get("silent_ms") or 0
-            if name in open_:
+            if row.get("connections"):
                 silent_ms[name] = None
-            elif name not in members and (known := silent_ms.get(name, since)) is not None:
-                silent_ms[name] = min(known, since)
-    return (
-        [name for name, ms in silent_ms.items() if ms is None],
-        [f"{name} ({duration(ms)} ago)" for name, ms in silent_ms.items() if ms is not None],
-    )
+            elif name not in members:
+                on_this_node_ms = row.get("silent_ms") or 0
+                on_other_nodes_ms = silent_ms.get(name, on_this_node_ms)
+                if on_other_nodes_ms is not None:
+                    silent_ms[name] = min(on_other_nodes_ms, on_this_node_ms)
+
+    connected = [name for name, ms in silent_ms.items() if ms is None]
+    recent = [f"{name} ({duration(ms)} ago)" for name, ms in silent_ms.items() if ms is not None]
+    return connected, recent
 
 
 def _listed(names: list[str]) -> str:
-    more = len(names) - CALLERS_SHOWN_MAX
-    return ", ".join(names[:CALLERS_SHOWN_MAX]) + (f" and {more} more" if more > 0 else "")
+    """Join the first CALLERS_SHOWN_MAX names, and count any others."""
+    text = ", ".join(names[:CALLERS_SHOWN_MAX])
+    omitted = len(names) - CALLERS_SHOWN_MAX
+    if omitted > 0:
+        text += f" and {omitted} more"
+    return text
