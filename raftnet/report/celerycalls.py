@@ -24,7 +24,7 @@ _HEADER = re.compile(
     ,?""",
     re.VERBOSE,
 )
-_HALF_OF_A_PAIR = re.compile(r"[\ud800-\udbff]\Z")
+_HALF_OF_A_PAIR = re.compile(r"[\ud800-\udbff]\Z")  # a surrogate pair that was cut in two
 
 # The parts of a dict's repr that show whether a key belongs to that dict or to one of its values.
 _DICT_TOKEN = re.compile(
@@ -102,10 +102,10 @@ def _string_headers(data: bytes) -> dict[str, _Header]:
 
 def _arguments(args: _Header, kwargs: _Header) -> str:
     """Return the text between the parentheses of a call."""
-    positional = _without_brackets(args, ("()", "[]"))
+    positional = _without_brackets(args, [("(", ")"), ("[", "]")])
     if args.text.startswith("(") and args.text.endswith(",)"):
-        positional = positional.removesuffix(",")
-    keywords = _without_brackets(kwargs, ("{}",))
+        positional = positional.removesuffix(",")  # the comma of a tuple with one item
+    keywords = _without_brackets(kwargs, [("{", "}")])
     if kwargs.text.startswith("{"):
         keywords = _as_keywords(keywords)
     if positional.endswith(_UNKNOWN) and keywords == _UNKNOWN:
@@ -113,16 +113,17 @@ def _arguments(args: _Header, kwargs: _Header) -> str:
     return ", ".join(part for part in (positional, keywords) if part)
 
 
-def _without_brackets(header: _Header, pairs: tuple[str, ...]) -> str:
-    """Return the items of a container's repr. A producer's own text is returned unchanged."""
+def _without_brackets(header: _Header, brackets: list[tuple[str, str]]) -> str:
+    """Return a container's repr without its outer brackets, which are one of the pairs in
+    `brackets`. A producer's own text is returned unchanged. A header that was cut ends in "…"."""
     if not header.text:
         return _UNKNOWN
-    for pair in pairs:
-        if header.text[0] != pair[0]:
+    for opening, closing in brackets:
+        if header.text[0] != opening:
             continue
         if header.is_cut:
             return header.text[1:] + _UNKNOWN
-        if header.text[-1] == pair[1]:
+        if header.text[-1] == closing:
             return header.text[1:-1]
     if header.is_cut:
         return header.text + _UNKNOWN

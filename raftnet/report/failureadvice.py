@@ -12,7 +12,7 @@ _JOBS_MIN = 3  # if fewer jobs have caused the latest failures, their arguments 
 def failure_advice(figures: Figures, queue: bytes) -> str:
     """Return what to do about the failures in a queue."""
     option = queue_option(queue) or "-q QUEUE"
-    tasks = [each for (name, _), each in figures.tasks().items() if to_bytes(name) == queue]
+    tasks = [task for (name, _), task in figures.tasks().items() if to_bytes(name) == queue]
     if queue in map(to_bytes, figures.celery_queues()):
         return _celery_advice(option, tasks)
     advice = f"Show the jobs with `inspect {option} --state retrying`, and all tasks with `tasks`"
@@ -22,7 +22,8 @@ def failure_advice(figures: Figures, queue: bytes) -> str:
 
 
 def _celery_advice(option: str, tasks: list[TaskFigures]) -> str:
-    """Celery acknowledges a failed task, so the queue has no job to show or to cancel."""
+    """Return the advice for a queue of Celery. Celery acknowledges a failed task, so the queue has
+    no job to show or to cancel."""
     advice = "The tracebacks are in the logs of the Celery workers. Show all tasks with `tasks`"
     if _fail_as_a_whole(tasks):
         return f"{advice}. To keep the waiting tasks until a fix is deployed, `pause {option}`"
@@ -31,20 +32,20 @@ def _celery_advice(option: str, tasks: list[TaskFigures]) -> str:
 
 def _fail_as_a_whole(tasks: list[TaskFigures]) -> bool:
     """Return whether most attempts of a queue's tasks fail, in several jobs, and no task works."""
-    queue = TaskFigures()
+    combined = TaskFigures()
     for task in tasks:
         if _is_working(task):
             return False
-        queue.add(task)
+        combined.add(task)
     # Pools of 0.2.0 publish no ids.
-    if queue.failed_ids and len(set(queue.failed_ids)) < _JOBS_MIN:
+    if combined.failed_ids and len(set(combined.failed_ids)) < _JOBS_MIN:
         return False
-    return failing(queue.periods) is not None
+    return failing(combined.periods) is not None
 
 
 def _is_working(task: TaskFigures) -> bool:
     """Return whether a task has run recently, and most of its latest attempts have not failed."""
     if not task.periods or failing(task.periods):
         return False
-    latest = min(task.periods)
+    latest = min(task.periods)  # periods are ordered by their age
     return latest.age_s <= _RECENT_S and 2 * latest.failed < latest.attempts

@@ -68,11 +68,12 @@ def searched_text(find: str) -> str:
 
 
 def _age(time: float, now: float) -> str:
+    """Return the time since a Unix time as text, in whole seconds and at least one."""
     return duration(1000 * max(1, round(now - time)))
 
 
 def as_bytes(text: str) -> bytes:
-    """Return the bytes that a text of a record stands for."""
+    """Return the original bytes of a record's text, in which surrogates stand for invalid UTF-8."""
     try:
         return text.encode("utf-8", "surrogateescape")
     except UnicodeEncodeError:

@@ -8,42 +8,62 @@ from raftnet.report.statusview import duration
 from raftnet.wire.listings import Listed
 
 Step = dict[str, Any]  # a row of values/timelines.py
-_NAMED_MAX = 3
+_NAMED_MAX = 3  # the most waits that a phrase names
 
 
 def waits_text(waits: list[Step], now: float) -> str:
     """Return a phrase such as `waits for the event "paid"`."""
-    texts = [_wait_text(each, now) for each in waits[:_NAMED_MAX]] or ["its next step"]
-    more = [f"{len(waits) - _NAMED_MAX:,} more"] if len(waits) > _NAMED_MAX else []
-    return "waits for " + " and ".join(texts + more)
+    if not waits:
+        return "waits for its next step"
+    texts = [_wait_text(step, now) for step in waits[:_NAMED_MAX]]
+    if len(waits) > _NAMED_MAX:
+        texts.append(f"{len(waits) - _NAMED_MAX:,} more")
+    return "waits for " + " and ".join(texts)
 
 
 def _wait_text(step: Step, now: float) -> str:
-    noun = {"sleep": "the sleep", "receive": "the event", "gather": "the children of"}[step["kind"]]
+    """Return a phrase such as `the event "paid" (times out in 5 s)`."""
+    nouns = {"sleep": "the sleep", "receive": "the event", "gather": "the children of"}
+    noun = nouns[step["kind"]]
     end = _end_text(step, now)
-    return f'{noun} "{step["name"]}"' + (f" ({end})" if end else "")
+    text = f'{noun} "{step["name"]}"'
+    if end:
+        text += f" ({end})"
+    return text
 
 
 def _end_text(step: Step, now: float) -> str:
+    """Return when a waiting step ends or times out, or "" if it has no such time."""
     if step["state"] != "waiting" or not step.get("until"):
         return ""
     left = duration(1000 * max(1, round(step["until"] - now)))
-    return f"{'ends' if step['kind'] == 'sleep' else 'times out'} in {left}"
+    if step["kind"] == "sleep":
+        return f"ends in {left}"
+    return f"times out in {left}"
+
+
+def _children_text(step: Step) -> str:
+    """Return a phrase such as "3 children: 2 done, 1 failed", or "" for a step without children."""
+    if "count" not in step:
+        return ""
+    noun = "children"
+    if step["count"] == 1:
+        noun = "child"
+    text = f"{step['count']:,} {noun}"
+    counts_by_state = sorted(step.get("counts", {}).items())
+    counts = [f"{count:,} {state}" for state, count in counts_by_state if count]
+    if counts:
+        text += ": " + ", ".join(counts)
+    return text
 
 
 def step_text(step: Step, now: float) -> str:
-    """Return a step's result, or the facts about a wait."""
-    children = ""
-    if "count" in step:
-        counts = [
-            f"{count:,} {state}" for state, count in sorted(step.get("counts", {}).items()) if count
-        ]
-        children = (
-            f"{step['count']:,} {'child' if step['count'] == 1 else 'children'}"
-            + ": " * bool(counts)
-            + ", ".join(counts)
-        )
-    return step.get("result") or "; ".join(filter(None, (children, _end_text(step, now))))
+    """Return a step's result. If it has none, describe its children and the end of its wait."""
+    children = _children_text(step)
+    if step.get("result"):
+        return step["result"]
+    facts = [children, _end_text(step, now)]
+    return "; ".join(fact for fact in facts if fact)
 
 
 def status_text(message: Listed | None, now_ms: int, details: Details, now: float) -> str:
@@ -61,5 +81,5 @@ def status_text(message: Listed | None, now_ms: int, details: Details, now: floa
     if details.unstarted:
         return details.unstarted.text
     if message.waiting and details.steps:
-        return waits_text([each for each in details.steps if each["state"] == "waiting"], now)
+        return waits_text([step for step in details.steps if step["state"] == "waiting"], now)
     return f"is pending: {JobProgress.of(message, now_ms).text}"

@@ -41,6 +41,7 @@ from raftnet.wire.text.describevalues import describe_number
 
 Object = dict[str, Any]
 Leased = LeasedMessage | AsyncLeasedMessage
+# The settings whose values are shown by name.
 _NAMED: dict[int, type[Overflow] | type[Expired]] = {
     int(Setting.OVERFLOW): Overflow,
     int(Setting.EXPIRED): Expired,
@@ -60,11 +61,13 @@ def printable(data: bytes) -> str:
 
 def text_object(name: str, data: bytes) -> Object:
     """Return the bytes as a field `name`, plus a base64 field if they are not UTF-8."""
-    found = {name: printable(data)}
-    if to_bytes(found[name]) != data:
-        other = "base64" if name == "text" else f"{name}_base64"
-        found[other] = base64.b64encode(data).decode()
-    return found
+    fields = {name: printable(data)}
+    if to_bytes(fields[name]) != data:
+        base64_name = f"{name}_base64"
+        if name == "text":
+            base64_name = "base64"
+        fields[base64_name] = base64.b64encode(data).decode()
+    return fields
 
 
 # --- messages
@@ -77,20 +80,20 @@ def message_object(message: Message) -> Object:
 
 def leased_object(message: Leased) -> Object:
     """Convert a leased message."""
+    sent = message.sent
+    if sent is not None:
+        sent = round(sent, 3)
     return (
         message_object(message)
-        | {
-            "receipt": message.receipt,
-            "deliveries": message.deliveries,
-            "sent": None if message.sent is None else round(message.sent, 3),
-        }
+        | {"receipt": message.receipt, "deliveries": message.deliveries, "sent": sent}
         | group_object(message.group)
     )
 
 
 def subscription_object(pair: tuple[str, str]) -> Object:
     """Return a row of Client.subscriptions."""
-    return text_object("topic", to_bytes(pair[0])) | text_object("queue", to_bytes(pair[1]))
+    topic, queue = pair
+    return text_object("topic", to_bytes(topic)) | text_object("queue", to_bytes(queue))
 
 
 def schedule_object(found: Schedule) -> Object:
@@ -112,13 +115,18 @@ def schedule_object(found: Schedule) -> Object:
 
 def group_object(group: str | bytes | None) -> Object:
     """Return the field `group`, or no field if there is no group."""
-    data = to_bytes(group) if isinstance(group, str) else group
-    return text_object("group", data) if data else {}
+    if not group:
+        return {}
+    if isinstance(group, str):
+        group = to_bytes(group)
+    return text_object("group", group)
 
 
 def enqueued_object(ids: list[int], duplicates: list[int]) -> Object:
     """Return the message ids, and the positions of the duplicates among them."""
-    return {"ids": ids} | ({"duplicates": duplicates} if duplicates else {})
+    if duplicates:
+        return {"ids": ids, "duplicates": duplicates}
+    return {"ids": ids}
 
 
 def receipt_objects(receipts: Iterable[str], outcomes: Iterable[Outcome]) -> list[Object]:
@@ -141,6 +149,9 @@ def description_object(name: str, found: Description) -> Object:
     """Convert a queue's counts and settings."""
     numbers = found._asdict()
     settings = numbers.pop("settings")
+    bound = None
+    if found.bound:
+        bound = describe_number(Bound, found.bound)
     return (
         {"queue": printable(to_bytes(name))}
         | numbers
@@ -148,26 +159,29 @@ def description_object(name: str, found: Description) -> Object:
             "behind": found.behind,
             "groups": found.groups,
             "subscribers": found.subscribers,
-            "bound": describe_number(Bound, found.bound) if found.bound else None,
+            "bound": bound,
             "settings": settings_object(settings, name),
         }
     )
 
 
 def settings_object(settings: dict[int, int | bytes], queue: str) -> Object:
-    """Key the settings by name. `dead_letter` is the queue in effect, or None."""
-    found: Object = {}
+    """Return the settings by name. `dead_letter` is the queue in effect, or None."""
+    by_name: Object = {}
     for setting, value in sorted(settings.items()):
-        told: object = value
+        shown: object = value
         if isinstance(value, bytes):  # only DEAD_LETTER is bytes
-            name = value or default_dead_letter(to_bytes(queue))
-            told = printable(name) if name else None
+            dead_letter = value or default_dead_letter(to_bytes(queue))
+            if dead_letter:
+                shown = printable(dead_letter)
+            else:
+                shown = None
         elif setting in _NAMED:
-            told = _NAMED[setting](value).name.lower()
+            shown = _NAMED[setting](value).name.lower()
         elif setting == Setting.PAUSED:
-            told = bool(value)
-        found[Setting(setting).name.lower()] = told
-    return found
+            shown = bool(value)
+        by_name[Setting(setting).name.lower()] = shown
+    return by_name
 
 
 def default_dead_letter(queue: bytes) -> bytes:
@@ -192,12 +206,18 @@ def inspected_object(message: Inspected, now_ms: int) -> Object:
     """Convert a message with its metadata and history."""
     from raftnet.report.tasknames import task_object  # most commands do not need it
 
+    expires_in_ms = None
+    if message.expires_ms:
+        expires_in_ms = max(message.expires_ms - now_ms, 0)
+    sent_ms_ago = None
+    if message.sent_ms:
+        sent_ms_ago = now_ms - message.sent_ms
     return {
         "id": message.id,
         "priority": message.priority,
         "deliveries": message.deliveries,
-        "expires_in_ms": max(message.expires_ms - now_ms, 0) if message.expires_ms else None,
-        "sent_ms_ago": now_ms - message.sent_ms if message.sent_ms else None,
+        "expires_in_ms": expires_in_ms,
+        "sent_ms_ago": sent_ms_ago,
         **history_object(message, now_ms),
         **_state_object(message, now_ms),
         **group_object(message.group),
@@ -208,21 +228,26 @@ def inspected_object(message: Inspected, now_ms: int) -> Object:
 
 def history_object(message: Inspected, now_ms: int) -> Object:
     """Return the fields `origin`, which is None unless it is a dead letter, and `history`."""
-    return {
-        "origin": printable(message.origin) if message.origin else None,
-        "history": [
+    origin = None
+    if message.origin:
+        origin = printable(message.origin)
+    history = []
+    for event in message.history:
+        taken_ms_ago = None
+        if event.taken_ms:
+            taken_ms_ago = now_ms - event.taken_ms
+        history.append(
             {
                 "reason": reason_name(event),
                 "ms_ago": now_ms - event.ended_ms,
-                "taken_ms_ago": now_ms - event.taken_ms if event.taken_ms else None,
+                "taken_ms_ago": taken_ms_ago,
                 "index": event.index,
                 "deliveries": event.deliveries,
                 "consumer": printable(event.consumer),
                 "text": printable(event.text),
             }
-            for event in message.history
-        ],
-    }
+        )
+    return {"origin": origin, "history": history}
 
 
 def _state_object(message: Inspected, now_ms: int) -> Object:
@@ -242,22 +267,25 @@ def _state_object(message: Inspected, now_ms: int) -> Object:
             ),
             now_ms,
         )
+    due_in_ms = None
+    if message.state == "delayed":
+        due_in_ms = max(message.due_ms - now_ms, 0)
     return {
         "state": message.state,
         "retrying": message.retrying,
         "waiting": message.waiting,
         "lease": lease,
-        "due_in_ms": max(message.due_ms - now_ms, 0) if message.state == "delayed" else None,
+        "due_in_ms": due_in_ms,
     }
 
 
 def id_outcome_objects(outcomes: IdOutcomes) -> list[Object]:
     """Return the outcome of a cancel or promote for each message id."""
-    return [{"id": number, "outcome": word} for number, word in outcomes.items()]
+    return [{"id": message_id, "outcome": outcome} for message_id, outcome in outcomes.items()]
 
 
 def reason_name(event: Event) -> str:
-    """Return why a message came back, even if the reason is newer than this program."""
+    """Return the name of an event's reason, even if that reason is newer than this program."""
     try:
         return Reason(event.reason).name.lower()
     except ValueError:
@@ -276,33 +304,33 @@ def item_object(key: bytes, found: KvItem | None, left_ms: int | None, index: in
     """Convert a key with its expiry, as of log entry `index`. `found` is None if the key is absent.
     `left_ms` is its remaining time to live, if known."""
     item = found or _ABSENT
-    return (
-        key_object(key, item.version, item.value)
-        | ({} if found else {"value": None})
-        | {
-            "expires_ms": item.expires_ms or None,
-            "expires_in_s": None if left_ms is None else left_ms / 1000,
-            "index": index,
-        }
-    )
+    fields = key_object(key, item.version, item.value)
+    if not found:
+        fields["value"] = None
+    left_s = None
+    if left_ms is not None:
+        left_s = left_ms / 1000
+    return fields | {"expires_ms": item.expires_ms or None, "expires_in_s": left_s, "index": index}
 
 
 def watched_object(event: watching.Event) -> Object:
     """Convert an event of a watch."""
-    found: Object = {"index": event.index, "type": event.type}
+    fields: Object = {"index": event.index, "type": event.type}
     if event.type == watching.SIZE:
         leased, delayed, size_bytes = event.sizes
         return (
-            found
+            fields
             | text_object("queue", event.name)
             | {"ready": event.version, "leased": leased, "delayed": delayed, "bytes": size_bytes}
         )
-    found |= text_object("key", event.name)
+    fields |= text_object("key", event.name)
     if event.type != watching.GONE:
-        found["version"] = event.version
+        fields["version"] = event.version
     if event.type == watching.PUT:
-        found |= text_object("value", event.value)
-    return found | ({"listed": True} if event.listed else {})
+        fields |= text_object("value", event.value)
+    if event.listed:
+        fields["listed"] = True
+    return fields
 
 
 # --- transactions
@@ -325,14 +353,15 @@ def outcome_object(outcome: Any) -> Object:
     if isinstance(outcome, int):
         return {"version": outcome}
     if isinstance(outcome, tuple):
-        return {"outcomes": [Outcome(one).name.lower() for one in outcome]}
+        return {"outcomes": [Outcome(code).name.lower() for code in outcome]}
     if isinstance(outcome, Enqueued):
         return {"ids": outcome, "duplicates": outcome.duplicates}
     if outcome and isinstance(outcome[0], int):
         return {"ids": outcome}
-    return {
-        "messages": [
-            leased_object(message) if isinstance(message, Leased) else message_object(message)
-            for message in outcome
-        ]
-    }
+    messages = []
+    for message in outcome:
+        if isinstance(message, Leased):
+            messages.append(leased_object(message))
+        else:
+            messages.append(message_object(message))
+    return {"messages": messages}

@@ -9,8 +9,12 @@ _TASK = re.compile(rb'\s{0,99}\{\s{0,99}"task"\s{0,99}:\s{0,99}("(?:[^"\\]|\\.){
 def task_object(body: bytes) -> dict[str, str]:
     """Return the field `task` if a body, or its preview, starts with the name of a task."""
     match = _TASK.match(body)
+    if match is None:
+        return {}
     try:
-        name = json.loads(match[1].decode()) if match else ""
+        name = json.loads(match[1].decode())
     except ValueError:
         return {}
-    return {"task": name.encode(errors="backslashreplace").decode()} if name else {}
+    if not name:
+        return {}
+    return {"task": name.encode(errors="backslashreplace").decode()}

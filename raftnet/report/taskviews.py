@@ -1,4 +1,8 @@
-"""The figures of tasks as rows and findings, for `tasks`, `why` and the dashboard."""
+"""The figures of tasks as rows and findings, for `tasks`, `why` and the dashboard.
+
+*Figures* are the statistics that worker pools publish: one record for each pool and queue, with the
+outcomes and durations of its tasks, and the jobs that are running.
+"""
 
 import contextlib
 from collections import Counter
@@ -30,7 +34,7 @@ from raftnet.report.storedcalls import CALL_BYTES, stored_call
 from raftnet.wire.listings import Listed
 from raftnet.wire.reservedkeys import JobKeys
 
-_NAMED_MAX = 5
+_NAMED_MAX = 5  # the most failures that are reported
 _PREFETCHED = 100  # leased messages to list in each queue, beyond the number of running jobs
 _PAGES_MAX = 5  # requests for the leased messages of one queue
 _LOOKUPS_MAX = 20  # requests for single messages that these listings have missed
@@ -38,67 +42,69 @@ _LOOKUPS_MAX = 20  # requests for single messages that these listings have misse
 
 def task_rows(figures: Figures) -> list[Object]:
     """Return a row for each task, in the order of queue and name."""
-    running = Counter(
-        (job.queue, job.task) for each in figures.records for job in each.pool.running
-    )
+    running: Counter[tuple[str, str]] = Counter()  # by queue and task
+    for record in figures.records:
+        running.update((job.queue, job.task) for job in record.pool.running)
+    # A running task gets a row even if it has no figures yet.
     tasks = {key: TaskFigures() for key in running} | figures.tasks()
-    return [
-        {
-            "queue": queue,
-            "task": task,
-            "running": running[queue, task],
-            "per_minute": sum(period.attempts for period in each.periods if period.age_s <= 60),
-            **{name: each.outcomes[name] for name in OUTCOMES},
-            "median_s": each.quantile_s(0.5),
-            "p95_s": each.quantile_s(0.95),
-            "failing": bool(failing(each.periods)),
-            "reason": each.reason,
-        }
-        for (queue, task), each in sorted(tasks.items())
-    ]
+
+    rows = []
+    for (queue, name), task in sorted(tasks.items()):
+        rows.append(
+            {
+                "queue": queue,
+                "task": name,
+                "running": running[queue, name],
+                "per_minute": sum(period.attempts for period in task.periods if period.age_s <= 60),
+                **{outcome: task.outcomes[outcome] for outcome in OUTCOMES},
+                "median_s": task.quantile_s(0.5),
+                "p95_s": task.quantile_s(0.95),
+                "failing": bool(failing(task.periods)),
+                "reason": task.reason,
+            }
+        )
+    return rows
 
 
 def running_rows(figures: Figures) -> list[Object]:
-    """Return a row for each running job, the longest running first."""
-    return sorted(
-        (
-            vars(job)
-            | {
-                "pool": each.pool.name,
-                "celery": each.pool.celery,
-                "progress": None,
-                "arguments": None,
-            }
-            for each in figures.records
-            for job in each.pool.running
-        ),
-        key=lambda row: (-row["seconds"], row["id"]),
-    )
+    """Return a row for each running job, the longest running first. `progress` and `arguments` are
+    None until `add_progress` and `add_arguments` fill them in."""
+    rows = []
+    for record in figures.records:
+        pool = record.pool
+        extra = {"pool": pool.name, "celery": pool.celery, "progress": None, "arguments": None}
+        for job in pool.running:
+            rows.append(vars(job) | extra)
+    return sorted(rows, key=lambda row: (-row["seconds"], row["id"]))
 
 
 def add_progress(rows: list[Object]) -> Steps[None]:
-    """Fill in the newest report of each running job."""
+    """Fill in the newest progress report of each running job."""
     jobs = [JobKeys(row["queue"], row["id"]) for row in rows]
-    found = yield from progress_of(jobs)
+    progress = yield from progress_of(jobs)
     for row, job in zip(rows, jobs, strict=True):
-        row["progress"] = found.get(job)
+        row["progress"] = progress.get(job)
 
 
 def add_arguments(rows: list[Object]) -> Steps[None]:
     """Fill in the arguments of each running job from its message. They stay None if the message is
     gone, or is not found within the limits on requests."""
 
-    def fill_in(queue: str, found: list[Listed]) -> None:
-        previews = {message.id: message.message for message in found}
+    def fill_in(queue: str, leased: list[Listed]) -> None:
+        previews = {message.id: message.message for message in leased}
         for row in rows:
             if row["queue"] == queue and row["id"] in previews:
                 row["arguments"] = stored_call(previews[row["id"]]).arguments
 
-    for queue, running in Counter(row["queue"] for row in rows).items():
-        fill_in(queue, (yield from _leased(queue, running + _PREFETCHED)))
+    # List each queue's leased messages, and then look up by id the jobs that those listings missed.
+    running_counts = Counter(row["queue"] for row in rows)
+    for queue, running in running_counts.items():
+        leased = yield from _leased(queue, running + _PREFETCHED)
+        fill_in(queue, leased)
     missed = [row for row in rows if row["arguments"] is None]
     for row in missed[:_LOOKUPS_MAX]:
-        fill_in(row["queue"], (yield from _leased(row["queue"], 1, row["id"])))
+        leased = yield from _leased(row["queue"], limit=1, id=row["id"])
+        fill_in(row["queue"], leased)
 
 
 def _leased(queue: str, limit: int, id: int | None = None) -> Steps[list[Listed]]:
@@ -121,13 +127,16 @@ def _leased(queue: str, limit: int, id: int | None = None) -> Steps[list[Listed]
 
 def missing(figures: Figures) -> list[str]:
     """Return a sentence for each reason why the figures may be incomplete."""
-    pools, texts = figures.pools(), list(figures.gaps)
-    if silent := [pool.name for pool in pools if pool.state == "silent"]:
+    pools = figures.pools()
+    texts = list(figures.gaps)
+    silent = [pool.name for pool in pools if pool.state == "silent"]
+    if silent:
         texts.append(
             f"the latest figures of {_named(silent, 'pool')} are missing: a pool stops "
             "reporting if it is killed, or cannot write to the cluster"
         )
-    if others := sorted(figures.consumers - {pool.name for pool in pools}):
+    others = sorted(figures.consumers - {pool.name for pool in pools})
+    if others:
         texts.append(
             f"there are no figures for {_named(others, 'consumer')}: they come only from "
             "pools that run an app with raftnet 0.2.0 or later, and from Celery workers "
@@ -137,8 +146,11 @@ def missing(figures: Figures) -> list[str]:
 
 
 def _named(names: list[str], noun: str) -> str:
-    some = [shown_name(to_bytes(name)) for name in names[:3]] + ["..."] * (len(names) > 3)
-    return f"{counted(len(names), noun)} ({', '.join(some)})"
+    """Return a count with the first three names, such as "4 pools (a, b, c, ...)"."""
+    examples = [shown_name(to_bytes(name)) for name in names[:3]]
+    if len(names) > 3:
+        examples.append("...")
+    return f"{counted(len(names), noun)} ({', '.join(examples)})"
 
 
 class Failure(NamedTuple):
@@ -150,50 +162,63 @@ class Failure(NamedTuple):
     figures: TaskFigures
 
     def subject(self, length_max: int = 80) -> str:
-        task = self.task and f"task {shown_name(to_bytes(self.task), length_max)} in "
-        return f"{task}queue {shown_name(self.queue, length_max)}"
+        """Return "task NAME in queue NAME" or "queue NAME". Longer names are cut."""
+        queue = f"queue {shown_name(self.queue, length_max)}"
+        if not self.task:
+            return queue
+        return f"task {shown_name(to_bytes(self.task), length_max)} in {queue}"
 
     @property
     def facts(self) -> str:
+        """A sentence that says how many attempts have failed, and their most common reason."""
         span_s, attempts, failed = self.period
-        return (
+        text = (
             f"{failed:,} of {attempts:,} attempts failed in the last "
             f"{duration(1000 * round(max(span_s, WINDOW_S)))}, most often with "
-            f'"{shown(to_bytes(self.figures.reason), 255)}"'
-            + "; the later ticks of a schedule wait for a failing job"
-            * bool(self.figures.blocks_ticks)
+            f'"{shown(to_bytes(self.figures.reason), length_max=255)}"'
         )
+        if self.figures.blocks_ticks:
+            text += "; the later ticks of a schedule wait for a failing job"
+        return text
 
 
 def failures(figures: Figures | None) -> list[Failure]:
-    """Return the worst failures. A queue takes the place of its tasks if several of them fail."""
-    queues: dict[bytes, TaskFigures] = {}
-    found: dict[bytes, list[Failure]] = {}
-    for (name, task), each in figures.tasks().items() if figures else ():
-        period = failing(each.periods)
-        each.blocks_ticks = bool(each.blocks_ticks and period)
-        queues.setdefault(queue := to_bytes(name), TaskFigures()).add(each)
+    """Return the worst failures. If a queue fails as a whole, it takes the place of its tasks,
+    unless exactly one task fails and that task has a name."""
+    if not figures:
+        return []
+    queue_totals: dict[bytes, TaskFigures] = {}
+    by_queue: dict[bytes, list[Failure]] = {}
+    for (queue_name, task_name), task in figures.tasks().items():
+        queue = to_bytes(queue_name)
+        period = failing(task.periods)
+        task.blocks_ticks = bool(task.blocks_ticks and period)  # reported only for a failing task
+        queue_totals.setdefault(queue, TaskFigures()).add(task)
         if period:
-            found.setdefault(queue, []).append(Failure(queue, task, period, each))
-    for queue, each in queues.items():
-        own = found.get(queue, [])
-        if (len(own) != 1 or own[0].task in (FUNCTION, UNKNOWN)) and (
-            period := failing(each.periods)
-        ):
-            found[queue] = [Failure(queue, "", period, each)]
-    return sorted(
-        (each for some in found.values() for each in some),
-        key=lambda each: (-each.period.failed, each[:2]),
-    )[:_NAMED_MAX]
+            by_queue.setdefault(queue, []).append(Failure(queue, task_name, period, task))
+
+    for queue, total in queue_totals.items():
+        failed_tasks = by_queue.get(queue, [])
+        if len(failed_tasks) == 1 and failed_tasks[0].task not in (FUNCTION, UNKNOWN):
+            continue
+        period = failing(total.periods)
+        if period:
+            by_queue[queue] = [Failure(queue, task="", period=period, figures=total)]
+
+    worst: list[Failure] = []
+    for queue_failures in by_queue.values():
+        worst += queue_failures
+    worst.sort(key=lambda failure: (-failure.period.failed, failure.queue, failure.task))
+    return worst[:_NAMED_MAX]
 
 
 def failing_jobs(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
     """Report the failures as notes, because the cluster itself works."""
     figures = now.look.figures or Figures()
-    for each in failures(figures):
+    for failure in failures(figures):
         yield Finding(
             FAILING,
-            f"{each.subject()} is failing: {each.facts}",
-            failure_advice(figures, each.queue),
+            f"{failure.subject()} is failing: {failure.facts}",
+            failure_advice(figures, failure.queue),
             wrong=False,
         )

@@ -26,42 +26,54 @@ def description_rows(name: str, found: Description, readable: bool = False) -> l
     """Return rows for a queue's counts and settings; if `readable`, with units."""
     numbers = found._asdict()
     settings = numbers.pop("settings")
-    numbers["configured"] = "yes" if found.configured else "no"
+    numbers["configured"] = _yes_or_no(found.configured)
     if readable:
         numbers |= {key: readable_size(numbers[key]) for key in ("ready_bytes", "held_bytes")}
-    counts = [(name.replace("_", "-"), str(value)) for name, value in numbers.items()]
+    counts = [(field.replace("_", "-"), str(value)) for field, value in numbers.items()]
     if readable:
-        return [*counts, *_added_rows(found, True), *setting_rows(settings, name, True)]
+        return [
+            *counts,
+            *_added_rows(found, readable=True),
+            *setting_rows(settings, name, readable=True),
+        ]
     return [
         *counts,
         *setting_rows(settings_for_scripts(settings), name),
-        *_added_rows(found, False),
+        *_added_rows(found, readable=False),
     ]
 
 
-def _added_rows(found: Description, readable: bool) -> list[Row]:
+def _yes_or_no(value: int) -> str:
+    if value:
+        return "yes"
+    return "no"
+
+
+def _added_rows(description: Description, readable: bool) -> list[Row]:
     """Return the rows about groups, subscribers and limits. Scripts get only the rows in use."""
     rows: list[Row] = []
-    if readable or found.groups:
-        rows += [("behind", str(found.behind)), ("groups", str(found.groups))]
-    if readable or found.subscribers:
-        rows.append(("subscribers", str(found.subscribers)))
-    if found.bound:
-        rows.append(("bound", bound_option(found.bound)))
-    return [
-        (
-            name,
-            f"{value!s} ({_MEANINGS[name]})"
-            if readable and name in _MEANINGS and value != "0"
-            else value,
-        )
-        for name, value in rows
-    ]
+    if readable or description.groups:
+        rows += [("behind", str(description.behind)), ("groups", str(description.groups))]
+    if readable or description.subscribers:
+        rows.append(("subscribers", str(description.subscribers)))
+    if description.bound:
+        rows.append(("bound", bound_option(description.bound)))
+    if not readable:
+        return rows
+
+    explained: list[Row] = []
+    for name, value in rows:
+        if name in _MEANINGS and value != "0":
+            value = f"{value!s} ({_MEANINGS[name]})"
+        explained.append((name, value))
+    return explained
 
 
 def bound_option(bound: int) -> str:
     """Return the option of `configure` that sets the limit which holds messages back."""
-    return "max-leased" if bound == Bound.LEASED_MAX else describe_number(Bound, bound)
+    if bound == Bound.LEASED_MAX:
+        return "max-leased"
+    return describe_number(Bound, bound)
 
 
 def settings_for_scripts(settings: dict[int, int | bytes]) -> dict[int, int | bytes]:
@@ -83,20 +95,31 @@ def setting_rows(settings: dict[int, int | bytes], queue: str, readable: bool = 
     for setting, value in sorted(settings.items()):
         option = _OPTIONS[setting - 1]
         if isinstance(value, bytes):  # only DEAD_LETTER is bytes
-            default = default_dead_letter(to_bytes(queue))
-            rows.append((option, value or (default + b" (default)" if default else b"none")))
-        elif option in WORDS:
-            rows.append(
-                (option, next(word for word, number in WORDS[option].items() if number == value))
-            )
-        elif setting in TIMES:
-            rows.append((option, readable_duration(value) if readable else seconds_text(value)))
-        elif setting == Setting.RATE_PER_DAY:
-            rows.append((option, readable_rate(value)))
-        elif setting == Setting.PAUSED:
-            rows.append((option, "yes" if value else "no"))
-        elif readable and option == "max-bytes":
-            rows.append((option, readable_size(value, exact=True)))
+            rows.append((option, value or _default_dead_letter_text(queue)))
         else:
-            rows.append((option, str(value)))
+            rows.append((option, _number_text(setting, option, value, readable)))
     return rows
+
+
+def _default_dead_letter_text(queue: str) -> bytes:
+    default = default_dead_letter(to_bytes(queue))
+    if default:
+        return default + b" (default)"
+    return b"none"
+
+
+def _number_text(setting: int, option: str, value: int, readable: bool) -> str:
+    """Return the value of a numeric setting as its option of `configure` takes it."""
+    if option in WORDS:
+        return next(word for word, number in WORDS[option].items() if number == value)
+    if setting in TIMES:
+        if readable:
+            return readable_duration(value)
+        return seconds_text(value)
+    if setting == Setting.RATE_PER_DAY:
+        return readable_rate(value)
+    if setting == Setting.PAUSED:
+        return _yes_or_no(value)
+    if readable and option == "max-bytes":
+        return readable_size(value, exact=True)
+    return str(value)
