@@ -1,8 +1,16 @@
 """Slots: the part of the store that a name, a receipt, a command or a session belongs to
 (protocol.md, Slots).
 
-The columns `rule` and `served_by` of operations.py say where a command has its names and receipts.
-Three numbers after the real slots stand for things that have no slot of their own.
+A *slot* is one of 1,024 groups of names, and the unit that a shard owns and moves. A name's slot is
+computed from its *root*, the start of the name (see `root_of`). Three numbers after the real slots
+stand for things that have no slot of their own.
+
+The *subjects* of a command decide which shard executes it. They are its names, and the slots of its
+receipts. The columns `rule` and `served_by` of operations.py say where a command has these. A
+*list* is a command that contains other commands: EXECUTE or TRANSACT.
+
+A session id may begin with a mark and a *home*: the slot that the session moves with, or the shard
+that it stays on.
 """
 
 from collections.abc import Iterator
@@ -20,10 +28,12 @@ FIRST_SHARD = SLOTS  # tokens, and receipts from before the cluster was sharded
 EVERY_SLOT = SLOTS + 1  # a listing without a whole root
 NO_SHARD = SLOTS + 2  # a receipt that every shard answers with MOVED
 
-COUNTER_BITS = 48  # of a delivery; the bits above them hold the slot plus one
+# A delivery number has a counter in its low bits, and the slot plus one in the bits above them.
+COUNTER_BITS = 48
 COUNTER_MASK = (1 << COUNTER_BITS) - 1
-MOVED_DELIVERY = COUNTER_MASK  # never given; its slot is NO_SHARD
-INDEX_BITS = 45  # of the index of a read or watch; above them is the shard minus one
+MOVED_DELIVERY = COUNTER_MASK  # no real delivery has this counter; its slot is NO_SHARD
+# The index of a read or watch has the log index in its low bits, and the shard minus one above.
+INDEX_BITS = 45
 INDEX_MASK = (1 << INDEX_BITS) - 1
 
 SESSION_MARK = b"\xf5RNS"
@@ -33,13 +43,11 @@ _SHARD_HOMES = 0x8000  # a home is a slot, or this plus the number of a shard
 
 Subject = bytes | int  # a name, or a slot without a name
 
+# The arguments of each operation that is executed by the owner of its subjects.
 _FIELDS = {row.number: row.rule.fields or () for row in ROWS if row.served_by is ServedBy.OWNER}
-_FIXED = {
-    row.number: slot
-    for row in ROWS
-    for served_by, slot in ((ServedBy.FIRST, FIRST_SHARD), (ServedBy.ALL, EVERY_SLOT))
-    if row.served_by is served_by
-}
+# The slot of each operation for which it does not depend on the arguments.
+_FIXED_SLOTS = {row.number: FIRST_SHARD for row in ROWS if row.served_by is ServedBy.FIRST}
+_FIXED_SLOTS |= {row.number: EVERY_SLOT for row in ROWS if row.served_by is ServedBy.ALL}
 # The operations whose only subject is the name after the operation's number.
 ONE_NAME = select(lambda row: _FIELDS.get(row.number) == (Field.NAME,))
 _NAME_FIRST = frozenset(number for number, fields in _FIELDS.items() if fields[:1] == (Field.NAME,))
@@ -50,122 +58,161 @@ _RECEIPT_BYTES = 16
 def root_of(name: bytes) -> bytes:
     """Return the name up to the first slash after its first byte, without a final `.dead`."""
     end = name.find(b"/", 1)
-    return (name if end < 0 else name[:end]).removesuffix(b".dead")
+    if end > 0:
+        name = name[:end]
+    return name.removesuffix(b".dead")
 
 
 def slot_of(subject: Subject) -> int:
     """Return the slot of a queue or key. A number is a slot already."""
-    return subject if isinstance(subject, int) else crc32(root_of(subject)) % SLOTS
+    if isinstance(subject, int):
+        return subject
+    return crc32(root_of(subject)) % SLOTS
 
 
 def subject_of_prefix(prefix: bytes) -> Subject:
-    """Return the prefix if it contains a whole root, and else EVERY_SLOT."""
-    return prefix if prefix.find(b"/", 1) > 0 else EVERY_SLOT
+    """Return the subject of a listing of the names with this prefix.
+
+    If the prefix contains a whole root, all those names are in one slot, and the subject is the
+    prefix. Otherwise it is EVERY_SLOT.
+    """
+    if prefix.find(b"/", 1) > 0:
+        return prefix
+    return EVERY_SLOT
 
 
 def first_delivery(queue: bytes) -> int:
-    """Return the number that a shard adds to the deliveries of this queue."""
-    return slot_of(queue) + 1 << COUNTER_BITS
+    """Return the number that a shard adds to the delivery numbers of this queue."""
+    return (slot_of(queue) + 1) << COUNTER_BITS
 
 
 def slot_of_delivery(delivery: int) -> int | None:
-    """Return the slot of a receipt, or None if it is stale on every shard."""
+    """Return the slot in a receipt's delivery number, or None if it is stale on every shard."""
     if delivery & COUNTER_MASK == MOVED_DELIVERY:
         return NO_SHARD
-    if not delivery or delivery >> COUNTER_BITS > SLOTS:
+    slot_plus_one = delivery >> COUNTER_BITS
+    if not delivery or slot_plus_one > SLOTS:
         return None
-    return (delivery >> COUNTER_BITS) - 1 if delivery > COUNTER_MASK else FIRST_SHARD
+    if slot_plus_one > 0:
+        return slot_plus_one - 1
+    return FIRST_SHARD  # the delivery is from before the cluster was sharded
 
 
 def subjects_of(command: bytes) -> list[Subject]:
-    """Return the subjects of a command without its length, in order. Of a malformed command, which
-    no shard executes, return those that can be read."""
-    found: list[Subject] = []
+    """Return the subjects of a command, in order. The command is given without its length.
+
+    For a malformed command, which no shard executes, return the subjects that can be read.
+    """
+    subjects: list[Subject] = []
     with suppress(MalformedError):
         if command and command[0] in LISTS:
-            conditions, pieces = transactions.decode_list(command)
+            conditions, single_commands = transactions.decode_list(command)
             for condition in conditions:
-                found += (
-                    _of_deliveries([condition.delivery])
-                    if isinstance(condition, transactions.LeasedCondition)
-                    else [condition[0]]
-                )
+                if isinstance(condition, transactions.LeasedCondition):
+                    subjects += _slots_of_deliveries([condition.delivery])
+                else:
+                    subjects += [condition[0]]  # the name of its key or queue
         else:
-            pieces = [command]
-        for piece in pieces:
-            found.extend(_of_fields(piece))
-    return found
+            single_commands = [command]
+        for single_command in single_commands:
+            subjects.extend(_subjects_in_arguments(single_command))
+    return subjects
 
 
 def single_slot(data: bytes, start: int) -> int | None:
-    """Return the slot whose owner gets the valid command whose length ends at `start`. Returns
-    None if the command has no such slot, or if its receipts may have to be split."""
+    """Return the slot to whose owner a client sends a valid command.
+
+    The command's operation is `data[start]`, and the 4 bytes before that are its length. Return
+    None if the command has no such slot, or if its receipts may have to be split among shards.
+    """
     operation = data[start]
-    if operation in _NAME_FIRST:  # `slot_of` is inlined, because each call comes here
+    if operation in _NAME_FIRST:
+        # This is `slot_of`, inlined because it runs for every request. After the operation come
+        # the name's length (1 byte) and the name.
         name = data[start + 2 : start + 2 + data[start + 1]]
-        if (end := name.find(b"/", 1)) > 0:
-            name = name[:end]
+        root_end = name.find(b"/", 1)
+        if root_end > 0:
+            name = name[:root_end]
         return crc32(name.removesuffix(b".dead")) % SLOTS
-    if operation in LISTS:  # the first command decides
-        at = start + 5
+
+    if operation in LISTS:
+        # The first command in the list decides. Every count and length has 4 bytes.
+        offset = start + 5  # after the operation and the first count
         if operation == Operation.TRANSACT:
-            for _ in range(int.from_bytes(data[start + 1 : at])):  # skip the conditions
-                at += 4 + int.from_bytes(data[at : at + 4])
-            at += 4
-        return single_slot(data, at + 4) if at < len(data) else None
-    command = data[start : start + int.from_bytes(data[start - 4 : start])]
+            condition_count = int.from_bytes(data[start + 1 : offset])
+            for _ in range(condition_count):  # skip each condition and its length
+                offset += 4 + int.from_bytes(data[offset : offset + 4])
+            offset += 4  # skip the count of commands
+        if offset < len(data):
+            return single_slot(data, offset + 4)
+        return None  # the list has no commands
+
+    length = int.from_bytes(data[start - 4 : start])
+    command = data[start : start + length]
     if operation in _WITH_RECEIPTS and len(command) - receipts_at(command) < 2 * _RECEIPT_BYTES:
+        # The command has a single receipt, so its last 8 bytes are the delivery number.
         slot = slot_of_delivery(int.from_bytes(command[-8:]))
     else:
         subjects = subjects_of(command)
-        if not subjects or operation in _WITH_RECEIPTS and subjects[1:]:
+        if not subjects or (operation in _WITH_RECEIPTS and len(subjects) > 1):
             return None
         slot = slot_of(subjects[0])
-    return slot if slot is not None and slot <= FIRST_SHARD else None
+    if slot is None or slot > FIRST_SHARD:  # EVERY_SLOT and NO_SHARD have no single owner
+        return None
+    return slot
 
 
-def _of_fields(command: bytes) -> Iterator[Subject]:
-    operation, offset = command[0] if command else 0, 1
-    if operation in _FIXED:
-        yield _FIXED[operation]
+def _subjects_in_arguments(command: bytes) -> Iterator[Subject]:
+    """Yield the subjects of a command that is not a list. Raises MalformedError."""
+    if not command:
+        return
+    operation = command[0]
+    offset = 1
+    if operation in _FIXED_SLOTS:
+        yield _FIXED_SLOTS[operation]
     for field in _FIELDS.get(operation, ()):
         if field in (Field.NAME, Field.NAME_OR_EMPTY):
             name, offset = take_name(command, offset, empty=field is Field.NAME_OR_EMPTY)
             if name:
                 yield name
         elif field is Field.SETTINGS:
-            yield from (
-                value
-                for value in queuecommands.decode_configure(command)[1].values()
-                if value and isinstance(value, bytes)
-            )
+            _, settings = queuecommands.decode_configure(command)
+            for value in settings.values():
+                if value and isinstance(value, bytes):  # the name of a dead-letter queue
+                    yield value
         elif field is Field.PREFIX:
-            yield subject_of_prefix(take_text(command, offset)[0])
+            prefix, _ = take_text(command, offset)
+            yield subject_of_prefix(prefix)
         elif field is Field.RECEIPTS:
             receipts = queuecommands.take_receipts(command, offset)
-            yield from _of_deliveries([delivery for _, delivery in receipts])
+            yield from _slots_of_deliveries([delivery for _, delivery in receipts])
         else:
-            offset = _after(field, command, offset)
+            offset = _skip_field(field, command, offset)
 
 
-def _after(field: Field, command: bytes, offset: int) -> int:
-    """Return the offset after a field that names nothing."""
+def _skip_field(field: Field, command: bytes, offset: int) -> int:
+    """Return the offset after the field at `offset`, which is a TEXT, a U64 or a RESULT."""
     if field is Field.TEXT:
         return take_text(command, offset)[1]
-    return offset + 8 if field is Field.U64 else take_counted(command, offset + 1)[1]
+    if field is Field.U64:
+        return offset + 8
+    return take_counted(command, offset + 1)[1]  # a RESULT is a flag and counted bytes
 
 
-def _of_deliveries(deliveries: list[int]) -> list[int]:
-    return [slot for slot in dict.fromkeys(map(slot_of_delivery, deliveries)) if slot is not None]
+def _slots_of_deliveries(deliveries: list[int]) -> list[int]:
+    """Return the distinct slots of these delivery numbers, in order, if they have any."""
+    distinct_slots = dict.fromkeys(map(slot_of_delivery, deliveries))
+    return [slot for slot in distinct_slots if slot is not None]
 
 
 def receipts_at(command: bytes) -> int:
     """Return the offset of the receipts that end a valid command, or 0 if it has none."""
-    fields, offset = _FIELDS.get(command[0], ()), 1
+    fields = _FIELDS.get(command[0], ())
     if Field.RECEIPTS not in fields:
         return 0
+    offset = 1  # after the operation
     for field in fields[:-1]:
-        offset = _after(field, command, offset)
+        offset = _skip_field(field, command, offset)
     return offset
 
 
@@ -178,17 +225,21 @@ def slot_session(slot: int, rest: bytes) -> bytes:
 
 
 def shard_session(shard: int, rest: bytes) -> bytes:
-    """Return the id of a session that stays on a shard."""
+    """Return the id of a session that stays on a shard. `rest` is the id's last ten bytes."""
     return _HOME.pack(SESSION_MARK, _SHARD_HOMES + shard) + rest
 
 
 def slot_of_session(session: bytes) -> int | None:
     """Return the slot that a session moves with, or None if it stays on its shard."""
     mark, home = _HOME.unpack_from(session)
-    return home if mark == SESSION_MARK and home < SLOTS else None
+    if mark == SESSION_MARK and home < SLOTS:
+        return home
+    return None
 
 
 def shard_of_session(session: bytes) -> int:
     """Return the shard that a session id names, or 0 if it names none."""
     mark, home = _HOME.unpack_from(session)
-    return max(home - _SHARD_HOMES, 0) if mark == SESSION_MARK else 0
+    if mark == SESSION_MARK and home > _SHARD_HOMES:
+        return home - _SHARD_HOMES
+    return 0
