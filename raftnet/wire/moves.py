@@ -1,5 +1,10 @@
 """SIZES, PACK, PARCEL, CHUNK and DROP: the commands that move slots (protocol.md, Moves).
 
+A *slot* is one of the 1,024 groups of names that shards own. In a move, PACK turns slots into a
+*parcel* at the source shard. The parcel is read with PARCEL and sent to the target with CHUNK, one
+*chunk* at a time, and then removed from the source with DROP. A *label* identifies the parcel. Two
+queues are *linked* by a subscription or a dead-letter setting, and can only move together.
+
 As in commands.py, an encoder returns a command with its length and a decoder takes it without.
 Decoders raise MalformedError. A set of slots is an integer with one bit for each slot.
 """
@@ -23,15 +28,18 @@ from raftnet.wire.shards import (
 )
 from raftnet.wire.slots import SLOTS
 
-INSTALLED = 0xFFFF_FFFF  # the result of a CHUNK, in the place of the next chunk's number
-KEY_PADDING = 50  # in the size of a key: PACK needs the memory, but the parcel lacks it
+INSTALLED = 0xFFFF_FFFF  # the result of a CHUNK once the target has installed the whole parcel
+# Bytes that are added to the size of each key. PACK needs this memory, but it is not in the parcel.
+KEY_PADDING = 50
 
 _PACK = Struct(">BHQ")  # target, count, limit
 _PACKED = Struct(">QH")  # size, obstacles
 _OBSTACLE = Struct(">BQ")  # reason, size
-_ROOM, _TOTALS = Struct(">QQQ"), Struct(">5I")
+_ROOM = Struct(">QQQ")
+_TOTALS = Struct(">5I")
 _SLOT = Struct(">HHQQ")  # slot, group, size, objects
-_U16, _U32 = Struct(">H"), Struct(">I")
+_U16 = Struct(">H")
+_U32 = Struct(">I")
 
 
 class Reason(IntEnum):
@@ -56,7 +64,7 @@ class Packed(NamedTuple):
     """The result of PACK."""
 
     slots: int  # the set that was packed; 0: nothing was changed
-    size: int  # of the parcel
+    size: int  # the parcel's size in bytes
     obstacles: list[Obstacle]
 
 
@@ -73,7 +81,7 @@ class Totals(NamedTuple):
 class Load(NamedTuple):
     """The parcel size, memory and totals that a move of some items needs."""
 
-    size: int = 0  # in a parcel, at most
+    size: int = 0  # the most bytes that the items add to a parcel
     objects: int = 0  # bytes of memory, in addition to the data
     totals: Totals = Totals()
 
@@ -83,7 +91,7 @@ class Load(NamedTuple):
         return self.size - KEY_PADDING * self.totals.keys
 
     def plus(self, other: "Load") -> "Load":
-        """Return the load of both together."""
+        """Return the sum of both loads."""
         return Load(
             self.size + other.size,
             self.objects + other.objects,
@@ -92,55 +100,57 @@ class Load(NamedTuple):
 
 
 class SlotLoad(NamedTuple):
-    """A slot that holds anything, or is linked."""
+    """The load of a slot that is not empty, or is linked with another."""
 
     slot: int
     group: int  # the lowest of the slots that can only move together with it
     load: Load
-    name: bytes  # of its largest item
+    name: bytes  # the name of its largest item
     old_lease: bytes  # a queue with a lease from before the cluster was sharded, or empty
 
 
 class Room(NamedTuple):
-    """The bytes that every voter of a shard has for a move."""
+    """The bytes that are available for a move on every voter of a shard."""
 
-    parcel: int = 0  # the largest parcel that it can make
-    memory: int = 0  # below its warning level
-    disk: int = 0  # the largest parcel that leaves its disk below the warning level
+    parcel: int = 0  # the largest parcel that every voter can make
+    memory: int = 0  # the memory that is left below the warning level
+    disk: int = 0  # the largest parcel that leaves every disk below the warning level
 
 
 class Sizes(NamedTuple):
     """The result of SIZES."""
 
     room: Room
-    left: Totals  # how many more it may hold
+    left: Totals  # how many more items of each kind the shard may hold
     slots: list[SlotLoad]
 
 
 def _encode_set(slots: int) -> bytes:
-    return b"".join(map(_U16.pack, (slots.bit_count(), *slots_in(slots))))
+    """Return a set of slots as a count and the slots' numbers, each a u16."""
+    numbers = [slots.bit_count(), *slots_in(slots)]
+    return b"".join(map(_U16.pack, numbers))
 
 
 def _take_set(data: bytes, offset: int) -> tuple[int, int]:
+    """Return the set of slots that is listed at `offset`, and the offset after the list."""
     (count,), start = fields.take(_U16, data, offset)
-    offset = start + count * _U16.size
-    if count > SLOTS or offset > len(data):
+    end = start + count * _U16.size
+    if count > SLOTS or end > len(data):
         raise MalformedError("a list of slots is too long, or cut short")
-    rows = list(_U16.iter_unpack(data[start:offset]))
-    if any(slot >= SLOTS for (slot,) in rows):
+    slots = [slot for (slot,) in _U16.iter_unpack(data[start:end])]
+    if any(slot >= SLOTS for slot in slots):
         raise MalformedError(f"a slot is a number from 0 to {SLOTS - 1}")
-    return set_of(slot for (slot,) in rows), offset
+    return set_of(slots), end
 
 
 def encode_sizes(slots: int) -> bytes:
     """Return a SIZES, which reads the shard's room and the loads of its own slots in the set."""
-    return fields.encode_command(
-        Operation.SIZES, fields.encode_text(slots.to_bytes(SET_BYTES).lstrip(b"\0"))
-    )
+    bits = slots.to_bytes(SET_BYTES).lstrip(b"\0")
+    return fields.encode_command(Operation.SIZES, fields.encode_text(bits))
 
 
 def decode_sizes(command: bytes) -> int:
-    """Return the set of slots."""
+    """Return the set of slots that a SIZES asks about."""
     slots, offset = fields.take_text(command, 1)
     fields.check_end(command, offset)
     if len(slots) > SET_BYTES:
@@ -150,24 +160,22 @@ def decode_sizes(command: bytes) -> int:
 
 def encode_sizes_result(sizes: Sizes) -> bytes:
     """Return the result of a SIZES."""
-    return b"".join(
-        (
-            _ROOM.pack(*sizes.room),
-            _TOTALS.pack(*sizes.left),
-            _U16.pack(len(sizes.slots)),
-            *(
-                _SLOT.pack(slot, group, *load[:2])
-                + _TOTALS.pack(*load.totals)
-                + fields.encode_text(name)
-                + fields.encode_text(old_lease)
-                for slot, group, load, name, old_lease in sizes.slots
-            ),
+    parts = [_ROOM.pack(*sizes.room), _TOTALS.pack(*sizes.left), _U16.pack(len(sizes.slots))]
+    for slot, group, load, name, old_lease in sizes.slots:
+        parts += (
+            _SLOT.pack(slot, group, load.size, load.objects),
+            _TOTALS.pack(*load.totals),
+            fields.encode_text(name),
+            fields.encode_text(old_lease),
         )
-    )
+    return b"".join(parts)
 
 
 def with_room(payload: bytes, room: Room) -> bytes:
-    """Return the result of a SIZES with this room, which is no part of the replicated state."""
+    """Return the result of a SIZES with its room replaced.
+
+    The room is filled in afterwards because it is not part of the replicated state.
+    """
     return _ROOM.pack(*room) + payload[_ROOM.size :]
 
 
@@ -182,44 +190,49 @@ def decode_sizes_result(payload: bytes) -> Sizes:
         totals, offset = fields.take(_TOTALS, payload, offset)
         name, offset = fields.take_text(payload, offset)
         old_lease, offset = fields.take_text(payload, offset)
-        slots.append(SlotLoad(slot, group, Load(size, objects, Totals(*totals)), name, old_lease))
+        load = Load(size, objects, Totals(*totals))
+        slots.append(SlotLoad(slot, group, load, name, old_lease))
     fields.check_end(payload, offset)
     return Sizes(Room(*room), Totals(*left), slots)
 
 
 def encode_pack(slots: int, target: int, count: int, limit: int) -> bytes:
-    """Return a PACK of the shard's own slots in the set: of all or none of them, or else of up to
-    `count`. `limit` is the largest estimated size."""
+    """Return a PACK, which makes a parcel of the shard's own slots in the set, for shard `target`.
+
+    If `count` is 0, it packs all of those slots or none, and otherwise up to `count` of them.
+    `limit` is the maximum estimated size of the parcel.
+    """
     return fields.encode_command(
         Operation.PACK, _encode_set(slots), _PACK.pack(target, count, limit)
     )
 
 
 def decode_pack(command: bytes) -> tuple[int, int, int, int]:
-    """Return the arguments of `encode_pack`."""
+    """Return the set of slots, the target, the count and the limit of a PACK."""
     slots, offset = _take_set(command, 1)
     target, count, limit = fields.take_rest(_PACK, command, offset)
     return slots, target, count, limit
 
 
 def limited(commands: bytes, limit: int) -> bytes:
-    """Return the commands of a request. If they are a single valid PACK, the only case in which a
-    PACK is executed, its limit is at most `limit` now."""
-    if int.from_bytes(commands[:4]) != len(commands) - 4 or commands[4] != Operation.PACK:
+    """Return a request's commands, with the size limit of a PACK lowered to at most `limit`.
+
+    A PACK is executed only if it is valid and alone, so other requests are returned unchanged.
+    """
+    # A command begins with its length (4 bytes) and operation. A PACK ends in its limit (8 bytes).
+    is_single_command = int.from_bytes(commands[:4]) == len(commands) - 4
+    if not is_single_command or commands[4] != Operation.PACK:
         return commands
-    return commands[:-8] + min(int.from_bytes(commands[-8:]), limit).to_bytes(8)
+    requested_limit = int.from_bytes(commands[-8:])
+    return commands[:-8] + min(requested_limit, limit).to_bytes(8)
 
 
 def encode_packed(packed: Packed) -> bytes:
     """Return the result of a PACK."""
-    return (
-        _encode_set(packed.slots)
-        + _PACKED.pack(packed.size, len(packed.obstacles))
-        + b"".join(
-            _OBSTACLE.pack(reason, size) + fields.encode_text(name) + fields.encode_text(other)
-            for reason, name, other, size in packed.obstacles
-        )
-    )
+    parts = [_encode_set(packed.slots), _PACKED.pack(packed.size, len(packed.obstacles))]
+    for reason, name, other, size in packed.obstacles:
+        parts += (_OBSTACLE.pack(reason, size), fields.encode_text(name), fields.encode_text(other))
+    return b"".join(parts)
 
 
 def decode_packed(payload: bytes) -> Packed:
@@ -239,14 +252,18 @@ def decode_packed(payload: bytes) -> Packed:
 
 
 def encode_parcel(entry: int, number: int) -> bytes:
-    """Return a PARCEL, which reads one chunk of the parcel whose label has this entry. Its status
-    is EMPTY if there is no such chunk."""
+    """Return a PARCEL, which reads chunk `number` of the parcel whose label has this entry.
+
+    Its status is EMPTY if there is no such chunk.
+    """
     return fields.encode_command(Operation.PARCEL, entry.to_bytes(8), _U32.pack(number))
 
 
 def decode_parcel(command: bytes) -> tuple[int, int]:
-    """Return the arguments of `encode_parcel`."""
-    return int.from_bytes(command[1:9]), fields.take_rest(_U32, command, 9)[0]
+    """Return the label's entry and the chunk's number in a PARCEL."""
+    entry = int.from_bytes(command[1:9])  # the u64 after the operation
+    (number,) = fields.take_rest(_U32, command, 9)
+    return entry, number
 
 
 def encode_chunk(label: Label, number: int, data: bytes) -> bytes:
@@ -255,21 +272,23 @@ def encode_chunk(label: Label, number: int, data: bytes) -> bytes:
 
 
 def decode_chunk(command: bytes) -> tuple[Label, int, bytes]:
-    """Return the arguments of `encode_chunk`."""
+    """Return the parcel's label, the chunk's number and the data in a CHUNK."""
     label, offset = take_label(command, 1)
     (number,), offset = fields.take(_U32, command, offset)
-    if not 0 < len(command) - offset == min(CHUNK_BYTES, label.size - number * CHUNK_BYTES):
+    size = len(command) - offset
+    expected_size = min(CHUNK_BYTES, label.size - number * CHUNK_BYTES)  # the last may be shorter
+    if size <= 0 or size != expected_size:
         raise MalformedError("CHUNK: the size does not match the label")
     return label, number, command[offset:]
 
 
 def encode_chunk_result(number: int) -> bytes:
-    """Return the result of a CHUNK."""
+    """Return the result of a CHUNK. `number` is the chunk to send next, or INSTALLED."""
     return _U32.pack(number)
 
 
 def decode_chunk_result(payload: bytes) -> int:
-    """Return the result of a CHUNK."""
+    """Return the number of the chunk to send next, or INSTALLED."""
     return fields.take_rest(_U32, payload, 0)[0]
 
 
@@ -279,7 +298,7 @@ def encode_drop(label: Label) -> bytes:
 
 
 def decode_drop(command: bytes) -> Label:
-    """Return the label."""
+    """Return the label of the parcel that a DROP removes."""
     label, offset = take_label(command, 1)
     fields.check_end(command, offset)
     return label

@@ -1,5 +1,11 @@
 """The map of a sharded store, and the commands SHARDS, MAP and TAKE_OVER (protocol.md, Shards).
 
+A *store* consists of several clusters, its *shards*, which are numbered from 1. Every name belongs
+to one of 1,024 *slots* (slots.py). The *map* lists the shards, and has a *row* for each slot: its
+owner, and its *epoch*, which each move of the slot raises. A *parcel* is the packed state of slots
+that are moving to another shard (moves.py). A shard is *lost* if an operator has given it up, and
+TAKE_OVER then gives its slots to another shard.
+
 As in commands.py, an encoder returns a command with its length and a decoder takes it without.
 Decoders raise MalformedError. A set of slots is an integer with one bit for each slot.
 """
@@ -21,26 +27,28 @@ CHUNK_BYTES = 512 * 1024
 ALL_SLOTS = (1 << SLOTS) - 1
 SET_BYTES = SLOTS // 8
 EPOCH_MAX = 0xFFFF_FFFF
-LOST_ID = b"\xff" * 16  # listed as the cluster id of a shard that was given up
+LOST_ID = b"\xff" * 16  # the map lists this as the cluster id of a lost shard
 
 _MAP = Struct(">16sQB")  # store id, version, shards
 _SHARD = Struct(">16sB")  # cluster id, is removed
-_RUN = Struct(">HBI")  # so many slots in a row have this owner and epoch
+_RUN = Struct(">HBI")  # a run of consecutive slots: their count, owner and epoch
 _LABEL = Struct(">16sBBQQQI")  # store id, source, target, entry, time, size, checksum
 _ROW = Struct(">HI")  # slot, epoch
 _VIEW = Struct(">QBQI")  # time, number, since, token serial
 _TAKE_OVER = Struct(">QQ")  # counter, entry
-_U8, _U16, _U64 = Struct(">B"), Struct(">H"), Struct(">Q")
+_U8 = Struct(">B")
+_U16 = Struct(">H")
+_U64 = Struct(">Q")
 
 
 def set_of(slots: Iterable[int]) -> int:
-    """Return the set of these slots."""
+    """Return the set of these slots: an integer in which bit n stands for slot n."""
     return sum(1 << slot for slot in set(slots))
 
 
 def slots_in(slots: int) -> list[int]:
     """Return the slots of a set, in ascending order."""
-    return [slot for slot in range(SLOTS) if slots >> slot & 1]
+    return [slot for slot in range(SLOTS) if (slots >> slot) & 1]
 
 
 class Shard(NamedTuple):
@@ -52,7 +60,7 @@ class Shard(NamedTuple):
 
     @property
     def is_lost(self) -> bool:
-        """Whether it was given up. Clients of earlier releases see only that it is removed."""
+        """Whether the shard was given up. Clients of earlier releases see it only as removed."""
         return self.is_removed and self.cluster_id == LOST_ID
 
 
@@ -60,10 +68,10 @@ class ShardMap(NamedTuple):
     """The shards of a store, and the owner of each slot. The default is an unsharded cluster's."""
 
     store_id: bytes = bytes(16)  # the cluster id that shard 1 had when it became a shard
-    version: int = 0  # of `shards`; the shard `first` has the master copy
+    version: int = 0  # the version of `shards`; the shard `first` has the master copy
     shards: tuple[Shard, ...] = ()  # shard 1 comes first
-    owners: bytes = b"\1" * SLOTS
-    epochs: tuple[int, ...] = (0,) * SLOTS
+    owners: bytes = b"\1" * SLOTS  # for each slot, the number of its shard
+    epochs: tuple[int, ...] = (0,) * SLOTS  # for each slot, its epoch
 
     @property
     def lost(self) -> set[int]:
@@ -72,20 +80,25 @@ class ShardMap(NamedTuple):
 
     @property
     def first(self) -> int:
-        """The shard with the master copy of the list and the tokens: shard 1, or if that is lost,
-        the lowest one that is not removed."""
+        """The number of the shard that has the master copy of the list of shards and the tokens.
+
+        This is shard 1 or, if that is lost, the lowest shard that is not removed.
+        """
         if not self.shards or not self.shards[0].is_lost:
             return 1
-        return next(
-            (number for number, shard in enumerate(self.shards, 1) if not shard.is_removed), 1
-        )
+        for number, shard in enumerate(self.shards, 1):
+            if not shard.is_removed:
+                return number
+        return 1
 
     def owner_of(self, slot: int) -> int:
         """Return the number of the shard that owns a real slot or FIRST_SHARD."""
-        return self.first if slot == FIRST_SHARD else self.owners[slot]
+        if slot == FIRST_SHARD:
+            return self.first
+        return self.owners[slot]
 
     def slots_of(self, number: int) -> int:
-        """Return the set of slots whose rows name this shard."""
+        """Return the set of slots that this shard owns according to the map."""
         return sum(1 << slot for slot, owner in enumerate(self.owners) if owner == number)
 
     def in_use(self) -> list[int]:
@@ -97,31 +110,44 @@ class ShardMap(NamedTuple):
         ]
 
     def with_rows(self, rows: Iterable[tuple[int, int, int]]) -> "ShardMap":
-        """Return the map with these rows of (slot, owner, epoch) in the place of its own."""
-        owners, epochs = bytearray(self.owners), list(self.epochs)
+        """Return a copy of the map in which these rows, (slot, owner, epoch), are replaced."""
+        owners = bytearray(self.owners)
+        epochs = list(self.epochs)
         for slot, owner, epoch in rows:
-            owners[slot], epochs[slot] = owner, epoch
+            owners[slot] = owner
+            epochs[slot] = epoch
         return self._replace(owners=bytes(owners), epochs=tuple(epochs))
 
     def merged(self, other: "ShardMap", receiver: int = 0) -> "ShardMap":
-        """Return the newer list of shards, and the newer row for each slot. The shard `receiver`
-        neither gains nor loses a slot: only a move changes what it owns."""
-        newer = other if other.version > self.version else self
-        return self._replace(version=newer.version, shards=newer.shards).with_rows(
-            (slot, owner, epoch)
-            for slot, (owner, epoch) in enumerate(zip(other.owners, other.epochs, strict=True))
-            if epoch > self.epochs[slot]
-            and owner <= len(newer.shards)
-            and receiver not in (owner, self.owners[slot])
-        )
+        """Return a map with the newer of both lists of shards, and the newer row for each slot.
+
+        `receiver` is the shard that merges, or 0 for none. That shard neither gains nor loses a
+        slot, because only a move changes which slots it owns.
+        """
+        newer = self
+        if other.version > self.version:
+            newer = other
+        newer_rows = []
+        for slot, (owner, epoch) in enumerate(zip(other.owners, other.epochs, strict=True)):
+            if epoch <= self.epochs[slot]:
+                continue
+            is_owner_listed = owner <= len(newer.shards)
+            if is_owner_listed and receiver not in (owner, self.owners[slot]):
+                newer_rows.append((slot, owner, epoch))
+        return self._replace(version=newer.version, shards=newer.shards).with_rows(newer_rows)
 
     def learned(self, view: "View") -> "ShardMap":
-        """Return a client's map after it has read this view. A lost shard may still be running, so
-        its view is ignored, and the news of a loss replaces all rows that may have come from it."""
+        """Return a client's map, updated with the map in a shard's view.
+
+        A lost shard may still be running, so its view is ignored. A view that reports a further
+        lost shard replaces the whole map, because any row may have come from that shard.
+        """
         lost = self.lost
         if view.number in lost:
             return self
-        return view.map if view.map.lost > lost else self.merged(view.map)
+        if view.map.lost > lost:  # a proper superset
+            return view.map
+        return self.merged(view.map)
 
 
 class Label(NamedTuple):
@@ -131,15 +157,15 @@ class Label(NamedTuple):
     source: int
     target: int
     entry: int  # the index of the PACK in the source's log
-    packed_ms: int  # the source's replicated time then
+    packed_ms: int  # the source's replicated time at the PACK
     size: int
     checksum: int  # CRC-32 of the parcel
     rows: tuple[tuple[int, int], ...]  # (slot, its new epoch), in ascending order
 
     @property
     def chunks(self) -> int:
-        """The number of chunks."""
-        return -(-self.size // CHUNK_BYTES)
+        """The number of chunks in which the parcel is sent."""
+        return (self.size + CHUNK_BYTES - 1) // CHUNK_BYTES
 
     @property
     def slots(self) -> int:
@@ -148,16 +174,16 @@ class Label(NamedTuple):
 
 
 class View(NamedTuple):
-    """The result of SHARDS: what one cluster knows about its store."""
+    """The result of SHARDS: one cluster's knowledge of its store."""
 
     now_ms: int
-    number: int  # 0: the cluster is not a shard
-    since_ms: int  # when it became one
-    token_serial: int
-    is_restored: bool  # from a backup; it serves nothing until a MAP resumes it
+    number: int  # the cluster's shard number; 0: it is not a shard
+    since_ms: int  # when it became a shard
+    token_serial: int  # the highest serial of a token
+    is_restored: bool  # it was restored from a backup, and serves nothing until a MAP resumes it
     is_empty: bool  # it holds no queues, keys or schedules
     map: ShardMap
-    parcel: Label | None
+    parcel: Label | None  # its outgoing parcel
 
     def owns(self, slot: int) -> bool:
         """Return whether the cluster serves a real slot or FIRST_SHARD."""
@@ -176,18 +202,20 @@ def encode_map(shard_map: ShardMap) -> bytes:
             len(shard.addresses).to_bytes(2),
             *map(pack_string, shard.addresses),
         )
-    runs = [
-        _RUN.pack(len(list(same)), *row)
-        for row, same in groupby(zip(shard_map.owners, shard_map.epochs, strict=True))
-    ]
+    # Consecutive slots with the same owner and epoch are written as one run.
+    rows = zip(shard_map.owners, shard_map.epochs, strict=True)
+    runs = []
+    for (owner, epoch), equal_rows in groupby(rows):
+        slot_count = len(list(equal_rows))
+        runs.append(_RUN.pack(slot_count, owner, epoch))
     return b"".join((*parts, _U16.pack(len(runs)), *runs))
 
 
 def take_map(data: bytes, offset: int) -> tuple[ShardMap, int]:
     """Return the map at `offset`, and the offset after it."""
-    (store_id, version, count), offset = fields.take(_MAP, data, offset)
+    (store_id, version, shard_count), offset = fields.take(_MAP, data, offset)
     shards = []
-    for _ in range(count):
+    for _ in range(shard_count):
         (cluster_id, is_removed), offset = fields.take(_SHARD, data, offset)
         addresses, offset = unpack_strings(data, offset, "a shard")
         if not addresses or is_removed > 1:
@@ -195,18 +223,18 @@ def take_map(data: bytes, offset: int) -> tuple[ShardMap, int]:
         for address in addresses:
             check_address(address)
         shards.append(Shard(cluster_id, tuple(addresses), bool(is_removed)))
+
     runs, offset = _take_rows(_RUN, data, offset)
-    if sum(run[0] for run in runs) != SLOTS or not all(
-        1 <= run[1] <= max(count, 1) for run in runs
-    ):
+    highest_owner = max(shard_count, 1)  # an unsharded cluster lists no shards, and is owner 1
+    covers_all_slots = sum(slot_count for slot_count, _, _ in runs) == SLOTS
+    if not covers_all_slots or not all(1 <= owner <= highest_owner for _, owner, _ in runs):
         raise MalformedError("the map does not give each slot an owner from its list of shards")
-    return ShardMap(
-        store_id,
-        version,
-        tuple(shards),
-        b"".join(bytes((owner,)) * slots for slots, owner, _ in runs),
-        tuple(epoch for slots, _, epoch in runs for _ in range(slots)),
-    ), offset
+    owners: list[int] = []
+    epochs: list[int] = []
+    for slot_count, owner, epoch in runs:
+        owners += [owner] * slot_count
+        epochs += [epoch] * slot_count
+    return ShardMap(store_id, version, tuple(shards), bytes(owners), tuple(epochs)), offset
 
 
 def _take_rows(layout: Struct, data: bytes, offset: int) -> tuple[list[tuple], int]:
@@ -220,10 +248,12 @@ def _take_rows(layout: Struct, data: bytes, offset: int) -> tuple[list[tuple], i
 
 def encode_label(label: Label) -> bytes:
     """Return the bytes of a label."""
-    return _LABEL.pack(*label[:-1]) + _encode_rows(label.rows)
+    *head, rows = label
+    return _LABEL.pack(*head) + _encode_rows(rows)
 
 
 def _encode_rows(rows: tuple[tuple[int, int], ...]) -> bytes:
+    """Return the bytes of rows of (slot, epoch), after their count."""
     return _U16.pack(len(rows)) + b"".join(_ROW.pack(*row) for row in rows)
 
 
@@ -232,13 +262,15 @@ def take_label(data: bytes, offset: int) -> tuple[Label, int]:
     head, offset = fields.take(_LABEL, data, offset)
     rows, offset = _take_rows(_ROW, data, offset)
     label = Label._make((*head, tuple(rows)))
-    if not (rows and _is_ascending(rows) and label.size and 0 < label.source != label.target > 0):
+    has_two_shards = label.source > 0 and label.target > 0 and label.source != label.target
+    if not (rows and _is_ascending(rows) and label.size and has_two_shards):
         raise MalformedError("the label of a parcel is invalid")
     return label, offset
 
 
 def _is_ascending(rows: list[tuple]) -> bool:
-    """Return whether the rows are of real slots, in order and without repeats."""
+    """Return whether rows of (slot, epoch) name real slots, in order and without repeats."""
+    # SLOTS is appended so that the same comparison rejects any slot that is not below it.
     slots = [slot for slot, _ in rows] + [SLOTS]
     return slots == sorted(set(slots))
 
@@ -253,15 +285,15 @@ def encode_shards() -> bytes:
 
 def encode_view(view: View) -> bytes:
     """Return the result of a SHARDS. Like a page of messages, it begins with the time."""
-    return b"".join(
-        (
-            _VIEW.pack(*view[:4]),
-            bytes((view.is_restored, view.is_empty)),
-            encode_map(view.map),
-            bytes((view.parcel is not None,)),
-            encode_label(view.parcel) if view.parcel else b"",
-        )
-    )
+    parts = [
+        _VIEW.pack(view.now_ms, view.number, view.since_ms, view.token_serial),
+        bytes((view.is_restored, view.is_empty)),
+        encode_map(view.map),
+        bytes((view.parcel is not None,)),
+    ]
+    if view.parcel:
+        parts.append(encode_label(view.parcel))
+    return b"".join(parts)
 
 
 def decode_view(payload: bytes) -> View:
@@ -270,23 +302,28 @@ def decode_view(payload: bytes) -> View:
     is_restored, offset = fields.take_flag(payload, offset)
     is_empty, offset = fields.take_flag(payload, offset)
     shard_map, offset = take_map(payload, offset)
-    parcel, (has_parcel, offset) = None, fields.take_flag(payload, offset)
+    has_parcel, offset = fields.take_flag(payload, offset)
+    parcel = None
     if has_parcel:
         parcel, offset = take_label(payload, offset)
     fields.check_end(payload, offset)
-    if max(number, parcel.target if parcel else 0) > len(shard_map.shards):
+    shard_count = len(shard_map.shards)
+    if number > shard_count or (parcel and parcel.target > shard_count):
         raise MalformedError("a shard is not in the list of shards")
     return View(now_ms, number, since_ms, serial, is_restored, is_empty, shard_map, parcel)
 
 
 def encode_map_command(number: int, shard_map: ShardMap, resumes: bool = False) -> bytes:
-    """Return a MAP for the shard with this number. It makes an unsharded cluster that shard. With
-    `resumes`, a restored shard takes the rows as they are, and serves again."""
+    """Return a MAP, which merges a map into that of the shard with this number.
+
+    An unsharded cluster becomes that shard. With `resumes`, a restored shard takes the rows as they
+    are, and serves again.
+    """
     return fields.encode_command(Operation.MAP, bytes((number, resumes)), encode_map(shard_map))
 
 
 def decode_map_command(command: bytes) -> tuple[int, ShardMap, bool]:
-    """Return the arguments of `encode_map_command`."""
+    """Return the receiver's shard number, the map and the flag `resumes` of a MAP."""
     (number,), offset = fields.take(_U8, command, 1)
     resumes, offset = fields.take_flag(command, offset)
     shard_map, offset = take_map(command, offset)
@@ -303,7 +340,7 @@ class Takeover(NamedTuple):
     """The arguments of TAKE_OVER. `seen` is the shard's map on which the decision rests."""
 
     counter: int  # ids, deliveries and versions continue from at least this number
-    entry: int  # of the parcel that the shard takes back; 0: none
+    entry: int  # `Label.entry` of the parcel that the shard takes back; 0: none
     seen: ShardMap
     rows: tuple[tuple[int, int], ...] = ()  # (slot, its new epoch), in ascending order
 
@@ -312,14 +349,14 @@ def encode_take_over(takeover: Takeover) -> bytes:
     """Return a TAKE_OVER. Its status is EMPTY if the map has changed, or the parcel is gone."""
     return fields.encode_command(
         Operation.TAKE_OVER,
-        _TAKE_OVER.pack(*takeover[:2]),
+        _TAKE_OVER.pack(takeover.counter, takeover.entry),
         encode_map(takeover.seen),
         _encode_rows(takeover.rows),
     )
 
 
 def decode_take_over(command: bytes) -> Takeover:
-    """Return the argument of `encode_take_over`."""
+    """Return the arguments of a TAKE_OVER."""
     (counter, entry), offset = fields.take(_TAKE_OVER, command, 1)
     seen, offset = take_map(command, offset)
     rows, offset = _take_rows(_ROW, command, offset)
@@ -335,5 +372,5 @@ def encode_take_over_result(counter: int) -> bytes:
 
 
 def decode_take_over_result(payload: bytes) -> int:
-    """Return the result of a TAKE_OVER."""
+    """Return the highest of the shard's counters, from the result of a TAKE_OVER."""
     return fields.take_rest(_U64, payload, 0)[0]
