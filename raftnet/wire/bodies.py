@@ -1,4 +1,8 @@
-"""BODIES and BODIES_REPLY, with which a node repairs damaged pages (peers.md, Repair)."""
+"""BODIES and BODIES_REPLY, with which a node repairs damaged pages (peers.md, Repair).
+
+A *page* is a file with the message bodies of a backlog. A node with a damaged page asks another
+node for those bodies. The *tag* of a request is repeated in its reply.
+"""
 
 import struct
 from typing import NamedTuple
@@ -7,15 +11,18 @@ from raftnet.errors import MalformedError
 from raftnet.wire import fields
 
 WANTED_MAX = 256
-_BYTES_MAX = 4 << 20  # of the bodies in one reply
+_BYTES_MAX = 4 << 20  # the total size of the message bodies in one reply
 _REQUEST = struct.Struct(">Q16s")  # tag, cluster id
-_WANTED = struct.Struct(">QQI")  # after the queue's name
+_WANTED = struct.Struct(">QQI")  # id, sent_ms, size; these follow the queue's name
 _REPLY = struct.Struct(">QQ")  # tag, applied index
 
 
 class Wanted(NamedTuple):
-    """One message. In a sharded store, a queue may get the same id again from another shard, so
-    the enqueue time and the size must match too."""
+    """A message whose body is requested.
+
+    In a sharded store, a queue may get the same id again from another shard, so the enqueue time
+    and the size must match too.
+    """
 
     queue: bytes
     id: int
@@ -34,9 +41,11 @@ class Bodies(NamedTuple):
 
 def encode_bodies(tag: int, cluster_id: bytes, wanted: list[Wanted]) -> bytes:
     """Return the body of a BODIES frame."""
-    return _REQUEST.pack(tag, cluster_id) + b"".join(
-        fields.encode_name(each.queue) + _WANTED.pack(*each[1:]) for each in wanted
-    )
+    parts = [_REQUEST.pack(tag, cluster_id)]
+    for message in wanted:
+        parts.append(fields.encode_name(message.queue))
+        parts.append(_WANTED.pack(message.id, message.sent_ms, message.size))
+    return b"".join(parts)
 
 
 def decode_bodies(body: bytes) -> tuple[int, bytes, list[Wanted]]:
@@ -47,7 +56,7 @@ def decode_bodies(body: bytes) -> tuple[int, bytes, list[Wanted]]:
         queue, offset = fields.take_name(body, offset)
         numbers, offset = fields.take(_WANTED, body, offset)
         wanted.append(Wanted(queue, *numbers))
-    if offset < len(body) or sum(each.size for each in wanted) > _BYTES_MAX:
+    if offset < len(body) or sum(message.size for message in wanted) > _BYTES_MAX:
         raise MalformedError(
             f"BODIES: ask for at most {WANTED_MAX} messages and {_BYTES_MAX} bytes"
         )
@@ -58,7 +67,7 @@ def encode_bodies_reply(reply: Bodies) -> bytes:
     """Return the body of a BODIES_REPLY frame."""
     return b"".join(
         (
-            _REPLY.pack(*reply[:2]),
+            _REPLY.pack(reply.tag, reply.applied_index),
             bytes((reply.is_stalled,)),
             *map(fields.encode_counted, reply.bodies),
         )
@@ -66,7 +75,7 @@ def encode_bodies_reply(reply: Bodies) -> bytes:
 
 
 def decode_bodies_reply(body: bytes) -> Bodies:
-    """Raises MalformedError."""
+    """Return the contents of a BODIES_REPLY frame. Raises MalformedError."""
     (tag, applied_index), offset = fields.take(_REPLY, body, 0)
     is_stalled, offset = fields.take_flag(body, offset)
     bodies: list[bytes] = []

@@ -13,7 +13,9 @@ from raftnet.wire.fields import encode_counted, take_counted
 
 MARK = b"\0SQS\xff\x01\r\n"  # SQS forbids byte 0 in bodies
 ATTRIBUTES_MAX = 10
-_TEXT, _BINARY = b"\1", b"\2"
+# The byte before an attribute's value says which kind of value it is.
+_TEXT = b"\1"
+_BINARY = b"\2"
 _KINDS = {b"String": _TEXT, b"Number": _TEXT, b"Binary": _BINARY}
 
 
@@ -34,7 +36,7 @@ class Contents(NamedTuple):
 
 
 def wrap(contents: Contents) -> bytes:
-    """Return the bytes to enqueue: just the body, if there is nothing else."""
+    """Return the bytes to enqueue: an envelope, or the bare body if the other fields are empty."""
     body, attributes, dedup_id, trace_header = contents
     if not (attributes or dedup_id or trace_header):
         return body
@@ -63,10 +65,18 @@ def unwrap(data: bytes) -> Contents:
 
 
 def encode_attributes(attributes: Mapping[str, Attribute]) -> bytes:
-    """Return the attributes, sorted by name: name, type, a byte for the kind of value, value."""
+    """Return the bytes of the attributes, sorted by name.
+
+    Each attribute has its name, its type, a byte for the kind of value, and the value.
+    """
     parts: list[bytes] = []
     for name, (data_type, value) in sorted(attributes.items()):
-        kind, data = (_TEXT, value.encode()) if isinstance(value, str) else (_BINARY, value)
+        if isinstance(value, str):
+            kind = _TEXT
+            data = value.encode()
+        else:
+            kind = _BINARY
+            data = value
         parts += (
             encode_counted(name.encode()),
             encode_counted(data_type.encode()),
@@ -77,7 +87,10 @@ def encode_attributes(attributes: Mapping[str, Attribute]) -> bytes:
 
 
 def _decode_attributes(data: bytes) -> dict[str, Attribute]:
-    attributes, offset, previous = {}, 0, b""
+    """Reverse `encode_attributes`. Raises MalformedError or UnicodeDecodeError."""
+    attributes = {}
+    offset = 0
+    previous_name = b""
     for _ in range(ATTRIBUTES_MAX):
         if offset == len(data):
             break
@@ -85,13 +98,16 @@ def _decode_attributes(data: bytes) -> dict[str, Attribute]:
         data_type, offset = take_counted(data, offset)
         kind = data[offset : offset + 1]
         value, offset = take_counted(data, offset + 1)
-        if name <= previous or not value or kind != _KINDS.get(data_type.partition(b".")[0]):
+        base_type = data_type.partition(b".")[0]  # a type may have a label, as in Number.float
+        if name <= previous_name or not value or kind != _KINDS.get(base_type):
             raise MalformedError("an attribute of the envelope is damaged")
-        # SDKs sort other characters than ASCII differently, and would reject the digest.
-        attributes[name.decode("ascii")] = Attribute(
-            data_type.decode(), value.decode() if kind == _TEXT else value
-        )
-        previous = name
+        if kind == _TEXT:
+            attribute = Attribute(data_type.decode(), value.decode())
+        else:
+            attribute = Attribute(data_type.decode(), value)
+        # SDKs sort names with non-ASCII characters differently, and would reject the digest.
+        attributes[name.decode("ascii")] = attribute
+        previous_name = name
     if offset < len(data):
         raise MalformedError(f"the envelope has more than {ATTRIBUTES_MAX} attributes")
     return attributes

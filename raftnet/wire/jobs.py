@@ -15,8 +15,11 @@ from raftnet.wire import fields, queuecommands
 from raftnet.wire.operations import Operation
 from raftnet.wire.reservedkeys import RESULT
 
-PENDING, DONE, FAILED = b"pending", b"done", b"failed"  # the first line of a job's key
-STATE_BYTES_MAX = len(FAILED) + 1  # a result is shorter than a value by this much
+# The states of a job. The state is the first line of the value of the job's key.
+PENDING = b"pending"
+DONE = b"done"
+FAILED = b"failed"
+STATE_BYTES_MAX = len(FAILED) + 1  # the most bytes that precede the result in that value
 RESULT_FOLDER = RESULT.folder_bytes
 JOB_QUEUE_BYTES_MAX = 229  # leaves room in a key for RESULT_FOLDER and any id
 _U64 = struct.Struct(">Q")
@@ -30,9 +33,9 @@ class Send(NamedTuple):
     priority: int = 0
     delay_ms: int = 0
     ttl_ms: int = 0
-    dedup_ids: list[bytes] | None = None  # one for each message; empty if it has none
+    dedup_ids: list[bytes] | None = None  # one for each message; b"" for a message without one
     group: bytes = b""
-    keep_ms: int = 0  # above 0, the messages are jobs
+    keep_ms: int = 0  # how long results are kept; above 0, the messages are jobs
 
 
 def encode_send(send: Send) -> bytes:
@@ -70,7 +73,7 @@ def encode_ack_with(receipt: tuple[int, int], result: bytes, failed: bool = Fals
 
 
 def decode_ack_with(command: bytes) -> tuple[tuple[int, int], bytes, bool]:
-    """Return the arguments of `encode_ack_with`."""
+    """Return the receipt and the result in an ACK_WITH, and whether the job failed."""
     failed, offset = fields.take_flag(command, 1)
     result, offset = fields.take_counted(command, offset)
     receipts = queuecommands.take_receipts(command, offset)
@@ -86,10 +89,15 @@ def job_key(queue: bytes, message_id: int) -> bytes:
 
 def encode_job_value(state: bytes, text: bytes) -> bytes:
     """Return the value of a job's key. `text` is the result, or the reason for a failure."""
-    return b"%b\n%b" % (state, text) if text else state
+    if text:
+        return b"%b\n%b" % (state, text)
+    return state
 
 
 def decode_job_value(value: bytes) -> tuple[bytes, bytes]:
-    """Return the arguments of `encode_job_value`. Users may have stored any value."""
+    """Return the state and the text in the value of a job's key.
+
+    Neither is checked, because users may have stored any value in the key.
+    """
     state, _, text = value.partition(b"\n")
     return state, text

@@ -7,7 +7,9 @@ Decoders raise MalformedError.
                     u8 events_max, u32 limit
     WAITERS         name, u32 limit
 
-A position is u8 state, u64 number, u64 place, text group.
+A *position* is the cursor of a listing: u8 state, u64 number, u64 place, text group. A message's
+*place* is the number that orders the messages of one priority in a queue. Its *tags* are its group
+and the time for which its result is kept.
 """
 
 import struct
@@ -27,15 +29,16 @@ class State(IntEnum):
     SCHEDULED = 2  # delayed, and never delivered
     RETRYING = 4  # delayed after a delivery
     LEASED = 8
-    BEHIND = 16
-    WAITING = 32  # released with a delay; RETRYING in a cursor
+    BEHIND = 16  # waits for its turn in its group
+    WAITING = 32  # released with a delay; its Position has the state RETRYING
 
 
 WAITING_SINCE = 5  # the state version that accepts `Query.states` above ALL_STATES
 ALL_STATES = 31  # up to this value of `Query.states`, waiting messages are RETRYING
 TELL_WAITING = 64  # a bit in `Query.states` that selects nothing, but exceeds ALL_STATES
 DELAYED = State.SCHEDULED | State.RETRYING
-WHOLE_BODY, ALL_EVENTS = 0xFFFF_FFFF, 0xFF
+WHOLE_BODY = 0xFFFF_FFFF  # as `Query.body_bytes_max`, cuts no body
+ALL_EVENTS = 0xFF  # as `Query.events_max`, cuts no history
 _STATE_NAMES = {
     State.READY: "ready",
     State.SCHEDULED: "delayed",
@@ -44,24 +47,27 @@ _STATE_NAMES = {
     State.BEHIND: "behind",
     State.WAITING: "delayed",
 }
-_U32, _U64 = struct.Struct(">I"), struct.Struct(">Q")
+_U32 = struct.Struct(">I")
+_U64 = struct.Struct(">Q")
 _SELECTION = struct.Struct(">BQ")  # states, id
-_POSITION = struct.Struct(">BQQ")
+_POSITION = struct.Struct(">BQQ")  # state, number, place
 _SIZES = struct.Struct(">IBI")  # body_bytes_max, events_max, limit
 _HEAD = struct.Struct(">6Q")  # replicated time, and Counts
 _ROW = struct.Struct(">QBQIQQQ")  # sent, state, place, size, due, delivery, taken
-_WAITERS = struct.Struct(">QI")
+_WAITERS = struct.Struct(">QI")  # the number of all waiters, and of the listed ones
 _WAITER = struct.Struct(">IQ")  # count, lease_ms
-PAGE_BYTES_MAX = _HEAD.size + _POSITION.size + 1 + fields.TEXT_BYTES_MAX + _U32.size  # no rows
+_NO_TAGS = fields.encode_text(b"") + _U64.pack(0)
+# The maximum size of a page without its rows.
+PAGE_BYTES_MAX = _HEAD.size + _POSITION.size + 1 + fields.TEXT_BYTES_MAX + _U32.size
 
 
 class Position(NamedTuple):
     """A point in the order of a listing. It stays valid when its message is gone."""
 
-    state: int = 0  # a State; 0: the start of a command, or the end in a result
+    state: int = 0  # a State; 0: the listing's start in a command, and its end in a result
     number: int = 0  # the priority if ready, the due time if delayed, the delivery if leased
     place: int = 0
-    group: bytes = b""  # only if behind
+    group: bytes = b""  # empty unless the state is BEHIND
 
 
 START = Position()
@@ -93,7 +99,7 @@ class Counts(NamedTuple):
         return any(self)
 
     def of(self, states: int) -> int:
-        """Return the number of messages in these states."""
+        """Return the number of messages in these states, which are a sum of State bits."""
         return sum(count for state, count in zip(State, self, strict=False) if state & states)
 
 
@@ -126,7 +132,7 @@ class Page(NamedTuple):
     counts: Counts
     following: Position  # the `after` of the next page; START if there is none
     messages: list[Listed]
-    waiting: int = 0  # so many of `counts.retrying` are waiting, if the query asked for that
+    waiting: int = 0  # how many of `counts.retrying` are waiting, if the query asked for that
 
 
 class Waiter(NamedTuple):
@@ -153,20 +159,25 @@ def decode_list_messages(command: bytes) -> Query:
     """Return the arguments of a LIST_MESSAGES."""
     queue, offset = fields.take_name(command)
     (states, message_id), offset = fields.take(_SELECTION, command, offset)
-    if not 1 <= states & ~TELL_WAITING <= sum(State):
+    selected_states = states & ~TELL_WAITING
+    if not 1 <= selected_states <= sum(State):
         raise MalformedError(f"{states} is not a set of message states")
     find, offset = fields.take_text(command, offset)
     after, offset = _take_position(command, offset)
-    return Query(queue, states, message_id, find, after, *fields.take_rest(_SIZES, command, offset))
+    body_bytes_max, events_max, limit = fields.take_rest(_SIZES, command, offset)
+    return Query(queue, states, message_id, find, after, body_bytes_max, events_max, limit)
 
 
 def _encode_position(position: Position) -> bytes:
-    return _POSITION.pack(*position[:3]) + fields.encode_text(position.group)
+    state, number, place, group = position
+    return _POSITION.pack(state, number, place) + fields.encode_text(group)
 
 
 def _take_position(data: bytes, offset: int) -> tuple[Position, int]:
+    """Return the position at `offset`, and the offset after it."""
     (state, number, place), offset = fields.take(_POSITION, data, offset)
-    if state and state not in _STATE_NAMES or state == State.WAITING:
+    is_unknown = state != 0 and state not in _STATE_NAMES
+    if is_unknown or state == State.WAITING:  # a waiting message's position says RETRYING
         raise MalformedError(f"{state} is not the state of a message")
     group, offset = fields.take_text(data, offset)
     return Position(state, number, place, group), offset
@@ -178,12 +189,21 @@ def position_of(
     """Return the position of a message with these values."""
     if state == State.BEHIND:
         return Position(state, 0, place, group)
-    number = priority if state == State.READY else delivery if state == State.LEASED else due_ms
-    return Position(State.RETRYING if state == State.WAITING else state, number, place)
+    if state == State.READY:
+        return Position(state, priority, place)
+    if state == State.LEASED:
+        return Position(state, delivery, place)
+    if state == State.WAITING:
+        return Position(State.RETRYING, due_ms, place)
+    return Position(state, due_ms, place)
 
 
 def encode_row(inspected: tuple, numbers: tuple[int, ...], consumer: bytes, tags: bytes) -> bytes:
-    """Return one message of a page: the fields of Inspected, and the numbers of _ROW."""
+    """Return the bytes of one message in a page.
+
+    `inspected` has the fields of Inspected, and `numbers` those of _ROW. `tags` is the result of
+    `queueresults.encode_tags`, which is empty for a message without tags.
+    """
     return fields.encode_counted(
         b"".join(
             (
@@ -196,27 +216,24 @@ def encode_row(inspected: tuple, numbers: tuple[int, ...], consumer: bytes, tags
     )
 
 
-_NO_TAGS = fields.encode_text(b"") + _U64.pack(0)
-
-
 def encode_page(
     now_ms: int, counts: Counts, following: Position, rows: list[bytes], waiting: int | None = None
 ) -> bytes:
-    """Return the result of a LIST_MESSAGES."""
-    return b"".join(
-        (
-            _HEAD.pack(now_ms, *counts),
-            _encode_position(following),
-            _U32.pack(len(rows)),
-            *rows,
-            b"" if waiting is None else _U64.pack(waiting),
-        )
-    )
+    """Return the result of a LIST_MESSAGES.
+
+    `waiting` is the number of waiting messages, or None if the query did not ask for it.
+    """
+    parts = [_HEAD.pack(now_ms, *counts), _encode_position(following), _U32.pack(len(rows)), *rows]
+    if waiting is not None:
+        parts.append(_U64.pack(waiting))
+    return b"".join(parts)
 
 
 def with_time(page: bytes, now_ms: int) -> bytes:
     """Return the page with this replicated time, if it is later than the page's own."""
-    return max(page[: _U64.size], _U64.pack(now_ms)) + page[_U64.size :]
+    # A page begins with its time. Big-endian numbers compare like their bytes.
+    later_time = max(page[: _U64.size], _U64.pack(now_ms))
+    return later_time + page[_U64.size :]
 
 
 def decode_page(payload: bytes) -> Page:
@@ -228,26 +245,27 @@ def decode_page(payload: bytes) -> Page:
     for _ in range(count):
         row, offset = fields.take_counted(payload, offset)
         messages.append(_decode_row(row))
-    (waiting,) = fields.take_rest(_U64, payload, offset) if offset < len(payload) else (0,)
+    waiting = 0
+    if offset < len(payload):  # the field is present only if the query asked for it
+        (waiting,) = fields.take_rest(_U64, payload, offset)
     return Page(now_ms, Counts(*counts), following, messages, waiting)
 
 
 def _decode_row(row: bytes) -> Listed:
-    """Ignore any further fields, which later versions may add."""
+    """Return the message in a row. Further fields, which later versions may add, are ignored."""
     inspected, offset = queueresults.take_inspected(row, 0)
-    found = Listed(*inspected)
+    item = Listed(*inspected)
     numbers, offset = fields.take(_ROW, row, offset)
-    found.sent_ms, state, place, found.size, found.due_ms, found.delivery, found.taken_ms = numbers
-    found.consumer, offset = fields.take_text(row, offset)
-    found.group, found.keep_ms = queueresults.take_tags(row, offset)
+    item.sent_ms, state, place, item.size, item.due_ms, item.delivery, item.taken_ms = numbers
+    item.consumer, offset = fields.take_text(row, offset)
+    item.group, item.keep_ms = queueresults.take_tags(row, offset)
     if state not in _STATE_NAMES:
         raise MalformedError(f"{state} is not the state of a message")
-    found.state, found.retrying = _STATE_NAMES[state], state == State.RETRYING
-    found.waiting = state == State.WAITING
-    found.position = position_of(
-        state, found.priority, found.due_ms, found.delivery, place, found.group
-    )
-    return found
+    item.state = _STATE_NAMES[state]
+    item.retrying = state == State.RETRYING
+    item.waiting = state == State.WAITING
+    item.position = position_of(state, item.priority, item.due_ms, item.delivery, place, item.group)
+    return item
 
 
 def encode_waiters(queue: bytes, limit: int) -> bytes:
@@ -256,7 +274,7 @@ def encode_waiters(queue: bytes, limit: int) -> bytes:
 
 
 def encode_waiters_result(total: int, waiters: list[Waiter]) -> bytes:
-    """Return u64 total, u32 count, and of each: u32 count, u64 lease_ms, text consumer."""
+    """Return the result of a WAITERS. `total` also counts the waiters that are not listed."""
     return _WAITERS.pack(total, len(waiters)) + b"".join(
         _WAITER.pack(wanted, lease_ms) + fields.encode_text(consumer)
         for consumer, wanted, lease_ms in waiters
@@ -264,12 +282,12 @@ def encode_waiters_result(total: int, waiters: list[Waiter]) -> bytes:
 
 
 def decode_waiters_result(payload: bytes) -> tuple[int, list[Waiter]]:
-    """Return the number of all waiters, and those that are listed."""
+    """Return the total number of waiters, and the listed waiters, from a WAITERS result."""
     (total, count), offset = fields.take(_WAITERS, payload, 0)
     waiters = []
     for _ in range(count):
-        numbers, offset = fields.take(_WAITER, payload, offset)
+        (wanted, lease_ms), offset = fields.take(_WAITER, payload, offset)
         consumer, offset = fields.take_text(payload, offset)
-        waiters.append(Waiter(consumer, *numbers))
+        waiters.append(Waiter(consumer, wanted, lease_ms))
     fields.check_end(payload, offset)
     return total, waiters

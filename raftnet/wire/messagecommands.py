@@ -19,7 +19,7 @@ from raftnet.wire import fields, queueresults
 from raftnet.wire.operations import Operation
 
 _U32 = struct.Struct(">I")
-_DELAY = struct.Struct(">QB")
+_DELAY = struct.Struct(">QB")  # delay_ms, since_enqueue
 
 
 class IdOutcome(IntEnum):
@@ -28,8 +28,9 @@ class IdOutcome(IntEnum):
     DONE = 0
     UNKNOWN = 1  # the queue has no such message
     LEASED = 2
-    READY = 3  # only of PROMOTE and PROMOTE_WITH
-    BEHIND = 4  # the same
+    # Only PROMOTE and PROMOTE_WITH have the following outcomes.
+    READY = 3  # the message is ready already
+    BEHIND = 4  # the message waits for its turn in its group
 
 
 class NewDelay(NamedTuple):
@@ -55,13 +56,14 @@ def encode_promote(queue: bytes, ids: Sequence[int], delay: NewDelay = NO_DELAY)
 
 
 def _encode(operation: Operation, queue: bytes, ids: Sequence[int], delay: bytes = b"") -> bytes:
+    """Return any of the three commands. `delay` is the packed delay of a PROMOTE_WITH."""
     return fields.encode_command(
         operation, fields.encode_name(queue), delay, struct.pack(f">I{len(ids)}Q", len(ids), *ids)
     )
 
 
 def decode_ids(command: bytes) -> tuple[bytes, tuple[int, ...]]:
-    """Return the queue and the ids of any of these commands."""
+    """Return the queue and the ids of a CANCEL_MESSAGES, PROMOTE or PROMOTE_WITH."""
     queue, offset = fields.take_name(command)
     if command[0] == Operation.PROMOTE_WITH:
         offset += _DELAY.size
@@ -69,8 +71,9 @@ def decode_ids(command: bytes) -> tuple[bytes, tuple[int, ...]]:
 
 
 def _take_ids(command: bytes, offset: int) -> tuple[int, ...]:
+    """Return the message ids that end a command. Their count is at `offset`."""
     (count,), offset = fields.take(_U32, command, offset)
-    if not count or len(command) - offset != 8 * count:
+    if not count or len(command) - offset != 8 * count:  # an id has 8 bytes
         raise MalformedError("the count of message ids does not fit")
     return struct.unpack_from(f">{count}Q", command, offset)
 

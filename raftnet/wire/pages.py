@@ -15,12 +15,12 @@ Row = TypeVar("Row")
 
 START: Cursor = (b"", b"")
 ROWS_MAX = 1_000  # the highest limit of a command that has a cursor
-_HEAD = struct.Struct(">?I")
+_HEAD = struct.Struct(">?I")  # more, count
 HEAD_BYTES = _HEAD.size
 
 
 def encode_pair(pair: Cursor) -> bytes:
-    """Return two texts."""
+    """Return the bytes of a pair of names, each after its length."""
     return fields.encode_text(pair[0]) + fields.encode_text(pair[1])
 
 
@@ -32,14 +32,17 @@ def take_pair(data: bytes, offset: int) -> tuple[Cursor, int]:
 
 
 def encode_page(more: bool, encoded_rows: list[bytes]) -> bytes:
-    """Return a page."""
+    """Return the bytes of a page. `more` says whether further rows follow this page."""
     return _HEAD.pack(more, len(encoded_rows)) + b"".join(encoded_rows)
 
 
 def decode_page(
     payload: bytes, take_row: Callable[[bytes, int], tuple[Row, int]]
 ) -> tuple[bool, list[Row]]:
-    """Return whether more rows follow the last one, and the rows."""
+    """Return whether further rows follow this page, and the page's rows.
+
+    `take_row(payload, offset)` returns the row at that offset, and the offset after it.
+    """
     (more, count), offset = fields.take(_HEAD, payload, 0)
     rows = []
     for _ in range(count):

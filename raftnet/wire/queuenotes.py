@@ -8,7 +8,8 @@ from typing import NamedTuple
 
 from raftnet.wire.statistics import Statistics, Table
 
-_NOTES, _TEXTS = "queue_notes", "queue_note_texts"
+_NOTES_TABLE = "queue_notes"
+_TEXTS_TABLE = "queue_note_texts"
 
 
 class NoteKind(IntEnum):
@@ -26,7 +27,7 @@ class LossCause(IntEnum):
 
     NO_CONSUMER = 1
     PAUSED = 2
-    NO_PROGRESS = 3  # it has consumers
+    NO_PROGRESS = 3  # the queue has consumers
 
 
 class QueueNote(NamedTuple):
@@ -37,46 +38,48 @@ class QueueNote(NamedTuple):
     origin: bytes  # the queue that the dead letter came from
     text: bytes  # the dead letter's reason, or the lease's consumer
     kind: int
-    messages: int  # ready; for LONG_JOB leased, and for LOSING_MESSAGES expired
-    age_ms: int  # of the subject
-    message_id: int = 0  # of the dead letter or the leased message
+    messages: int  # counts ready messages; for LONG_JOB leased ones, for LOSING_MESSAGES expired
+    age_ms: int  # the age of the subject
+    message_id: int = 0  # the id of the dead letter or the leased message
     reason: int = 0  # the dead letter's queueresults.Reason, or a LossCause
     is_direct: int = 0  # 1: `queue` is the current dead-letter queue of `origin`
-    queues: int = 0  # all queues with a note of this kind, including those not named
+    queues: int = 0  # how many queues have a note of this kind, including unlisted ones
 
 
-_COLUMNS = QueueNote._fields[1:]
+_COLUMNS = QueueNote._fields[1:]  # the queue is the name of the row
 
 
 def note_tables(notes: list[QueueNote]) -> list[Table]:
     """Return the tables for these notes; none if there are no notes."""
     if not notes:
         return []
-    texts = dict.fromkeys(text for note in notes for text in (note.origin, note.text) if text)
-    numbers = {text: number for number, text in enumerate(texts, 1)}
-    return [
-        Table(
-            _NOTES,
-            _COLUMNS,
-            [
-                (note.queue, (numbers.get(note.origin, 0), numbers.get(note.text, 0), *note[3:]))
-                for note in notes
-            ],
-        ),
-        Table(_TEXTS, ("number",), [(text, (number,)) for text, number in numbers.items()]),
-    ]
+    text_numbers: dict[bytes, int] = {}  # from 1, because 0 stands for the empty text
+    for note in notes:
+        for text in (note.origin, note.text):
+            if text and text not in text_numbers:
+                text_numbers[text] = len(text_numbers) + 1
+
+    note_rows = []
+    for queue, origin, text, *numbers in notes:
+        values = (text_numbers.get(origin, 0), text_numbers.get(text, 0), *numbers)
+        note_rows.append((queue, values))
+    text_rows = [(text, (number,)) for text, number in text_numbers.items()]
+    return [Table(_NOTES_TABLE, _COLUMNS, note_rows), Table(_TEXTS_TABLE, ("number",), text_rows)]
 
 
 def notes_in(statistics: Statistics) -> list[QueueNote]:
     """Return the notes in a reply. Unknown kinds and columns are ignored."""
-    texts = {row.get("number"): text for text, row in statistics.rows(_TEXTS).items()}
+    texts = {row.get("number"): text for text, row in statistics.rows(_TEXTS_TABLE).items()}
     notes = []
     for table in statistics.tables:
-        for queue, values in table.rows if table.name == _NOTES else ():  # a name may repeat
+        if table.name != _NOTES_TABLE:
+            continue
+        # `statistics.rows` would keep one row for each name, but a queue may have several notes.
+        for queue, values in table.rows:
             row = dict(zip(table.columns, values, strict=True))
-            origin, text, *numbers = (row.get(column, 0) for column in _COLUMNS)
+            origin_number, text_number, *numbers = (row.get(column, 0) for column in _COLUMNS)
             if row.get("kind") in tuple(NoteKind):
-                notes.append(
-                    QueueNote(queue, texts.get(origin, b""), texts.get(text, b""), *numbers)
-                )
+                origin = texts.get(origin_number, b"")
+                text = texts.get(text_number, b"")
+                notes.append(QueueNote(queue, origin, text, *numbers))
     return notes

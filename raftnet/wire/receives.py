@@ -15,13 +15,15 @@ from raftnet.wire import fields, queuecommands, queueresults
 from raftnet.wire.operations import Operation
 from raftnet.wire.queueresults import Event
 
-LATE, BATCH = 1, 2  # the options of a RECEIVE; part of the protocol
+# The options of a RECEIVE, as bits. Part of the protocol.
+LATE = 1  # a receipt stays usable after its lease has expired, until the next delivery
+BATCH = 2  # one consumer may get several messages of a group
 OPTIONS_MAX = LATE | BATCH
 _LEASE = struct.Struct(">IIQ")  # count, wait, lease
 _U64 = struct.Struct(">Q")
-_HEAD = struct.Struct(">QI")  # of a result: the time, the count
-_BODY_AT = 28  # in a row, after the id, the delivery, the deliveries and the enqueue time
-_NO_TAGS = bytes(9)
+_HEAD = struct.Struct(">QI")  # the start of a result: time, count
+_BODY_AT = 28  # the body's offset in a row, after the id, delivery, deliveries and enqueue time
+_NO_TAGS = bytes(9)  # an empty group, and a keep_ms of 0
 
 
 class Settle(NamedTuple):
@@ -36,7 +38,7 @@ class Settle(NamedTuple):
 class Past(NamedTuple):
     """The fields that the option LATE adds to the row of a delivered message."""
 
-    origin: bytes
+    origin: bytes  # the queue that a dead letter came from; otherwise empty
     history: tuple[Event, ...]
 
 
@@ -54,11 +56,12 @@ def encode_receive(
 
 
 def decode_receive(command: bytes) -> tuple[bytes, int, int, int, bytes, int]:
-    """Return the arguments of `encode_receive`."""
-    arguments = queuecommands.decode_lease(command[:-1])
-    if not 1 <= command[-1] <= OPTIONS_MAX:
-        raise MalformedError(f"RECEIVE: the options must be 1 to {OPTIONS_MAX}, not {command[-1]}")
-    return *arguments, command[-1]
+    """Return the queue, count, wait_ms, lease_ms, consumer and options of a RECEIVE."""
+    lease_arguments = queuecommands.decode_lease(command[:-1])
+    options = command[-1]
+    if not 1 <= options <= OPTIONS_MAX:
+        raise MalformedError(f"RECEIVE: the options must be 1 to {OPTIONS_MAX}, not {options}")
+    return *lease_arguments, options
 
 
 def encode_settle(settle: Settle) -> bytes:
@@ -66,7 +69,7 @@ def encode_settle(settle: Settle) -> bytes:
     return fields.encode_command(
         Operation.SETTLE,
         fields.encode_name(settle.queue),
-        bytes((settle.lease_ms is None,)),
+        bytes((settle.lease_ms is None,)),  # the flag `acknowledges`
         _U64.pack(settle.lease_ms or 0),
         fields.encode_text(settle.reason),
         queuecommands.encode_receipts(settle.receipts),
@@ -81,26 +84,29 @@ def decode_settle(command: bytes) -> Settle:
     reason, offset = fields.take_text(command, offset)
     if acknowledges and lease_ms:
         raise MalformedError("SETTLE: an acknowledgement must have a lease_ms of 0")
-    return Settle(
-        queue,
-        queuecommands.take_receipts(command, offset),
-        None if acknowledges else lease_ms,
-        reason,
-    )
+    receipts = queuecommands.take_receipts(command, offset)
+    if acknowledges:
+        lease_ms = None
+    return Settle(queue, receipts, lease_ms, reason)
 
 
 def encode_row_end(tags: bytes, origin: bytes, history: tuple[Event, ...]) -> bytes:
-    """Return the bytes after the message in a row of a RECEIVE with the option LATE."""
+    """Return the bytes after the message in a row of a RECEIVE with the option LATE.
+
+    `tags` is the result of `queueresults.encode_tags`, which is empty for a message without tags.
+    """
     return (tags or _NO_TAGS) + fields.encode_text(origin) + queueresults.encode_history(history)
 
 
 def decode_pasts(payload: bytes) -> tuple[int, list[Past]]:
-    """Return the cluster time in the result of such a RECEIVE, and the Past of each message."""
+    """Return the cluster time, and each message's Past, from the result of a RECEIVE with LATE."""
     (now_ms, _), offset = fields.take(_HEAD, payload, 0)
     pasts = []
     while offset < len(payload):
         row, offset = fields.take_counted(payload, offset)
-        _, at = fields.take_text(row, fields.take_counted(row, _BODY_AT)[1])  # the group
-        origin, at = fields.take_text(row, at + _U64.size)
-        pasts.append(Past(origin, queueresults.take_history(row, at)[0]))
+        group_at = fields.take_counted(row, _BODY_AT)[1]  # skip the body
+        _, keep_ms_at = fields.take_text(row, group_at)
+        origin, history_at = fields.take_text(row, keep_ms_at + _U64.size)
+        history, _ = queueresults.take_history(row, history_at)
+        pasts.append(Past(origin, history))
     return now_ms, pasts
