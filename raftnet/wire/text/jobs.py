@@ -13,61 +13,75 @@ from raftnet.wire.text.describevalues import (
 
 
 def ack_with(command: bytes) -> str:
-    """Return the arguments of an ACK_WITH."""
+    """Describe the arguments of an ACK_WITH."""
     (message_id, delivery), result, failed = jobs.decode_ack_with(command)
-    return f"{message_id}:{delivery} {'failed' if failed else 'result'} {describe_bytes(result)}"
+    if failed:
+        return f"{message_id}:{delivery} failed {describe_bytes(result)}"
+    return f"{message_id}:{delivery} result {describe_bytes(result)}"
 
 
 def subscribe(command: bytes) -> str:
-    """Return the arguments of a SUBSCRIBE."""
+    """Describe the arguments of a SUBSCRIBE."""
     queue, topic, subscribed = topics.decode_subscribe(command)
-    return f"{describe_name(queue)} to {describe_name(topic)}" + ("" if subscribed else " remove")
+    text = f"{describe_name(queue)} to {describe_name(topic)}"
+    if not subscribed:
+        text += " remove"
+    return text
 
 
 def list_subscriptions(command: bytes) -> str:
-    """Return the arguments of a SUBSCRIPTIONS."""
+    """Describe the arguments of a SUBSCRIPTIONS."""
     prefix, by_queue, after, limit = topics.decode_subscriptions(command)
-    return ("by queue " if by_queue else "") + _page_request(prefix, after, limit)
+    text = _describe_page_request(prefix, after, limit)
+    if by_queue:
+        return "by queue " + text
+    return text
 
 
 def subscription_page(payload: bytes) -> str:
-    """Return the result of a SUBSCRIPTIONS."""
+    """Describe the result of a SUBSCRIPTIONS."""
     more, pairs = topics.decode_subscriptions_result(payload)
-    return describe_list((f"({_pair(pair)})" for pair in pairs), len(pairs)) + _more(more)
+    pair_texts = (f"({_describe_names(pair)})" for pair in pairs)
+    return describe_list(pair_texts, len(pairs)) + _more_suffix(more)
 
 
 def schedule(command: bytes, readable: bool = False) -> str:
-    """Return the arguments of a SCHEDULE."""
-    found = schedules.decode_schedule(command)
-    if not found.rule:
-        return f"{_pair(found[:2])} remove"
-    return f"{describe_schedule(found, readable)} {describe_bytes(found.message)}"
+    """Describe the arguments of a SCHEDULE."""
+    definition = schedules.decode_schedule(command)
+    if not definition.rule:
+        return f"{_describe_names((definition.queue, definition.name))} remove"
+    return f"{describe_schedule(definition, readable)} {describe_bytes(definition.message)}"
 
 
 def list_schedules(command: bytes) -> str:
-    """Return the arguments of a SCHEDULES."""
-    return _page_request(*schedules.decode_schedules(command))
+    """Describe the arguments of a SCHEDULES."""
+    prefix, after, limit = schedules.decode_schedules(command)
+    return _describe_page_request(prefix, after, limit)
 
 
 def get_schedule(command: bytes) -> str:
-    """Return the arguments of a SCHEDULE_GET."""
-    return _pair(schedules.decode_schedule_get(command))
+    """Describe the arguments of a SCHEDULE_GET."""
+    return _describe_names(schedules.decode_schedule_get(command))
 
 
 def schedule_page(payload: bytes) -> str:
-    """Return the result of a SCHEDULES or SCHEDULE_GET, without messages."""
+    """Describe the result of a SCHEDULES or SCHEDULE_GET, without messages."""
     more, rows = schedules.decode_schedules_result(payload)
-    return describe_list((f"({describe_schedule(row)})" for row in rows), len(rows)) + _more(more)
+    row_texts = (f"({describe_schedule(row)})" for row in rows)
+    return describe_list(row_texts, len(rows)) + _more_suffix(more)
 
 
 def describe_schedule(row: schedules.Schedule, readable: bool = False) -> str:
-    """Return the fields of a schedule that are set, without its message."""
+    """Describe the fields of a schedule that are set, without its message."""
+    ttl = ""
+    if row.ttl_ms:
+        ttl = f" ttl {describe_time(row.ttl_ms, readable)}"
     return (
-        f"{_pair(row[:2])} {describe_bytes(row.rule)}"
+        f"{_describe_names((row.queue, row.name))} {describe_bytes(row.rule)}"
         + describe_option("zone", row.zone)
         + describe_option("group", row.group)
         + describe_option("priority", row.priority)
-        + (f" ttl {describe_time(row.ttl_ms, readable)}" if row.ttl_ms else "")
+        + ttl
         + describe_option("version", row.version)
         + describe_option("last", row.last_s)
         + describe_option("next", row.next_s)
@@ -76,31 +90,33 @@ def describe_schedule(row: schedules.Schedule, readable: bool = False) -> str:
 
 
 def tick(command: bytes, readable: bool = False) -> str:
-    """Return the arguments of a TICK."""
-    found = schedules.decode_tick(command)
-    if readable:
-        return (
-            f"{_pair(found[:2])} at Unix time {found.next_s}"
-            if found.next_s
-            else f"{_pair(found[:2])} planned for Unix time {found.following_s}"
-        )
-    return (
-        f"{_pair(found[:2])} version {found.version} next {found.next_s} following "
-        f"{found.following_s}" + describe_option("offset", found.offset_s)
-    )
+    """Describe the arguments of a TICK."""
+    queue, name, version, next_s, following_s, offset_s = schedules.decode_tick(command)
+    names = _describe_names((queue, name))
+    if not readable:
+        offset = describe_option("offset", offset_s)
+        return f"{names} version {version} next {next_s} following {following_s}{offset}"
+    if next_s:
+        return f"{names} at Unix time {next_s}"
+    return f"{names} planned for Unix time {following_s}"
 
 
-def _pair(pair: Cursor) -> str:
+def _describe_names(pair: Cursor) -> str:
     return " ".join(map(describe_name, pair))
 
 
-def _page_request(prefix: bytes, after: Cursor, limit: int) -> str:
-    return (
-        (f"prefix {describe_name(prefix)} " if prefix else "")
-        + (f"after {_pair(after)} " if after != START else "")
-        + f"limit {limit}"
-    )
+def _describe_page_request(prefix: bytes, after: Cursor, limit: int) -> str:
+    """Describe the arguments that SUBSCRIPTIONS and SCHEDULES have in common."""
+    text = ""
+    if prefix:
+        text += f"prefix {describe_name(prefix)} "
+    if after != START:
+        text += f"after {_describe_names(after)} "
+    return text + f"limit {limit}"
 
 
-def _more(more: bool) -> str:
-    return " and more" if more else ""
+def _more_suffix(more: bool) -> str:
+    """Return the end of a page's text, which says whether further rows follow the page."""
+    if more:
+        return " and more"
+    return ""

@@ -13,62 +13,68 @@ from raftnet.wire.text.describevalues import (
 
 
 def ids(command: bytes) -> str:
-    """Return the arguments of a CANCEL_MESSAGES or PROMOTE."""
-    queue, found = messagecommands.decode_ids(command)
-    return f"{describe_name(queue)} ids {describe_list(map(str, found), len(found))}"
+    """Describe the arguments of a CANCEL_MESSAGES or PROMOTE."""
+    queue, message_ids = messagecommands.decode_ids(command)
+    return f"{describe_name(queue)} ids {describe_list(map(str, message_ids), len(message_ids))}"
 
 
 def promote_with(command: bytes, readable: bool = False) -> str:
-    """Return the arguments of a PROMOTE_WITH."""
+    """Describe the arguments of a PROMOTE_WITH."""
     _, _, delay = messagecommands.decode_promote_with(command)
-    start = " since enqueue" if delay.since_enqueue else ""
-    return f"{ids(command)} delay {describe_time(delay.delay_ms, readable)}{start}"
+    text = f"{ids(command)} delay {describe_time(delay.delay_ms, readable)}"
+    if delay.since_enqueue:
+        text += " since enqueue"
+    return text
 
 
 def outcomes(payload: bytes) -> str:
-    """Return the result of a CANCEL_MESSAGES or PROMOTE."""
-    found = messagecommands.decode_id_outcomes(payload)
-    return describe_list((outcome.name.lower() for outcome in found), len(found))
+    """Describe the result of a CANCEL_MESSAGES or PROMOTE."""
+    id_outcomes = messagecommands.decode_id_outcomes(payload)
+    return describe_list((outcome.name.lower() for outcome in id_outcomes), len(id_outcomes))
 
 
 def list_messages(command: bytes) -> str:
-    """Return the arguments of a LIST_MESSAGES."""
+    """Describe the arguments of a LIST_MESSAGES."""
     query = listings.decode_list_messages(command)
-    states = ",".join(state.name.lower() for state in State if state & query.states)
-    is_all = query.states == ALL_STATES or all(state & query.states for state in State)
-    return (
-        describe_name(query.queue)
-        + ("" if is_all else f" {states}")
-        + describe_option("id", query.id)
-        + describe_option("find", query.find)
-        + _position("after", query.after)
-        + ("" if query.body_bytes_max == WHOLE_BODY else f" bytes {query.body_bytes_max}")
-        + ("" if query.events_max == ALL_EVENTS else f" events {query.events_max}")
-        + f" limit {query.limit}"
-    )
+    text = describe_name(query.queue)
+    selected = [state.name.lower() for state in State if state & query.states]
+    selects_all = query.states == ALL_STATES or len(selected) == len(State)
+    if not selects_all:
+        text += " " + ",".join(selected)
+    text += describe_option("id", query.id)
+    text += describe_option("find", query.find)
+    text += _describe_position("after", query.after)
+    if query.body_bytes_max != WHOLE_BODY:
+        text += f" bytes {query.body_bytes_max}"
+    if query.events_max != ALL_EVENTS:
+        text += f" events {query.events_max}"
+    return text + f" limit {query.limit}"
 
 
 def page(payload: bytes) -> str:
-    """Return the result of a LIST_MESSAGES."""
-    found = listings.decode_page(payload)
-    return describe_list(
-        (f"{each.id}:{describe_bytes(each.message)} ({each.state})" for each in found.messages),
-        len(found.messages),
-    ) + _position("and more after", found.following)
+    """Describe the result of a LIST_MESSAGES."""
+    result = listings.decode_page(payload)
+    row_texts = (f"{row.id}:{describe_bytes(row.message)} ({row.state})" for row in result.messages)
+    text = describe_list(row_texts, len(result.messages))
+    return text + _describe_position("and more after", result.following)
 
 
 def waiters(payload: bytes) -> str:
-    """Return the result of a WAITERS."""
-    total, found = listings.decode_waiters_result(payload)
-    return f"{total} waiting " + describe_list(
-        (describe_name(each.consumer) if each.consumer else "-" for each in found), len(found)
-    )
+    """Describe the result of a WAITERS."""
+    total, listed = listings.decode_waiters_result(payload)
+    return f"{total} waiting " + describe_list(map(_describe_waiter, listed), len(listed))
 
 
-def _position(title: str, position: Position) -> str:
+def _describe_waiter(waiter: listings.Waiter) -> str:
+    if waiter.consumer:
+        return describe_name(waiter.consumer)
+    return "-"
+
+
+def _describe_position(title: str, position: Position) -> str:
+    """Return " TITLE" and a position's fields, or "" for the start or the end of a listing."""
     if not position.state:
         return ""
-    return (
-        f" {title} {State(position.state).name.lower()} {position.number} {position.place}"
-        + describe_option("group", position.group)
-    )
+    state = State(position.state).name.lower()
+    group = describe_option("group", position.group)
+    return f" {title} {state} {position.number} {position.place}{group}"

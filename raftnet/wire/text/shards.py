@@ -1,8 +1,6 @@
 """The one-line texts for the commands of sharding and their results. describe.py selects them by
 operation, and states the rules."""
 
-from itertools import groupby
-
 from raftnet.wire import moves, shards, tokens
 from raftnet.wire.shards import Label, ShardMap
 from raftnet.wire.text.describeresults import describe_token
@@ -10,19 +8,18 @@ from raftnet.wire.text.describevalues import describe_list, describe_name
 
 
 def describe_map(shard_map: ShardMap) -> str:
-    """Return the version of a map, and each shard with its number of slots."""
-    return f"version {shard_map.version} " + describe_list(
-        (
-            f"{number}: {shard_map.owners.count(number)} slots at {','.join(shard.addresses)}"
-            + (" (removed)" if shard.is_removed else "")
-            for number, shard in enumerate(shard_map.shards, 1)
-        ),
-        len(shard_map.shards),
-    )
+    """Describe a map: its version, and each shard with its number of slots and its addresses."""
+    shard_texts = []
+    for number, shard in enumerate(shard_map.shards, 1):
+        text = f"{number}: {shard_map.owners.count(number)} slots at {','.join(shard.addresses)}"
+        if shard.is_removed:
+            text += " (removed)"
+        shard_texts.append(text)
+    return f"version {shard_map.version} " + describe_list(shard_texts, len(shard_texts))
 
 
 def describe_label(label: Label) -> str:
-    """Return the route, size and slots of a parcel."""
+    """Describe a parcel: its source, target, size and slots."""
     return (
         f"parcel {label.entry} from shard {label.source} to {label.target}, {label.size} "
         f"bytes, slots {describe_slots(label.slots)}"
@@ -30,106 +27,119 @@ def describe_label(label: Label) -> str:
 
 
 def describe_slots(slots: int) -> str:
-    """Return a set of slots as ranges, such as `3 7-9`."""
-    runs = [
-        [slot for _, slot in run]
-        for _, run in groupby(enumerate(shards.slots_in(slots)), lambda pair: pair[1] - pair[0])
-    ]
-    return describe_list(
-        (f"{run[0]}-{run[-1]}" if run[1:] else str(run[0]) for run in runs), len(runs)
-    )
+    """Describe a set of slots as ranges, such as `3 7-9`."""
+    runs: list[list[int]] = []  # each run has consecutive slots
+    for slot in shards.slots_in(slots):
+        if runs and runs[-1][-1] == slot - 1:
+            runs[-1].append(slot)
+        else:
+            runs.append([slot])
+    return describe_list(map(_describe_run, runs), len(runs))
+
+
+def _describe_run(consecutive_slots: list[int]) -> str:
+    if len(consecutive_slots) == 1:
+        return str(consecutive_slots[0])
+    return f"{consecutive_slots[0]}-{consecutive_slots[-1]}"
 
 
 def view(payload: bytes) -> str:
-    """Return the result of a SHARDS."""
-    found = shards.decode_view(payload)
-    if not found.number:
+    """Describe the result of a SHARDS."""
+    result = shards.decode_view(payload)
+    if not result.number:
         return "not sharded"
-    return (
-        f"{'restored ' if found.is_restored else ''}shard {found.number}, map "
-        + describe_map(found.map)
-        + (f", {describe_label(found.parcel)}" if found.parcel else "")
-    )
+    text = f"shard {result.number}, map " + describe_map(result.map)
+    if result.is_restored:
+        text = "restored " + text
+    if result.parcel:
+        text += f", {describe_label(result.parcel)}"
+    return text
 
 
 def map_command(command: bytes) -> str:
-    """Return the arguments of a MAP."""
+    """Describe the arguments of a MAP."""
     number, shard_map, resumes = shards.decode_map_command(command)
-    return f"for shard {number} {describe_map(shard_map)}" + (" resume" if resumes else "")
+    text = f"for shard {number} {describe_map(shard_map)}"
+    if resumes:
+        text += " resume"
+    return text
 
 
 def take_over(command: bytes) -> str:
-    """Return the arguments of a TAKE_OVER."""
+    """Describe the arguments of a TAKE_OVER."""
     counter, entry, seen, rows = shards.decode_take_over(command)
-    return (
-        f"slots {describe_slots(shards.set_of(slot for slot, _ in rows))} in map version "
-        f"{seen.version} counter {counter}" + (f" parcel {entry}" if entry else "")
-    )
+    slots = shards.set_of(slot for slot, _ in rows)
+    text = f"slots {describe_slots(slots)} in map version {seen.version} counter {counter}"
+    if entry:
+        text += f" parcel {entry}"
+    return text
 
 
 def counter(payload: bytes) -> str:
-    """Return the result of a TAKE_OVER."""
+    """Describe the result of a TAKE_OVER."""
     return f"counter {shards.decode_take_over_result(payload)}"
 
 
 def sizes(command: bytes) -> str:
-    """Return the arguments of a SIZES."""
+    """Describe the arguments of a SIZES."""
     return f"of slots {describe_slots(moves.decode_sizes(command))}"
 
 
 def slot_loads(payload: bytes) -> str:
-    """Return the result of a SIZES."""
+    """Describe the result of a SIZES."""
     rows = moves.decode_sizes_result(payload).slots
     return describe_list((f"slot {row.slot}: {row.load.size} bytes" for row in rows), len(rows))
 
 
 def pack(command: bytes) -> str:
-    """Return the arguments of a PACK."""
+    """Describe the arguments of a PACK."""
     slots, target, count, limit = moves.decode_pack(command)
-    return (
-        f"{f'up to {count} of ' if count else ''}slots {describe_slots(slots)} for shard "
-        f"{target} limit {limit}"
-    )
+    text = f"slots {describe_slots(slots)} for shard {target} limit {limit}"
+    if count:
+        return f"up to {count} of " + text
+    return text
 
 
 def packed(payload: bytes) -> str:
-    """Return the result of a PACK."""
+    """Describe the result of a PACK."""
     slots, size, obstacles = moves.decode_packed(payload)
-    left = describe_list(
-        (f"{each.reason.name} {describe_name(each.name)}" for each in obstacles), len(obstacles)
-    )
-    return f"slots {describe_slots(slots)} {size} bytes" + (
-        f" obstacles {left}" if obstacles else ""
-    )
+    text = f"slots {describe_slots(slots)} {size} bytes"
+    if obstacles:
+        obstacle_texts = (
+            f"{obstacle.reason.name} {describe_name(obstacle.name)}" for obstacle in obstacles
+        )
+        text += f" obstacles {describe_list(obstacle_texts, len(obstacles))}"
+    return text
 
 
 def parcel(command: bytes) -> str:
-    """Return the arguments of a PARCEL."""
+    """Describe the arguments of a PARCEL."""
     entry, number = moves.decode_parcel(command)
     return f"{entry} chunk {number}"
 
 
 def chunk(command: bytes) -> str:
-    """Return the arguments of a CHUNK."""
+    """Describe the arguments of a CHUNK."""
     label, number, _ = moves.decode_chunk(command)
     return f"{number + 1} of {label.chunks} of {describe_label(label)}"
 
 
 def next_chunk(payload: bytes) -> str:
-    """Return the result of a CHUNK."""
+    """Describe the result of a CHUNK."""
     number = moves.decode_chunk_result(payload)
-    return "installed" if number == moves.INSTALLED else f"has {number} chunks"
+    if number == moves.INSTALLED:
+        return "installed"
+    return f"has {number} chunks"
 
 
 def drop(command: bytes) -> str:
-    """Return the arguments of a DROP."""
+    """Describe the arguments of a DROP."""
     return describe_label(moves.decode_drop(command))
 
 
 def token_copy(command: bytes) -> str:
-    """Return the arguments of a TOKEN_COPY."""
+    """Describe the arguments of a TOKEN_COPY."""
     serial, revoked, rows = tokens.decode_token_copy(command)
-    return (
-        f"up to serial {serial} add {describe_list(map(describe_token, rows), len(rows))} "
-        f"revoke {describe_list((f'{each:016x}' for each in revoked), len(revoked))}"
-    )
+    added_text = describe_list(map(describe_token, rows), len(rows))
+    revoked_text = describe_list((f"{token_id:016x}" for token_id in revoked), len(revoked))
+    return f"up to serial {serial} add {added_text} revoke {revoked_text}"

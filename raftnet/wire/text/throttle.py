@@ -4,10 +4,8 @@ from raftnet.wire.throttle import decode_throttle
 
 
 def describe_throttle(command: bytes) -> str:
-    """Return the arguments of a THROTTLE."""
-    found = decode_throttle(command)
-    return (
-        f"spare {found.spare} few {found.few} queues {found.queues} replies {found.reply_bytes}"
-        if found.few
-        else "off"
-    )
+    """Describe the arguments of a THROTTLE."""
+    spare, few, queues, reply_bytes = decode_throttle(command)
+    if not few:
+        return "off"
+    return f"spare {spare} few {few} queues {queues} replies {reply_bytes}"
