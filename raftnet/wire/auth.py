@@ -8,10 +8,11 @@ from raftnet.errors import MalformedError
 from raftnet.wire import fields
 from raftnet.wire.requests import check_end, pack_string, unpack_head, unpack_string
 
-# In the NOT_LEADER with which a follower refuses a token. Only the leader's verdict is final.
+# Part of the text of the NOT_LEADER error with which a follower refuses an expired token. Only the
+# leader's verdict is final.
 EXPIRED_HERE = "has expired by this node's clock"
 
-_REPLY = struct.Struct(">BQ")
+_REPLY = struct.Struct(">BQ")  # role, expires_ms
 
 
 class Role(IntEnum):
@@ -20,7 +21,7 @@ class Role(IntEnum):
     READ = 1
     WRITE = 2
     ADMIN = 3
-    ROOT = 4  # whoever holds the secret file: the nodes and the owner
+    ROOT = 4  # the holders of the secret file: the nodes and the cluster's owner
 
 
 class Grant(NamedTuple):
@@ -28,7 +29,7 @@ class Grant(NamedTuple):
 
     role: Role
     expires_ms: int = 0  # Unix time; 0: never
-    prefix: bytes = b""  # of the queues, keys and locks that it may use
+    prefix: bytes = b""  # the connection may use only queues, keys and locks with this prefix
 
 
 ROOT_GRANT = Grant(Role.ROOT)
@@ -40,7 +41,7 @@ def encode_auth(token: str) -> bytes:
 
 
 def decode_auth(body: bytes) -> str:
-    """Return the token. Raises MalformedError."""
+    """Return the token in the body of AUTH. Raises MalformedError."""
     token, end = unpack_string(body, 0)
     check_end(end, body, "AUTH")
     return token
@@ -52,7 +53,7 @@ def encode_auth_reply(grant: Grant) -> bytes:
 
 
 def decode_auth_reply(body: bytes) -> Grant:
-    """Raises MalformedError."""
+    """Return the grant in the body of AUTH_REPLY. Raises MalformedError."""
     role, expires_ms = unpack_head(_REPLY, body, "AUTH_REPLY")
     if not Role.READ <= role <= Role.ROOT:
         raise MalformedError(f"AUTH_REPLY: role {role} is unknown")

@@ -1,19 +1,21 @@
 """Recognizes the queues that Celery makes for itself, for remote control and events.
 
-Only the name tells them from an application's queues, because Celery's workers store nothing else
-about them. Each kind has a random part, which a name that a person has chosen lacks. Any
-`global_keyprefix` may come first.
+Only the name distinguishes them from an application's queues, because Celery's workers store
+nothing else about them. Each kind of name has a random part, which a name that a person has chosen
+lacks. Any `global_keyprefix` may come first.
 """
 
 import re
 
-BACKLOG_MS = 2_000  # shorter than the 5 s after which an event expires
+# Such a queue has a backlog if its oldest ready message is this old. That is shorter than the 5 s
+# after which an event expires.
+BACKLOG_MS = 2_000
 
 _UUID = rb"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}"
 _REPLIES = re.compile(_UUID + rb"\.reply\.")  # UUID.reply.celery.pidbox
 _COMMANDS = re.compile(rb"\.pidbox\.[0-9a-f]{8}\Z")  # celery@HOST.celery.pidbox.5f0c9a1e
 _EVENTS = re.compile(rb"celeryev\." + _UUID + rb"\Z")  # celeryev.UUID
-_HINT = re.compile(rb"\.pidbox|celeryev\.")  # faster, for scans of all queues
+_HINT = re.compile(rb"\.pidbox|celeryev\.")  # a fast first test, for scans of all queues
 
 
 def is_celery_internal(name: bytes) -> bool:
@@ -25,5 +27,8 @@ def is_celery_internal(name: bytes) -> bool:
 
 
 def is_celery_replies(name: bytes) -> bool:
-    """Return whether a queue carries the replies to remote control. Each health check has one."""
+    """Return whether a queue carries the replies to remote control.
+
+    Each health check creates such a queue.
+    """
     return name.endswith(b".pidbox") and bool(_REPLIES.search(name))

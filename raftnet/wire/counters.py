@@ -1,8 +1,8 @@
-"""The number from which ids, deliveries and versions continue when nobody knows the last one: after
-a restore, or after the loss of a shard (design.md, Counters after a restore).
+"""The number from which ids, deliveries and versions continue if their last values are unknown.
 
-It comes from the wall clock, at a rate that clusters are assumed to stay below on average. Changing
-the rate or the epoch could put a later jump below an earlier one.
+The counters jump to this number after a restore, or after the loss of a shard (design.md, Counters
+after a restore). The number grows with the wall clock, at a rate that clusters are assumed to stay
+below on average. Changing the rate or the epoch could put a later jump below an earlier one.
 """
 
 _NUMBERS_PER_SECOND = 250_000
@@ -16,4 +16,6 @@ DATES = "a date from 2025 to 2058"
 
 def number_at(now_s: float) -> int | None:
     """Return the number for a Unix time, or None if the clock cannot be right."""
-    return int((now_s - _EPOCH_S) * _NUMBERS_PER_SECOND) if _EPOCH_S <= now_s < _END_S else None
+    if _EPOCH_S <= now_s < _END_S:
+        return int((now_s - _EPOCH_S) * _NUMBERS_PER_SECOND)
+    return None

@@ -1,7 +1,8 @@
-"""Durations: how often something took how long, as STATISTICS tells it (peers.md).
+"""Durations: a histogram of how long some work took, as STATISTICS reports it (peers.md).
 
-Rule: counting must cost next to nothing. So whoever measures adds to `count` and `total` in place,
-and calls `note_slow` for what took longer than the first edge, which is rare.
+An *edge* is the upper bound of a bucket. Counting must cost almost nothing. So the code that
+measures adds to `count` and `total` directly, and calls `note_slow` only for a duration above the
+first edge, which is rare.
 """
 
 from bisect import bisect_left
@@ -13,21 +14,28 @@ COLUMNS = ("count", "total_us", *(f"up_to_{edge}_ms" for edge in EDGES_MS))
 
 
 class Durations:
-    """Of one kind of work. `unit_us`: of the numbers that are added."""
+    """The histogram for one kind of work.
+
+    `unit_us` is the unit of `total` and of the argument of `note_slow`, in microseconds.
+    """
 
     __slots__ = ("_slow", "_unit_us", "count", "total")
 
     def __init__(self, unit_us: int):
         self.count = 0
         self.total: float = 0
-        self._slow = [0] * len(EDGES_MS)  # above that edge, and not above the next one
+        # For each edge, the number of durations above it, and not above the next edge.
+        self._slow = [0] * len(EDGES_MS)
         self._unit_us = unit_us
 
     def note_slow(self, took: float) -> None:
-        """One of those that were counted took longer than the first edge."""
-        self._slow[bisect_left(EDGES_MS, took * self._unit_us / 1_000) - 1] += 1
+        """Put a duration above the first edge into its bucket. The caller also counts it."""
+        took_ms = took * self._unit_us / 1_000
+        highest_edge_below = bisect_left(EDGES_MS, took_ms) - 1
+        self._slow[highest_edge_below] += 1
 
     def numbers(self) -> list[int]:
-        """In the order of COLUMNS."""
-        quick = [self.count - sum(self._slow[place:]) for place in range(len(EDGES_MS))]
-        return [self.count, round(self.total * self._unit_us), *quick]
+        """Return the values of COLUMNS: the count, the total, and the count up to each edge."""
+        up_to_edges = [self.count - sum(self._slow[index:]) for index in range(len(EDGES_MS))]
+        total_us = round(self.total * self._unit_us)
+        return [self.count, total_us, *up_to_edges]

@@ -8,13 +8,13 @@ from raftnet.wire.frames import Kind
 
 BODY = requests.encode_hello(requests.Hello(requests.ROLE_CLIENT))
 FRAME = frames.encode_frame(Kind.HELLO, 0, BODY)
-SHARDING_AT = 3  # in the body of a HELLO_REPLY
+SHARDING_AT = 3  # the offset of the Sharding byte in the body of a HELLO_REPLY
 
 
 class Sharding(IntEnum):
     """Whether the cluster is a shard, in a node's HELLO_REPLY to a client."""
 
-    NO = 0  # also from nodes of earlier releases
+    NO = 0  # nodes of earlier releases also send this value
     SHARD = 1
     UNKNOWN = 2  # the node has not applied its log since it started
 
@@ -28,7 +28,8 @@ def read_reply(address: str, frame: tuple[int, int, bytes]) -> requests.Hello:
     """Return the node's HELLO from the first frame that it sent.
 
     Raises FrameError if no node is at that address, and RefusedError if the node refuses the
-    greeting or speaks another protocol version."""
+    greeting or speaks another protocol version.
+    """
     kind, _, body = frame
     if kind == Kind.ERROR:
         code, leader, text = requests.decode_error(body)

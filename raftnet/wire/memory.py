@@ -1,6 +1,6 @@
 """The bodies of MEMORY and MEMORY_REPLY (peers.md, Operator frames).
 
-Rule: MEMORY_REPLY may grow. A reader takes the fields that it knows and leaves the rest alone.
+Later versions may add fields to MEMORY_REPLY, so a decoder ignores bytes after the known fields.
 """
 
 import struct
@@ -13,11 +13,11 @@ _DISK = struct.Struct(">QQQ")  # free, needed, disk id; optional, after the fiel
 
 
 class MemoryUse(NamedTuple):
-    """What a node says of its memory."""
+    """A node's report about its memory."""
 
     used: int  # bytes
-    limit: int  # bytes; 0: not known
-    full: bool  # it leads, and refuses what would make queues and keys hold more
+    limit: int  # bytes; 0: unknown
+    full: bool  # the node is the leader, and refuses writes that would add to queues or keys
 
 
 class DiskUse(NamedTuple):
@@ -29,17 +29,20 @@ class DiskUse(NamedTuple):
 
 
 def decode_memory(body: bytes) -> None:
-    """MEMORY has no body. Raises MalformedError."""
+    """Raise MalformedError unless the body of a MEMORY is empty."""
     check_end(0, body, "MEMORY")
 
 
 def encode_memory_reply(use: MemoryUse, disk: DiskUse | None = None) -> bytes:
-    """Body of MEMORY_REPLY."""
-    return _REPLY.pack(*use) + (b"" if disk is None else _DISK.pack(*disk))
+    """Return the body of a MEMORY_REPLY."""
+    body = _REPLY.pack(*use)
+    if disk is not None:
+        body += _DISK.pack(*disk)
+    return body
 
 
 def decode_memory_reply(body: bytes) -> MemoryUse:
-    """What it says; raises MalformedError."""
+    """Return the memory fields of a MEMORY_REPLY. Raises MalformedError."""
     used, limit, full = unpack_head(_REPLY, body, "MEMORY_REPLY")
     return MemoryUse(used, limit, unpack_flag(full))
 

@@ -3,6 +3,8 @@
 Other modules do not list operations. They derive their sets from the table with `select`, once, at
 import time. Two things are kept by operation elsewhere because they are code: the handler that
 executes it (machine/operations/handlers.py) and its text form (describe.py).
+
+A *list* is a command that contains other commands: EXECUTE or TRANSACT.
 """
 
 from collections.abc import Callable
@@ -93,13 +95,13 @@ class Field(Enum):
 class Rule(NamedTuple):
     """The tokens that may send an operation or a kind of frame (node/auth/rights.py)."""
 
-    role: Role  # the lowest; a REQUEST needs WRITE whatever its commands are
+    role: Role  # the lowest role that may; a REQUEST needs WRITE whatever its commands are
     # The arguments in order, up to the last that names something. None: forbidden with a prefix.
     fields: tuple[Field, ...] | None = None
 
 
 def _on(*fields: Field) -> Rule:
-    """Return the rule of an operation on queues or keys."""
+    """Return the rule of an operation on queues or keys that has these arguments."""
     return Rule(Role.READ, fields)
 
 
@@ -109,10 +111,10 @@ _NAMED = _on(Field.NAME)
 class ServedBy(Enum):
     """The shard that executes an operation (slots.py)."""
 
-    OWNER = auto()  # of the names and receipts in `Rule.fields`, or in the commands of a list
+    OWNER = auto()  # the owner of the names and receipts in `Rule.fields`, or in a list
     FIRST = auto()  # shard 1, or the shard that took its place
     ALL = auto()  # only a shard that owns every slot; a client asks each shard for its part
-    ANY = auto()  # the one that receives it
+    ANY = auto()  # the shard that receives the command
 
 
 class Row(NamedTuple):
@@ -120,15 +122,15 @@ class Row(NamedTuple):
 
     number: int  # part of the protocol: never renumber
     since: int  # the version of the replicated state that introduces it
-    display_name: str  # in `request_log`
+    display_name: str  # the operation's name in `request_log`
     cost: Cost
     memory: Memory
     rule: Rule
     newer_form: int = 0  # the operation with the same arguments and a fuller result
     reads: bool = False  # changes nothing, so it is allowed in a READ
     waits: bool = False  # may wait for messages
-    takes: bool = False  # returns messages that nobody else gets
-    leases: bool = False  # takes them only for a time
+    takes: bool = False  # returns messages that no other consumer gets
+    leases: bool = False  # takes the messages only until a lease ends
     is_list: bool = False  # contains other commands
     may_miss: bool = False  # `request_log` shows the status EMPTY as "nothing"
     hidden: bool = False  # has no line in `request_log`
@@ -144,8 +146,10 @@ class Operation(IntEnum):
     row: Row
 
     def __new__(cls, *columns: Any) -> Self:
-        member = int.__new__(cls, columns[0])
-        member._value_, member.row = columns[0], Row(*columns)
+        # Enum passes the columns of a member's Row as separate arguments.
+        number = columns[0]
+        member = int.__new__(cls, number)
+        member._value_, member.row = number, Row(*columns)
         return member
 
     # fmt: off

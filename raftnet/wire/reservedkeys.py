@@ -40,7 +40,8 @@ class KeyFamily(NamedTuple):
     @property
     def pattern(self) -> str:
         """A regular expression for a whole key, with the groups `owner` and `name`."""
-        return rf"(?s)(?P<owner>.+){self.folder.replace('.', '[.]')}(?P<name>{self.name_pattern})"
+        escaped_folder = self.folder.replace(".", "[.]")
+        return rf"(?s)(?P<owner>.+){escaped_folder}(?P<name>{self.name_pattern})"
 
 
 _ID = "[0-9]+"
@@ -84,7 +85,7 @@ CELERY_BINDING = KeyFamily("/exchange-bindings/", ".+", Protection.NEVER)
 # Collected from the definitions above, so that a new family cannot be forgotten.
 FAMILIES = [value for value in globals().values() if isinstance(value, KeyFamily)]
 
-ZATT_PREFIX = b"zatt/"  # of the items of zatt's dictionary, which have no owner
+ZATT_PREFIX = b"zatt/"  # begins the keys of zatt's dictionary, which have no owner
 
 
 class JobKeys(NamedTuple):
@@ -95,22 +96,22 @@ class JobKeys(NamedTuple):
 
     @property
     def result(self) -> str:
-        """The job's state, followed by its result or the reason for its failure."""
+        """The key with the job's state, followed by its result or the reason for its failure."""
         return RESULT.key(self.queue, self.id)
 
     @property
     def django_record(self) -> str:
-        """The arguments, attempts and errors of a task of Django's backend."""
+        """The key with the arguments, attempts and errors of a task of Django's backend."""
         return DJANGO_RECORD.key(self.queue, self.id)
 
     @property
     def progress(self) -> str:
-        """The newest value that the job has passed to `report`."""
+        """The key with the newest value that the job has passed to `report`."""
         return PROGRESS.key(self.queue, self.id)
 
     @property
     def steps(self) -> str:
-        """A workflow's stored steps, or the number of their parts if they are large."""
+        """The key with a workflow's stored steps, or the number of their parts if they are big."""
         return STEPS.key(self.queue, self.id)
 
     @property
@@ -127,7 +128,7 @@ class JobKeys(NamedTuple):
 
     @property
     def inbox(self) -> str:
-        """The events that the job waits for. Each new event gives this key a new version."""
+        """The key with the events that the job waits for. Each new event changes its version."""
         return EVENTS.key(self.queue, self.id)
 
     @property
@@ -140,7 +141,8 @@ class JobKeys(NamedTuple):
         bytes_max = KEY_BYTES_MAX - len(prefix)
         if isinstance(name, str):
             encoded = name.encode(errors="ignore")
-            if 0 < len(encoded) <= bytes_max and encoded.decode() == name:
+            is_valid_text = encoded.decode() == name  # false if a surrogate was dropped
+            if 0 < len(encoded) <= bytes_max and is_valid_text:
                 return prefix + encoded
         raise MalformedError(
             f"an event's name must be text of 1 to {bytes_max} bytes in UTF-8, not {name!r:.100}"
@@ -148,20 +150,20 @@ class JobKeys(NamedTuple):
 
     @property
     def awaited(self) -> str:
-        """A parent's request to be woken when this job, its child, ends."""
+        """The key with a parent's request to be woken when this job, its child, ends."""
         return AWAITED.key(self.queue, self.id)
 
     @property
     def stop(self) -> str:
-        """A request to cancel the job while it is running."""
+        """The key with a request to cancel the job while it is running."""
         return STOP.key(self.queue, self.id)
 
     @property
     def stopped(self) -> str:
-        """Tells a run that has lost its lease that the job was cancelled."""
+        """The key that tells a run that has lost its lease that the job was cancelled."""
         return STOPPED.key(self.queue, self.id)
 
     @property
     def unstarted(self) -> str:
-        """Counts the deliveries to workers that could not start the job."""
+        """The key that counts the deliveries to workers that could not start the job."""
         return UNSTARTED.key(self.queue, self.id)

@@ -1,5 +1,7 @@
 """The commands on schedules, and their results (protocol.md, Schedules).
 
+A *tick* is one of the times at which a schedule enqueues its message.
+
 As in commands.py, an encoder returns a command with its length and a decoder takes it without.
 Decoders raise MalformedError. Rule and zone are texts that only clients and the leader read.
 
@@ -47,23 +49,21 @@ class Tick(NamedTuple):
     queue: bytes
     name: bytes
     version: int
-    next_s: int  # as the leader found it; 0 only plans
-    following_s: int
+    next_s: int  # the schedule's `next_s` as the leader read it; 0: plan, but enqueue nothing
+    following_s: int  # Unix time of the tick after this one
     offset_s: int  # the zone's UTC offset at `following_s`
 
 
 def send_of(schedule: Schedule, tick_s: int) -> Send:
-    """Return the enqueue of a tick at that Unix time."""
+    """Return the arguments that enqueue a schedule's message for the tick at this Unix time."""
+    message = schedule.message.replace(TICK_PLACEHOLDER, b"%d" % tick_s)
     return Send(
-        schedule.queue,
-        [schedule.message.replace(TICK_PLACEHOLDER, b"%d" % tick_s)],
-        schedule.priority,
-        ttl_ms=schedule.ttl_ms,
-        group=schedule.group,
+        schedule.queue, [message], schedule.priority, ttl_ms=schedule.ttl_ms, group=schedule.group
     )
 
 
 def _encode_definition(schedule: Schedule) -> bytes:
+    """Return the bytes of the fields that a client sets: those up to `message`."""
     return b"".join(
         (
             fields.encode_name(schedule.queue),
@@ -76,6 +76,7 @@ def _encode_definition(schedule: Schedule) -> bytes:
 
 
 def _take_definition(data: bytes, offset: int) -> tuple[Schedule, int]:
+    """Return a schedule with the fields up to `message`, and the offset after them."""
     queue, offset = fields.take_name(data, offset)
     name, offset = fields.take_name(data, offset)
     rule, offset = fields.take_text(data, offset)
@@ -87,12 +88,15 @@ def _take_definition(data: bytes, offset: int) -> tuple[Schedule, int]:
 
 
 def encode_schedule(schedule: Schedule) -> bytes:
-    """Return a SCHEDULE, which sets or removes. Its status is EMPTY if nothing changed."""
+    """Return a SCHEDULE, which sets or removes a schedule.
+
+    Its status is EMPTY if nothing changed.
+    """
     return fields.encode_command(Operation.SCHEDULE, _encode_definition(schedule))
 
 
 def decode_schedule(command: bytes) -> Schedule:
-    """Return the argument of `encode_schedule`."""
+    """Return the schedule in a SCHEDULE."""
     schedule, offset = _take_definition(command, 1)
     fields.check_end(command, offset)
     return schedule
@@ -108,21 +112,22 @@ def encode_schedules(
 
 
 def decode_schedules(command: bytes) -> tuple[bytes, Cursor, int]:
-    """Return the arguments of `encode_schedules`."""
+    """Return the prefix, the cursor and the limit of a SCHEDULES."""
     prefix, offset = fields.take_text(command, 1)
     after, offset = pages.take_pair(command, offset)
-    return prefix, after, fields.take_rest(_U32, command, offset)[0]
+    (limit,) = fields.take_rest(_U32, command, offset)
+    return prefix, after, limit
 
 
 def encode_schedule_get(queue: bytes, name: bytes) -> bytes:
-    """Return a SCHEDULE_GET. Its result is a page with that schedule and its message, or none."""
+    """Return a SCHEDULE_GET. Its result is a page: the schedule with its message, or no row."""
     return fields.encode_command(
         Operation.SCHEDULE_GET, fields.encode_name(queue), fields.encode_name(name)
     )
 
 
 def decode_schedule_get(command: bytes) -> Cursor:
-    """Return the arguments of `encode_schedule_get`."""
+    """Return the queue and the schedule's name in a SCHEDULE_GET."""
     queue, offset = fields.take_name(command)
     name, offset = fields.take_name(command, offset)
     fields.check_end(command, offset)
@@ -140,9 +145,8 @@ def take_row(data: bytes, offset: int) -> tuple[Schedule, int]:
     """Return the row at `offset`, and the offset after it."""
     schedule, offset = _take_definition(data, offset)
     (version, last_s, next_s, offset_s), offset = fields.take(_TIMES, data, offset)
-    return schedule._replace(
-        version=version, last_s=last_s, next_s=next_s, offset_s=offset_s
-    ), offset
+    schedule = schedule._replace(version=version, last_s=last_s, next_s=next_s, offset_s=offset_s)
+    return schedule, offset
 
 
 def decode_schedules_result(payload: bytes) -> tuple[bool, list[Schedule]]:
@@ -156,12 +160,12 @@ def encode_tick(tick: Tick) -> bytes:
         Operation.TICK,
         fields.encode_name(tick.queue),
         fields.encode_name(tick.name),
-        _TIMES.pack(*tick[2:]),
+        _TIMES.pack(tick.version, tick.next_s, tick.following_s, tick.offset_s),
     )
 
 
 def decode_tick(command: bytes) -> Tick:
-    """Return the argument of `encode_tick`."""
+    """Return the arguments of a TICK."""
     queue, offset = fields.take_name(command)
     name, offset = fields.take_name(command, offset)
     return Tick(queue, name, *fields.take_rest(_TIMES, command, offset))

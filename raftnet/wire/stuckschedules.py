@@ -27,9 +27,9 @@ class Problem(IntEnum):
     TOO_FAR_AHEAD = 7
 
 
-# These pass by themselves, and are reported only once the schedule is late.
+# These problems can end by themselves, and are reported only once the schedule is late.
 DELAYS = frozenset((Problem.BUSY, Problem.QUEUE_FULL, Problem.MEMORY_FULL, Problem.DISK_FULL))
-# The cause, and what to do.
+# For each problem: its cause, and advice.
 TEXTS = {
     Problem.BUSY: (
         "the leader has not caught up with the ticks that are due",
@@ -64,6 +64,9 @@ TEXTS = {
 
 def skipped_text(title: str, ticks: int, is_estimate: bool) -> str:
     """Return the start of a sentence about a schedule that has skipped ticks."""
-    return (
-        f"the schedule {title} skipped {'about ' * is_estimate}{ticks:,} tick{'s' * (ticks != 1)}"
-    )
+    count = f"{ticks:,} tick"
+    if ticks != 1:
+        count += "s"
+    if is_estimate:
+        count = "about " + count
+    return f"the schedule {title} skipped {count}"

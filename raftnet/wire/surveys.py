@@ -1,4 +1,7 @@
-"""The body of SURVEY, and the names in its reply, which is a STATISTICS_REPLY (peers.md)."""
+"""The body of SURVEY, and the names in its reply, which is a STATISTICS_REPLY (peers.md).
+
+A *survey* asks a node to scan its own state for worker pools, or for a queue's largest groups.
+"""
 
 import struct
 from enum import IntEnum
@@ -8,20 +11,27 @@ from raftnet.wire.fields import encode_text, take, take_text
 from raftnet.wire.reservedkeys import POOL_FIGURES
 
 POOL_FOLDER = POOL_FIGURES.folder_bytes  # between the queue and the id in the key of a pool
-POOL_KEPT_MS = 3_600_000
-POOLS, CONSUMERS, GROUPS = "pools", "consumers", "groups"  # tables
+POOL_KEPT_MS = 3_600_000  # the time to live of a pool's key
+# The tables of the reply.
+POOLS = "pools"
+CONSUMERS = "consumers"
+GROUPS = "groups"
 GROUPS_MAX = 50
 ROWS_MAX = 5_000
 _SUBJECT = struct.Struct(">B")
 
 
 class Subject(IntEnum):
+    """The things that a survey looks for."""
+
     POOLS = 1
     GROUPS = 2
 
 
 class Survey(NamedTuple):
-    subject: int
+    """The body of a SURVEY."""
+
+    subject: int  # a Subject
     queue: bytes = b""  # empty: all queues that the token may read
 
 
@@ -30,6 +40,10 @@ def encode_survey(survey: Survey) -> bytes:
 
 
 def decode_survey(body: bytes) -> Survey:
-    """Ignores further fields, which later versions may add. Raises MalformedError."""
+    """Return the survey in the body of a SURVEY. Raises MalformedError.
+
+    Further fields, which later versions may add, are ignored.
+    """
     (subject,), offset = take(_SUBJECT, body, 0)
-    return Survey(subject, take_text(body, offset)[0])
+    queue, _ = take_text(body, offset)
+    return Survey(subject, queue)

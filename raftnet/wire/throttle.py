@@ -16,9 +16,9 @@ LAYOUT = struct.Struct(">QIIQ")
 class Allowance(NamedTuple):
     """The credits that queues may draw until the next THROTTLE. A credit pays for one delivery."""
 
-    spare: int = 0  # a queue draws a quarter of those that are left,
-    few: int = 0  # and at least this many; 0: nothing is throttled
-    queues: int = 0  # that may draw
+    spare: int = 0  # the shared credits; a queue draws a quarter of those that are left
+    few: int = 0  # the fewest credits that a queue draws; 0: nothing is throttled
+    queues: int = 0  # how many queues may draw credits
     reply_bytes: int = 0  # the limit of stored replies, if it is below kept_reply_bytes_max
 
 
@@ -28,5 +28,5 @@ def encode_throttle(allowance: Allowance) -> bytes:
 
 
 def decode_throttle(command: bytes) -> Allowance:
-    """Return the argument of `encode_throttle`. Raises MalformedError."""
+    """Return the allowance in a THROTTLE. Raises MalformedError."""
     return Allowance(*fields.take_rest(LAYOUT, command, 1))

@@ -1,8 +1,11 @@
 """The commands on the table of tokens, and their results (protocol.md, Authentication).
 
-No command and no result contains a token. The MAC is computed from the secret, which the replicated
-state does not have. As in commands.py, an encoder returns a command with its length and a decoder
-takes it without. Decoders raise MalformedError.
+No command and no result contains a token. A token's MAC is computed from the secret, which the
+replicated state does not have. A token's *serial* is a counter that the state raises for each new
+token, and is part of the token's ID.
+
+As in commands.py, an encoder returns a command with its length and a decoder takes it without.
+Decoders raise MalformedError.
 """
 
 import re
@@ -52,12 +55,13 @@ def why_invalid(name: str, role: int, prefix: bytes) -> str:
 
 
 def _take_name(data: bytes, offset: int) -> tuple[str, int]:
+    """Return the token name at `offset`, and the offset after it."""
     name, end = fields.take_name(data, offset)
     return name.decode("latin-1"), end  # never fails; `why_invalid` checks the form
 
 
 def encode_token_put(name: str, role: int, prefix: bytes, expires_ms: int, random: int) -> bytes:
-    """Return a TOKEN_PUT. `random` is a u32. The result is the new token's ID."""
+    """Return a TOKEN_PUT. Its result is the new token's ID, whose lower 32 bits are `random`."""
     return fields.encode_command(
         Operation.TOKEN_PUT,
         fields.encode_name(name.encode()),
@@ -67,7 +71,7 @@ def encode_token_put(name: str, role: int, prefix: bytes, expires_ms: int, rando
 
 
 def decode_token_put(command: bytes) -> tuple[str, int, bytes, int, int]:
-    """Return the arguments of `encode_token_put`, unchecked."""
+    """Return the name, role, prefix, expires_ms and random number of a TOKEN_PUT, unchecked."""
     name, offset = _take_name(command, 1)
     prefix, offset = fields.take_text(command, offset)
     role, expires_ms, random = fields.take_rest(_PUT, command, offset)
@@ -90,7 +94,7 @@ def encode_token_delete(name: str) -> bytes:
 
 
 def decode_token_delete(command: bytes) -> str:
-    """Return the name."""
+    """Return the token's name in a TOKEN_DELETE."""
     return fields.decode_name(command).decode("latin-1")
 
 
@@ -102,9 +106,10 @@ def encode_tokens(after: str = "", limit: int = TOKENS_MAX) -> bytes:
 
 
 def decode_tokens(command: bytes) -> tuple[str, int]:
-    """Return the arguments of `encode_tokens`."""
+    """Return the name after which a TOKENS starts to list, and its limit."""
     after, offset = fields.take_text(command, 1)
-    return after.decode("latin-1"), fields.take_rest(_U32, command, offset)[0]
+    (limit,) = fields.take_rest(_U32, command, offset)
+    return after.decode("latin-1"), limit
 
 
 def encode_row(row: TokenRow) -> bytes:
@@ -121,8 +126,9 @@ def take_row(data: bytes, offset: int) -> tuple[TokenRow, int]:
     name, offset = _take_name(data, offset)
     prefix, offset = fields.take_text(data, offset)
     (role, expires_ms, token_id), offset = fields.take(_ROW, data, offset)
-    if rule := why_invalid(name, role, prefix):
-        raise MalformedError(rule)
+    broken_rule = why_invalid(name, role, prefix)
+    if broken_rule:
+        raise MalformedError(broken_rule)
     return TokenRow(name, token_id, Role(role), prefix, expires_ms), offset
 
 
@@ -132,24 +138,27 @@ def decode_tokens_result(payload: bytes) -> tuple[bool, list[TokenRow]]:
 
 
 def encode_token_copy(serial: int, revoked: list[int], rows: list[TokenRow]) -> bytes:
-    """Return a TOKEN_COPY, which gives a shard another shard's token changes up to `serial`: the
-    IDs of revoked tokens, and new rows in the order of their IDs."""
+    """Return a TOKEN_COPY, which gives a shard another shard's token changes up to `serial`.
+
+    `revoked` has the IDs of revoked tokens, and `rows` the new tokens in the order of their IDs.
+    """
     return fields.encode_command(
         Operation.TOKEN_COPY,
         _U32.pack(serial),
         fields.encode_counted(b"".join(map(_U64.pack, revoked))),
-        pages.encode_page(False, list(map(encode_row, rows))),
+        pages.encode_page(more=False, encoded_rows=list(map(encode_row, rows))),
     )
 
 
 def decode_token_copy(command: bytes) -> tuple[int, list[int], list[TokenRow]]:
-    """Return the arguments of `encode_token_copy`."""
+    """Return the serial, the IDs of revoked tokens and the new rows in a TOKEN_COPY."""
     (serial,), offset = fields.take(_U32, command, 1)
-    ids, offset = fields.take_counted(command, offset)
-    more, rows = decode_tokens_result(command[offset:])
-    if len(ids) % _U64.size or more:
+    packed_ids, offset = fields.take_counted(command, offset)
+    more, rows = decode_tokens_result(command[offset:])  # the rows have the form of a last page
+    if len(packed_ids) % _U64.size or more:
         raise MalformedError("TOKEN_COPY: the IDs or the rows are cut short")
-    return serial, [token_id for (token_id,) in _U64.iter_unpack(ids)], rows
+    revoked = [token_id for (token_id,) in _U64.iter_unpack(packed_ids)]
+    return serial, revoked, rows
 
 
 def encode_forbidden() -> bytes:

@@ -17,7 +17,10 @@ _U32 = struct.Struct(">I")
 
 
 def encode_subscribe(queue: bytes, topic: bytes, subscribed: bool = True) -> bytes:
-    """Return a SUBSCRIBE, which adds or removes. Its status is EMPTY if nothing changed."""
+    """Return a SUBSCRIBE, which adds a subscription, or removes it if `subscribed` is False.
+
+    Its status is EMPTY if nothing changed.
+    """
     return fields.encode_command(
         Operation.SUBSCRIBE,
         fields.encode_name(queue),
@@ -27,7 +30,7 @@ def encode_subscribe(queue: bytes, topic: bytes, subscribed: bool = True) -> byt
 
 
 def decode_subscribe(command: bytes) -> tuple[bytes, bytes, bool]:
-    """Return the arguments of `encode_subscribe`."""
+    """Return the queue, the topic and the flag `subscribed` of a SUBSCRIBE."""
     queue, offset = fields.take_name(command)
     topic, offset = fields.take_name(command, offset)
     subscribed, offset = fields.take_flag(command, offset)
@@ -38,8 +41,10 @@ def decode_subscribe(command: bytes) -> tuple[bytes, bytes, bool]:
 def encode_subscriptions(
     prefix: bytes = b"", by_queue: bool = False, after: Cursor = START, limit: int = pages.ROWS_MAX
 ) -> bytes:
-    """Return a SUBSCRIPTIONS. It lists the pairs (topic, queue), or with `by_queue` the pairs
-    (queue, topic), in which both names start with the prefix."""
+    """Return a SUBSCRIPTIONS, which lists the subscriptions whose two names start with the prefix.
+
+    They are listed as pairs (topic, queue), or with `by_queue` as pairs (queue, topic).
+    """
     return fields.encode_command(
         Operation.SUBSCRIPTIONS,
         fields.encode_text(prefix),
@@ -50,11 +55,12 @@ def encode_subscriptions(
 
 
 def decode_subscriptions(command: bytes) -> tuple[bytes, bool, Cursor, int]:
-    """Return the arguments of `encode_subscriptions`."""
+    """Return the prefix, the flag `by_queue`, the cursor and the limit of a SUBSCRIPTIONS."""
     prefix, offset = fields.take_text(command, 1)
     by_queue, offset = fields.take_flag(command, offset)
     after, offset = pages.take_pair(command, offset)
-    return prefix, by_queue, after, fields.take_rest(_U32, command, offset)[0]
+    (limit,) = fields.take_rest(_U32, command, offset)
+    return prefix, by_queue, after, limit
 
 
 def decode_subscriptions_result(payload: bytes) -> tuple[bool, list[tuple[bytes, bytes]]]:
