@@ -54,15 +54,18 @@ class Command:
     epilog: str | None = None
     examples: tuple[str, ...] = ()  # command lines, without the program's name
     at_prompt: bool = True  # also available at the prompt and in tools/encode.py
-    takes_text: bool = False  # an argument may be any text, even one like an option
+    takes_text: bool = False  # an argument may be any text, even one that looks like an option
     takes_command: bool = False  # the words after -- are not parsed, but become `words`
     creates_names: bool = False  # may create a queue or key, so odd names are refused
-    stray_word: Literal["", "message", "port", "queue", "count"] = ""  # its likely meaning
-    dead_letter_hint: tuple[int, ...] = ()  # the exit statuses that the hint follows
-    is_polled: bool = False  # scripts call it in a loop
-    needs_cluster: bool = True  # if not, its client has the defaults and no credential
+    # The likely meaning of an unexpected extra argument. typos.py chooses its hint by this.
+    stray_word: Literal["", "message", "port", "queue", "count"] = ""
+    # The exit statuses after which a hint names the dead-letter queue (deadletterhint.py).
+    dead_letter_hint: tuple[int, ...] = ()
+    is_polled: bool = False  # scripts call the command in a loop
+    needs_cluster: bool = True  # if False, the client has default settings and no credential
     shows_progress: bool = True
-    asks_all_nodes: bool = False  # itself, so the client cannot tell what is awaited
+    # The action contacts all nodes itself, so the client cannot tell which reply is awaited.
+    asks_all_nodes: bool = False
 
     def __call__(self, action: Action) -> Action:
         self.action = action
@@ -106,12 +109,15 @@ def local_option(
     "and stderr shows the log index that it reflects",
     more: str = "",
 ) -> Argument:
-    """Declare --local, which asks one node instead of the leader."""
+    """Declare --local, which asks one node instead of the leader. Its help is `text + more`."""
     return argument("--local", metavar="ADDRESS", type=kinds.node_address, help=text + more)
 
 
 def resume_option(kind: Callable[[str], object] = kinds.resumed, more: str = "") -> Argument:
-    """Declare --resume, for a command that changes something in one request."""
+    """Declare --resume, for a command that changes something in one request.
+
+    `kind` parses the token, and `more` is appended to the option's help.
+    """
     return argument(
         "--resume",
         metavar="TOKEN",

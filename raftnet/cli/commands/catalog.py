@@ -69,8 +69,8 @@ FILES = {
     "completion": ("completion",),
 }
 # fmt: on
-NAMES = tuple(name for names in FILES.values() for name in names)
-PARENTS = {name.split()[0] for name in NAMES if " " in name}
+NAMES = tuple(itertools.chain.from_iterable(FILES.values()))
+PARENTS = {name.split()[0] for name in NAMES if " " in name}  # the commands that have subcommands
 EVERYDAY = (
     *PROGRAMS,
     "work",
@@ -89,42 +89,51 @@ EVERYDAY = (
 
 
 def load(words: Container[str] | None = None) -> dict[str, Command]:
-    """Return the commands by name: all of them, or those of the files that these words need."""
-    files = (
-        file
-        for file, names in FILES.items()
-        if words is None or any(name.split()[-1] in words for name in names)
-    )
-    return {
-        command.name: command
-        for file in files
-        for command in importlib.import_module(f"{__package__}.{file}").COMMANDS
-    }
+    """Import files of commands, and return their commands by name.
+
+    If the `words` of a command line are given, a file is imported only if one of the words is the
+    name of one of its commands or subcommands.
+    """
+    commands = {}
+    for file, names in FILES.items():
+        if words is None or any(name.split()[-1] in words for name in names):
+            module = importlib.import_module(f"{__package__}.{file}")
+            for command in module.COMMANDS:
+                commands[command.name] = command
+    return commands
 
 
 def _summaries(names: Container[str]) -> list[tuple[str, str, str]]:
     """Return the heading, name and summary of each of these commands, in the overview's order."""
-    listed = [(*each.summary, name) for name, each in load().items() if each.summary]
-    listed.sort(key=lambda summary: (list(Section).index(summary[0]), summary[1]))
+    summaries = {name: command.summary for name, command in load().items() if command.summary}
+
+    def overview_order(name: str) -> tuple[int, int]:
+        section, position, _ = summaries[name]
+        return list(Section).index(section), position
+
     rows = [("servers", name, text) for name, text in PROGRAMS.items()]
-    rows += [(section.value, name, text) for section, _, text, name in listed]
-    return [row for row in rows if row[1] in names]
+    for name in sorted(summaries, key=overview_order):
+        section, _, text = summaries[name]
+        rows.append((section.value, name, text))
+    return [(heading, name, text) for heading, name, text in rows if name in names]
 
 
 def _table(rows: list[tuple[str, str, str]]) -> str:
+    """Format rows of (heading, name, summary) as one paragraph for each heading."""
     width = max(len(name) for _, name, _ in rows)
-    return "\n\n".join(
-        "\n".join([f"{heading}:", *(f"  {name:{width}}  {text}" for _, name, text in group)])
-        for heading, group in itertools.groupby(rows, lambda row: row[0])
-    )
+    paragraphs = []
+    for heading, group in itertools.groupby(rows, lambda row: row[0]):
+        lines = [f"  {name:{width}}  {text}" for _, name, text in group]
+        paragraphs.append("\n".join([f"{heading}:", *lines]))
+    return "\n\n".join(paragraphs)
 
 
 def overview(names: Container[str]) -> str:
-    """Return these commands by section, each on a line with its summary."""
+    """Return a text that lists the named commands by section, each with its summary."""
     return _table(_summaries(names))
 
 
 def everyday_overview(names: Container[str]) -> str:
-    """Return the everyday commands among these, each on a line with its summary."""
+    """Return a text that lists the EVERYDAY commands among `names`, each with its summary."""
     texts = {name: text for _, name, text in _summaries(names)}
     return _table([("everyday commands", name, texts[name]) for name in EVERYDAY if name in texts])

@@ -6,7 +6,7 @@ typed program with `--complete`, which consults its parsers. Errors silently off
 
 import argparse
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 
 from raftnet import CLIENT_COMMAND, IS_CHECKOUT
 from raftnet.cli.commands import PROGRAMS, Commands, Section, argument, helptopics
@@ -86,6 +86,7 @@ _ZSH_END = """
 # From $fpath, the first Tab runs this script, which must then complete the word too.
 if [[ $zsh_eval_context[-1] == loadautofunc ]]; then "${_comps[$service]:-_raftnet}" "$@"; fi
 """
+# For each shell: the script, the part that a checkout adds for python3, and the last lines.
 _SCRIPTS = {"bash": (_BASH, _BASH_PYTHON, ""), "zsh": (_ZSH, _ZSH_PYTHON, _ZSH_END)}
 
 
@@ -103,56 +104,70 @@ _SCRIPTS = {"bash": (_BASH, _BASH_PYTHON, ""), "zsh": (_ZSH, _ZSH_PYTHON, _ZSH_E
     needs_cluster=False,
 )
 def tell(client: Client, arguments: argparse.Namespace, output: Output) -> int:
-    """Print the script, or answer its --complete request."""
+    """Print the shell's script. With --complete, which the script passes, print completions."""
     if arguments.complete is not None:
         count, breaks, line = arguments.complete
         output.lines([*answer(int(count), breaks, line, arguments.build_parser)])
         return DONE
-    script, for_python, end = _SCRIPTS[arguments.shell]
+    script, python_part, last_lines = _SCRIPTS[arguments.shell]
     program = names = autoloaded = "raftnet"
     if IS_CHECKOUT:
-        program, names = f"python3 {CLIENT_COMMAND}", f"raftnet {CLIENT_COMMAND}"
-        script, autoloaded = script + for_python, f"{names} python3"
+        script += python_part
+        program = f"python3 {CLIENT_COMMAND}"
+        names = f"raftnet {CLIENT_COMMAND}"
+        autoloaded = f"{names} python3"
     script = script.replace("PROGRAM", program).replace("NAMES", names)
-    output.write((script.replace("AUTOLOADED", autoloaded) + end).encode())
+    script = script.replace("AUTOLOADED", autoloaded)
+    output.write((script + last_lines).encode())
     return DONE
 
 
 def answer(
     count: int, breaks: str, line: str, build_parser: Callable[..., argparse.ArgumentParser]
 ) -> list[str]:
-    """Return the completions, without the part that the shell keeps before one of `breaks`."""
+    """Return the completions of the last word of `line`, the command line up to the cursor.
+
+    The first `count` words start the program, and are skipped. `breaks` has bash's word-break
+    characters, and is empty for zsh. Bash replaces only the end of a word that contains one of
+    them, so the start of the word is removed from each completion.
+    """
     typed = typedline.read(line)
     typed = typed._replace(words=typed.words[count:])
-    topics = helptopics.TOPICS if typed.words == ["help"] else PROGRAMS
+    unparsed_names: Iterable[str] = PROGRAMS  # valid first words that no parser knows
+    if typed.words == ["help"]:
+        unparsed_names = helptopics.TOPICS
     if typed.words[:1] == ["help"]:
         typed = typed._replace(words=typed.words[1:])
+
     parser = build_parser(typed.words, listed=True)
-    names = _names(completion.find_place(parser, typed.words))
-    found = completion.complete(parser, typed, names)
-    if names is not None:
-        names.close()
+    cluster_names = _cluster_names(completion.find_place(parser, typed.words))
+    completions = completion.complete(parser, typed, cluster_names)
+    if cluster_names is not None:
+        cluster_names.close()
     if not typed.words:
-        found += [f"{name} " for name in topics if name.startswith(typed.written)]
+        completions += [f"{name} " for name in unparsed_names if name.startswith(typed.written)]
     if not breaks:
-        return found
-    if typed.quote:  # bash adds a closing quote unless the text ends with one
-        found = [
-            text.removesuffix(" ") if text.endswith(f"{typed.quote} ") else text for text in found
-        ]
-    return [text[typed.kept_by_bash(breaks) :] for text in found]
+        return completions
+
+    replacements = []
+    for text in completions:
+        # Bash adds a closing quote unless the text ends with one.
+        if typed.quote and text.endswith(f"{typed.quote} "):
+            text = text.removesuffix(" ")
+        replacements.append(text[typed.kept_by_bash(breaks) :])
+    return replacements
 
 
-def _names(place: completion.Place | None) -> completion.Names | None:
-    """Return the names in the cluster that the typed options and the environment lead to."""
+def _cluster_names(place: completion.Place | None) -> completion.Names | None:
+    """Return a source of names for the cluster that the typed options or the environment select.
+
+    Return None if the typed command is unknown, or if the cluster's settings are invalid.
+    """
     if place is None:
         return None
     try:
-        return completion.Names(
-            endpoint_of(
-                os.path.expandvars(place.servers) or None,
-                secret=[os.path.expanduser(os.path.expandvars(path)) for path in place.secrets],
-            )
-        )
+        servers = os.path.expandvars(place.servers) or None
+        secret_paths = [os.path.expanduser(os.path.expandvars(path)) for path in place.secrets]
+        return completion.Names(endpoint_of(servers, secret=secret_paths))
     except MalformedError:
         return None

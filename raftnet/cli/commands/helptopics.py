@@ -11,8 +11,10 @@ from raftnet.cli.editing import completion, unknownwords
 from raftnet.cli.nextcommand import PROGRAM
 
 COMMANDS = Commands()
-COMPAT, ALL = "compat", "all"  # topics that are not commands
-TOPICS = (ALL, COMPAT, *PROGRAMS)  # all that no parser knows
+# Two topics that are not commands.
+COMPAT = "compat"
+ALL = "all"
+TOPICS = (ALL, COMPAT, *PROGRAMS)  # the help topics that no parser knows
 _COMPAT_ALIAS = "words"
 _COMPAT_TEXT = """\
 These spellings are accepted for compatibility:
@@ -52,28 +54,31 @@ COMMANDS.add(
 def explain(
     parser: argparse.ArgumentParser, topic: list[str], in_shell_only: Collection[str] = ()
 ) -> str:
-    """Return the help of the command that `topic` names; raise ValueError if there is none. The
-    caller answers `help all`. The prompt passes the commands that it lacks as `in_shell_only`."""
+    """Return the help of the command that the words of `topic` name, such as ["kv", "put"].
+
+    Raise ValueError if there is no such command. The caller handles `help all` itself. The prompt
+    passes the commands that it lacks as `in_shell_only`.
+    """
     if topic[:1] in ([COMPAT], [_COMPAT_ALIAS]):
         return _COMPAT_TEXT
     if topic and topic[0] in PROGRAMS:
         return _program_help(topic[0])
-    for place, word in enumerate(topic):
+    for index, word in enumerate(topic):
         commands = completion.subcommands(parser)
         if commands is None:  # the remaining words are arguments
             break
-        if word not in commands and place:
-            raise ValueError(unknownwords.not_a_subcommand(topic[place - 1], word, commands))
-        if word in in_shell_only and not place:
+        if index > 0 and word not in commands:
+            raise ValueError(unknownwords.not_a_subcommand(topic[index - 1], word, commands))
+        if index == 0 and word in in_shell_only:
             raise ValueError(shell_only(word))
         if word not in commands:
+            valid_words = [*commands, *in_shell_only, *TOPICS]
             raise ValueError(
-                unknownwords.not_a_command(
-                    word, [*commands, *in_shell_only, *TOPICS], at_prompt=bool(in_shell_only)
-                )
+                unknownwords.not_a_command(word, valid_words, at_prompt=bool(in_shell_only))
             )
         parser = commands[word]
-    return parser.format_help().replace("usage:  ", "usage: ", 1)  # the prompt has no name
+    # At the prompt the program's name is empty, which leaves two spaces in the usage line.
+    return parser.format_help().replace("usage:  ", "usage: ", 1)
 
 
 def shell_only(name: str) -> str:
@@ -82,17 +87,20 @@ def shell_only(name: str) -> str:
 
 
 def _program_help(name: str) -> str:
-    """Ask the program itself, because the client does not import the server's code."""
+    """Run `raftnet NAME --help` for one of PROGRAMS, and return its output.
+
+    This takes a subprocess, because the client does not import the server's code.
+    """
     import subprocess  # slow to load, seldom needed
 
     root = os.path.dirname(os.path.dirname(os.path.abspath(raftnet.__file__)))
-    done = subprocess.run(
+    process = subprocess.run(
         [sys.executable, "-P", "-c", _RUN_PROGRAM, root, name, "--help"],
         stdin=subprocess.DEVNULL,
         capture_output=True,
         text=True,
         check=False,
     )
-    if done.returncode:  # for example a node on Windows
-        raise ValueError(done.stderr.strip())
-    return done.stdout
+    if process.returncode:  # for example a node on Windows
+        raise ValueError(process.stderr.strip())
+    return process.stdout
