@@ -22,7 +22,7 @@ from raftnet.report.jsonforms import Object
 
 FINISHED = "finished"  # the value of --state
 _PAGE_COUNT = 10_000  # a long listing is printed in parts of this size
-_EXTRA_COUNT = 10  # matches after the messages of a search
+_EXTRA_COUNT = 10  # the most finished jobs that a search among messages also shows
 
 
 class FinishedJobs:
@@ -46,13 +46,13 @@ class FinishedJobs:
         json_list = output.json_list()
         count = 0
         while True:
-            found = self._search(min(arguments.count - count, _PAGE_COUNT), after)
+            page = self._search(min(arguments.count - count, _PAGE_COUNT), after)
             if output.as_json:
-                json_list.add([_match_object(match) for match in found.matches])
+                json_list.add([_match_object(match) for match in page.matches])
             else:
-                output.lines([*self._lines(found)])
-            count += len(found.matches)
-            after = found.after
+                output.lines([*self._lines(page)])
+            count += len(page.matches)
+            after = page.after
             if after is None or count == arguments.count:
                 break
 
@@ -60,56 +60,64 @@ class FinishedJobs:
             json_list.end()
         output.read_at(arguments.local, self._client.read_index)
         if not count:
-            self._say_period(found)
-        self._say_what_was_searched(found)
-        self._advise(after)
-        return DONE if count else NOTHING_THERE
+            self._say_none_found(page)
+        self._say_what_was_searched(page)
+        self._advise_next_page(after)
+        if not count:
+            return NOTHING_THERE
+        return DONE
 
     def print_after_messages(
         self, print_lines: Callable[[list[str]], None], explains_absence: bool
     ) -> None:
-        """Print the first jobs, after a search among the messages. An error only causes a warning.
-        With `explains_absence`, say how far back the history goes if nothing matches."""
+        """Print the first matching finished jobs, after `inspect` has searched the messages.
+
+        An error only causes a warning. If no job matches and `explains_absence` is true, say how
+        far back the history goes.
+        """
         try:
-            found = self._search(min(self._arguments.count, _EXTRA_COUNT), after=None)
+            page = self._search(min(self._arguments.count, _EXTRA_COUNT), after=None)
         except RaftnetError as error:
             self._output.say(f"the history of finished jobs cannot be read: {error}")
             return
-        if explains_absence and not found.matches:
-            self._say_period(found)
-        self._advise(found.after)
-        print_lines([line.expandtabs() for line in self._lines(found)])
-        self._say_what_was_searched(found)
+        if explains_absence and not page.matches:
+            self._say_none_found(page)
+        self._advise_next_page(page.after)
+        print_lines([line.expandtabs() for line in self._lines(page)])
+        self._say_what_was_searched(page)
 
     def _search(self, limit: int, after: Cursor | None) -> Found:
+        """Read one page of at most `limit` matching jobs, starting after the cursor."""
         arguments = self._arguments
-        found: Found = perform(
+        page: Found = perform(
             self._client,
             lambda _: search(arguments.queue, self._query, limit, after, arguments.local),
         )
-        return found
+        return page
 
-    def _lines(self, found: Found) -> list[str]:
+    def _lines(self, page: Found) -> list[str]:
+        """Return the lines of the page's jobs. With --id, they include a workflow's steps."""
         lines = []
-        for record, _ in found.matches:
+        for record, _ in page.matches:
             lines += record_lines(record, self._arguments.sent)
             if self._arguments.id is not None:
                 lines += step_lines(step_rows(record), record.steps_omitted)
         return lines
 
-    def _say_period(self, found: Found) -> None:
-        period = period_text(found.period, time.time())
+    def _say_none_found(self, page: Found) -> None:
+        """Say that no job matches, and which period the history covers."""
+        period = period_text(page.period, time.time())
         self._output.say(
             f"no finished job found; the history of queue {self._arguments.queue!r} {period}"
         )
 
-    def _say_what_was_searched(self, found: Found) -> None:
-        """Say that a text may have been missed, because a record has only a part of its job."""
-        has_history = found.matches or found.period is not None
+    def _say_what_was_searched(self, page: Found) -> None:
+        """Warn that --find may have missed a job, because the history stores only part of each."""
+        has_history = page.matches or page.period is not None
         if self._query.find and has_history:
             self._output.say(f"a search of finished jobs {searched_text(self._query.find)}")
 
-    def _advise(self, after: Cursor | None) -> None:
+    def _advise_next_page(self, after: Cursor | None) -> None:
         """End the output with the command for the next page, if there is one."""
         if after is not None and self._arguments.id is None:
             again = command_again(self._arguments, {"--state": FINISHED, "--after": str(after)})
@@ -117,6 +125,7 @@ class FinishedJobs:
 
 
 def _match_object(match: Match) -> Object:
+    """Return a finished job as the JSON object that --json prints."""
     record = match.record
     return record_object(record) | {
         "state": FINISHED,

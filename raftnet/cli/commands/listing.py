@@ -50,9 +50,11 @@ from raftnet.wire.reservedkeys import JobKeys
 
 COMMANDS = Commands()
 _SHOWN_MAX = MachineConfig().shown_count_max
-_DEAD, _ALL = "dead", "all"
-_DEAD_SHOWN = 10
-_ENDED = {"done": "is done", "failed": "has failed"}
+# The values of --state, in addition to a message's own states and FINISHED.
+_DEAD = "dead"
+_ALL = "all"
+_DEAD_SHOWN = 10  # the most dead letters that a search among a queue's messages also shows
+_ENDED = {"done": "is done", "failed": "has failed"}  # the phrase for each final state of a job
 _OPTIONS = (
     argument(
         "--state",
@@ -145,99 +147,106 @@ def inspect(client: Client, arguments: argparse.Namespace, output: Output) -> in
         raise MalformedError(
             f"-n must be from 1 to {_SHOWN_MAX}; to list more messages, add --state ready"
         )
-    now_ms, found = client.queue(arguments.queue).inspect(arguments.count, arguments.local)
+    now_ms, messages = client.queue(arguments.queue).inspect(arguments.count, arguments.local)
     output.read_at(arguments.local, client.read_index)
     if output.as_json:
-        output.document([inspected_object(message, now_ms) for message in found])
+        output.document([inspected_object(message, now_ms) for message in messages])
     else:
-        for message in found:
+        for message in messages:
             output.lines(inspected_lines(message, now_ms, arguments.sent, output.readable))
     deadletterhint.say_dead_letters(client, arguments, output)
-    return DONE if found else NOTHING_THERE
+    if not messages:
+        return NOTHING_THERE
+    return DONE
 
 
 def is_wanted(arguments: argparse.Namespace) -> bool:
-    """Return whether any of _OPTIONS was given."""
-    return any(
-        value is not None
-        for value in (
-            arguments.state,
-            arguments.find,
-            arguments.id,
-            arguments.after,
-            arguments.group,
-        )
-    )
+    """Return whether the arguments ask for a `Listing`, because they have one of _OPTIONS."""
+    values = (arguments.state, arguments.find, arguments.id, arguments.after, arguments.group)
+    return any(value is not None for value in values)
 
 
 class Listing:
-    """One run of the command."""
+    """One run of `inspect` with --state, --find, --id, --after or --group."""
 
     def __init__(self, client: Client, arguments: argparse.Namespace, output: Output) -> None:
         self._client = client
         self._arguments = arguments
         self._output = output
         self._json = output.json_list()
-        self._shown = 0
+        self._printed_count = 0
         self._has_shown_ended_job = False  # as a dead letter, or by its result
-        self._after: str | None = arguments.after  # where to continue; None at the end
-        self._counts: dict[str, int] = {}
-        self._searched: list[str] = []  # the names of the queues
+        self._after: str | None = arguments.after  # the cursor to continue from; None at the end
+        self._counts_by_state: dict[str, int] = {}  # of the messages in the last searched queue
+        self._searched_queues: list[str] = []
 
     def run(self) -> int:
         """Print the messages and any advice, and return the exit status."""
-        arguments, output = self._arguments, self._output
+        arguments = self._arguments
+        output = self._output
         try:
             self._list()
         except KeyboardInterrupt:
             output.interrupted()
-            self._stop("interrupted; to continue, run")
+            self._end_early("interrupted; to continue, run")
             return INTERRUPTED
         except NoAnswerError:
-            self._stop("to continue, run")
+            self._end_early("to continue, run")
             raise
         if output.as_json:
             self._json.end()
         output.read_at(arguments.local, self._client.read_index)
-        if not self._shown:
+
+        if not self._printed_count:
             self._say_why_empty()
         if arguments.find and arguments.state in (None, _ALL) and arguments.id is None:
-            again = command_again(arguments, {"--state": _DEAD, "--after": None})
+            dead_search = command_again(arguments, {"--state": _DEAD, "--after": None})
             self._show_dead_matches()
             deadletterhint.say_dead_letters(
-                self._client, arguments, output, f"search it with `{again}`"
+                self._client, arguments, output, f"search it with `{dead_search}`"
             )
         self._show_finished_jobs()
-        self._advise("more messages follow; for the next page, run")
-        return DONE if self._shown else NOTHING_THERE
+        self._advise_next_page("more messages follow; for the next page, run")
+        if not self._printed_count:
+            return NOTHING_THERE
+        return DONE
 
     def _list(self) -> None:
+        """Print the selected messages. If --id finds none, also look among the dead letters."""
         arguments = self._arguments
         if arguments.state == _DEAD:
             self._list_dead()
             return
         self._list_queue(arguments.queue, arguments.state)
-        if arguments.id is not None and not self._shown and arguments.state in (None, _ALL):
+        is_missing_id = arguments.id is not None and not self._printed_count
+        if is_missing_id and arguments.state in (None, _ALL):
             try:
                 self._list_dead()
-            except RefusedError as error:  # the token's prefix may exclude that queue
+            except RefusedError as error:  # the token's prefix may exclude the dead-letter queue
                 if error.code != ErrorCode.FORBIDDEN:
                     raise
 
     def _list_dead(self) -> None:
+        """Print the selected messages of the dead-letter queue, if the queue has one."""
         arguments = self._arguments
-        if name := deadletterhint.dead_letter_queue(self._client, arguments.queue, arguments.local):
+        name = deadletterhint.dead_letter_queue(self._client, arguments.queue, arguments.local)
+        if name:
             self._list_queue(name, _ALL, is_dead=True)
         else:
             self._after = None
 
     def _list_queue(self, name: str, state: str | None, is_dead: bool = False) -> None:
-        arguments, queue = self._arguments, self._client.queue(name)
+        """Print the selected messages of one queue, page by page, up to the limit of -n.
+
+        With `is_dead`, the messages are shown with the state "dead" instead of their own.
+        """
+        arguments = self._arguments
+        queue = self._client.queue(name)
         while True:
-            left = arguments.count - self._shown
+            remaining = arguments.count - self._printed_count
             # Ask for one more message, so that the advised next page is not empty.
             now_ms, page = queue.inspect(
-                min(left + 1, COUNT_MAX),
+                min(remaining + 1, COUNT_MAX),
                 arguments.local,
                 state=state,
                 id=arguments.id,
@@ -246,157 +255,202 @@ class Listing:
                 after=self._after,
                 requests_max=1,
             )
-            for message in page[:left]:
-                self._print(message, _DEAD if is_dead else message.state, name, now_ms)
-            if len(page) > left:
+            for message in page[:remaining]:
+                if is_dead:
+                    self._print(message, _DEAD, name, now_ms)
+                else:
+                    self._print(message, message.state, name, now_ms)
+            if len(page) > remaining:
                 break
-            self._after, self._counts = page.after, page.by_state
+            self._after = page.after
+            self._counts_by_state = page.by_state
             if page.after is None:
                 break
-        self._searched.append(name)
+        self._searched_queues.append(name)
 
     def _print(self, message: Listed, state: str, queue: str, now_ms: int) -> None:
-        output, cursor = self._output, cursor_of(message.position)
-        details = self._details(message, queue)
+        """Print one message and advance the cursor. With --id, add the details of its job."""
+        output = self._output
+        cursor = cursor_of(message.position)
+        details = self._read_details(message, queue)
         if output.as_json:
-            example = self._traceback(message, queue)
-            self._json.add(
-                [
-                    inspected_object(message, now_ms)
-                    | {"state": state, "queue": printable(to_bytes(queue)), "cursor": cursor}
-                    | ({"traceback": example} if example else {})
-                    | (job_fields(details) if details else {})
-                ]
-            )
+            traceback = self._read_traceback(message, queue)
+            fields = inspected_object(message, now_ms)
+            fields |= {"state": state, "queue": printable(to_bytes(queue)), "cursor": cursor}
+            if traceback:
+                fields["traceback"] = traceback
+            if details:
+                fields |= job_fields(details)
+            self._json.add([fields])
         else:
             output.lines(
                 listed_lines(message, state, now_ms, self._arguments.sent, output.readable)
             )
             if output.readable and self._arguments.id is not None:
-                self._add(celery_lines(message))
-            self._add(job_lines(message, now_ms, details) if details else [])
-            if example := self._traceback(message, queue):
-                self._add(traceback_lines(example))
-        self._shown, self._after = self._shown + 1, cursor
+                self._print_extra(celery_lines(message))
+            if details:
+                self._print_extra(job_lines(message, now_ms, details))
+            traceback = self._read_traceback(message, queue)
+            if traceback:
+                self._print_extra(traceback_lines(traceback))
+        self._printed_count += 1
+        self._after = cursor
 
-    def _add(self, lines: list[str]) -> None:
-        """Print lines that are not part of the listing that scripts parse."""
+    def _print_extra(self, lines: list[str]) -> None:
+        """Print lines that are not part of the listing that scripts parse.
+
+        They go to stdout on a terminal, and otherwise to stderr.
+        """
         for line in lines:
-            (self._output.line if self._output.readable else self._output.say)(line)
+            if self._output.readable:
+                self._output.line(line)
+            else:
+                self._output.say(line)
 
-    def _details(self, message: Listed | None, queue: str) -> Details | None:
-        """Return the details of the job of --id, if they can be read."""
-        arguments, client, index = self._arguments, self._client, self._client.read_index
+    def _read_details(self, message: Listed | None, queue: str) -> Details | None:
+        """Return the steps, progress and result of the job that --id names.
+
+        Return None without --id, or if they cannot be read. `message` is None if the job's message
+        was not found.
+        """
+        arguments = self._arguments
+        client = self._client
+        listing_index = client.read_index
         if arguments.id is None:
             return None
+        job = JobKeys(queue, arguments.id)
         try:
-            found: Details = perform(
-                client,
-                lambda _: details(
-                    JobKeys(queue, arguments.id), message, time.time(), arguments.local
-                ),
+            job_details: Details = perform(
+                client, lambda _: details(job, message, time.time(), arguments.local)
             )
         except RaftnetError as error:
             if getattr(error, "code", None) != ErrorCode.FORBIDDEN:
                 self._output.say(f"the job's steps and result cannot be read: {error}")
             return None
         finally:
-            client.read_index = index
-        for text in found.gaps:
+            client.read_index = listing_index  # --local reports the index of the listing
+        for text in job_details.gaps:  # each describes a part that could not be read
             self._output.say(text)
-        return found
+        return job_details
 
     def _show_finished_jobs(self) -> None:
-        """Add the records that --find or --id selects. They do not change the exit status."""
+        """Print the finished jobs that match --find or --id. They do not affect the exit status."""
         arguments = self._arguments
         if arguments.state not in (None, _ALL) or arguments.after or self._output.as_json:
             return
-        is_missing_id = arguments.id is not None and not self._shown
+        is_missing_id = arguments.id is not None and not self._printed_count
         if arguments.find or is_missing_id:
             finished = FinishedJobs(self._client, arguments, self._output)
-            explains_absence = not (self._shown or self._has_shown_ended_job)
-            finished.print_after_messages(self._add, explains_absence)
+            explains_absence = not (self._printed_count or self._has_shown_ended_job)
+            finished.print_after_messages(self._print_extra, explains_absence)
 
     def _show_dead_matches(self) -> None:
-        """Add the first dead letters that a search finds. They do not change the exit status."""
-        arguments, client = self._arguments, self._client
+        """Print the first dead letters that match --find. They do not affect the exit status."""
+        arguments = self._arguments
+        client = self._client
         if arguments.after is not None or self._output.as_json:
             return
         with contextlib.suppress(RaftnetError):
-            if name := deadletterhint.dead_letter_queue(client, arguments.queue, arguments.local):
-                now_ms, page = client.queue(name).inspect(
-                    min(arguments.count, _DEAD_SHOWN),
-                    arguments.local,
-                    find=arguments.find,
-                    group=arguments.group,
-                )
-                self._has_shown_ended_job |= bool(page)
-                self._add(
-                    [
-                        str(line).expandtabs()
-                        for each in page
-                        for line in listed_lines(each, _DEAD, now_ms, arguments.sent, True)
-                    ]
-                )
+            name = deadletterhint.dead_letter_queue(client, arguments.queue, arguments.local)
+            if not name:
+                return
+            now_ms, page = client.queue(name).inspect(
+                min(arguments.count, _DEAD_SHOWN),
+                arguments.local,
+                find=arguments.find,
+                group=arguments.group,
+            )
+            if page:
+                self._has_shown_ended_job = True
+            lines = []
+            for message in page:
+                lines += listed_lines(message, _DEAD, now_ms, arguments.sent, readable=True)
+            self._print_extra([str(line).expandtabs() for line in lines])
 
-    def _traceback(self, message: Listed, queue: str) -> dict[str, str] | None:
-        """Return the example traceback for the message of --id, if it can be read."""
+    def _read_traceback(self, message: Listed, queue: str) -> dict[str, str] | None:
+        """Return a stored example of a traceback for the message's failure.
+
+        Return None without --id, or if no example can be read.
+        """
         if self._arguments.id is None:
             return None
-        client, index, example = self._client, self._client.read_index, None
-        for stored in candidates(to_bytes(queue), message):
+        client = self._client
+        listing_index = client.read_index
+        example = None
+        for candidate in candidates(to_bytes(queue), message):
             with contextlib.suppress(RaftnetError):
-                if item := client.kv_get(stored.key, self._arguments.local):
-                    example = stored.document(item.value)
+                item = client.kv_get(candidate.key, self._arguments.local)
+                if item:
+                    example = candidate.document(item.value)
                     break
-        client.read_index = index  # --local reports the index of the listing
+        client.read_index = listing_index  # --local reports the index of the listing
         return example
 
-    def _stop(self, text: str) -> None:
+    def _end_early(self, advice: str) -> None:
         """End an incomplete listing so that the messages printed so far can be read."""
-        if self._shown and self._output.as_json:
+        if self._printed_count and self._output.as_json:
             self._json.end()
-        self._advise(text)
+        self._advise_next_page(advice)
 
-    def _advise(self, text: str) -> None:
-        """End the output with the command that continues the listing, unless it is complete."""
+    def _advise_next_page(self, advice: str) -> None:
+        """End the output with `advice` and the command that continues an incomplete listing."""
         if self._after is not None and self._arguments.id is None:
-            again = command_again(self._arguments, {"--after": self._after})
-            self._output.last = f"{text}: {again}"
+            command = command_again(self._arguments, {"--after": self._after})
+            self._output.last = f"{advice}: {command}"
 
     def _say_why_empty(self) -> None:
-        arguments, output = self._arguments, self._output
-        where = " or ".join(map(repr, self._searched))
-        state = "" if arguments.state in (None, _ALL, _DEAD) else f"{arguments.state} "
-        if not where:
+        """Explain on stderr why no message was listed."""
+        arguments = self._arguments
+        output = self._output
+        queues = " or ".join(map(repr, self._searched_queues))
+        if not queues:
             output.say(
                 f"queue {arguments.queue!r} has no dead-letter queue; use --state all to "
                 "list its own messages"
             )
-        elif arguments.id is not None and (
-            arguments.find or arguments.group or arguments.state not in (None, _ALL)
-        ):
+            return
+        state = ""
+        if arguments.state not in (None, _ALL, _DEAD):
+            state = f"{arguments.state} "
+
+        if arguments.id is not None:
+            self._say_why_id_is_missing(queues, state)
+        elif output.for_people:
+            adjectives = ""
+            if arguments.after is not None:
+                adjectives += "further "
+            if arguments.find or arguments.group:
+                adjectives += "matching "
+            text = f"no {adjectives}{state}messages in queue {queues}"
+            counts = [f"{count} {name}" for name, count in self._counts_by_state.items() if count]
+            if counts:
+                text += f"; it has {', '.join(counts)}"
+            output.say(text)
+
+    def _say_why_id_is_missing(self, queues: str, state: str) -> None:
+        """Explain why --id found no message, and show the job's result if it has one.
+
+        `queues` names the searched queues. `state` is the selected state and a space, or "".
+        """
+        arguments = self._arguments
+        output = self._output
+        has_filter = arguments.find or arguments.group or arguments.state not in (None, _ALL)
+        if has_filter:
             output.say(
-                f"no {state}message {arguments.id} in queue {where} matches; use --id alone "
+                f"no {state}message {arguments.id} in queue {queues} matches; use --id alone "
                 "to find it in any state"
             )
-        elif (job := self._details(None, arguments.queue)) and job.outcome.state in _ENDED:
+            return
+        job = self._read_details(None, arguments.queue)
+        if job and job.outcome.state in _ENDED:
             self._has_shown_ended_job = True
-            text = excerpt(printable(job.outcome.data), 1000)
+            text = f"job {arguments.id} of queue {arguments.queue!r} {_ENDED[job.outcome.state]}"
+            result = excerpt(printable(job.outcome.data), 1000)
+            if result:
+                text += f": {result}"
+            output.say(text)
+        else:
             output.say(
-                f"job {arguments.id} of queue {arguments.queue!r} "
-                f"{_ENDED[job.outcome.state]}{text and ': '}{text}"
-            )
-        elif arguments.id is not None:
-            output.say(
-                f"no message {arguments.id} in queue {where}: it has been completed or "
+                f"no message {arguments.id} in queue {queues}: it has been completed or "
                 "removed, or is in another queue (select one with -q)"
-            )
-        elif output.for_people:
-            held = ", ".join(f"{count} {name}" for name, count in self._counts.items() if count)
-            which = "further " * (arguments.after is not None) + "matching " * bool(
-                arguments.find or arguments.group
-            )
-            output.say(
-                f"no {which}{state}messages in queue {where}" + (f"; it has {held}" if held else "")
             )
