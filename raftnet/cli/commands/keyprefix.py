@@ -1,5 +1,8 @@
 """`kv delete --prefix`: deletes many keys, except those that unfinished jobs need.
 
+A *reserved* key is one that raftnet writes itself, such as a job's result or a workflow's steps.
+Its *protection* says whether this command must keep it (see wire/reservedkeys.py).
+
 A first pass counts the keys, and notes the newest version among each queue's results. Then the
 stored steps are searched for children whose results no gather has read. A parent stores the ids
 before its children start, so that search covers all results up to the noted versions. The second
@@ -41,6 +44,7 @@ class _Reserved(NamedTuple):
 
 @functools.cache
 def _patterns(protection: Protection) -> list[tuple[KeyFamily, re.Pattern[bytes]]]:
+    """Return each key family with this protection, and the pattern that matches its keys."""
     return [
         (family, re.compile(family.pattern.encode()))
         for family in reservedkeys.FAMILIES
@@ -51,46 +55,63 @@ def _patterns(protection: Protection) -> list[tuple[KeyFamily, re.Pattern[bytes]
 def _parse(key: bytes, protection: Protection) -> _Reserved | None:
     """Return the parts of the key, if it is a reserved key with this protection."""
     for family, pattern in _patterns(protection):
-        if match := pattern.fullmatch(key):
+        match = pattern.fullmatch(key)
+        if match:
             return _Reserved(family, match["owner"], match["name"])
     return None
 
 
 class Deletion:
-    """One run of the command. With `force`, no key is protected."""
+    """One run of the command: call `count`, then `run`. With `force`, no key is protected."""
 
     def __init__(self, client: Client, prefix: bytes, force: bool) -> None:
-        self.found = self.deleted = self.kept = 0
-        self._client, self._prefix, self._force = client, prefix, force
-        self._last = b""
-        self._newest: dict[bytes, int] = {}  # by queue
-        self._unread: set[bytes] = set()
-        self._pending_of = functools.lru_cache(8)(self._read_pending)
+        self.found = self.deleted = self.kept = 0  # numbers of keys
+        self._client = client
+        self._prefix = prefix
+        self._force = force
+        self._last_counted_key = b""
+        self._newest_versions: dict[bytes, int] = {}  # of the counted result keys, by queue
+        self._unread_keys: set[bytes] = set()  # the results that workflows have yet to read
+        self._pending_ids = functools.lru_cache(maxsize=8)(self._read_pending_ids)
 
     def count(self) -> None:
+        """Count the keys, and note the newest version among each queue's results."""
         for key, version, _ in self._client.kv_list(self._prefix):
-            self.found, self._last = self.found + 1, key
-            if not self._force and (result := _parse(key, Protection.WHILE_NEEDED)):
-                self._newest[result.queue] = max(version, self._newest.get(result.queue, 0))
+            self.found += 1
+            self._last_counted_key = key
+            if self._force:
+                continue
+            result = _parse(key, Protection.WHILE_NEEDED)
+            if result:
+                newest = self._newest_versions.get(result.queue, 0)
+                self._newest_versions[result.queue] = max(version, newest)
 
     def run(self) -> None:
+        """Delete the unprotected keys up to the last counted one, SLICE keys at a time."""
         try:
-            self._unread = set(_unread_results(self._client) if self._newest else ())
+            if self._newest_versions:
+                self._unread_keys = set(_unread_results(self._client))
         except NoAnswerError as error:
             raise NoAnswerError(
                 "nothing was deleted, because the waiting workflows cannot be "
                 f"read: {error.problem or error}",
-                True,
+                known=True,
             ) from None
-        listed = takewhile(lambda item: item[0] <= self._last, self._client.kv_list(self._prefix))
-        while some := list(islice(self._unprotected(listed), SLICE)):
+
+        def was_counted(item: _Listed) -> bool:
+            key, _, _ = item
+            return key <= self._last_counted_key
+
+        listed = takewhile(was_counted, self._client.kv_list(self._prefix))
+        while batch := list(islice(self._unprotected(listed), SLICE)):
             by_shard: dict[int, list[tuple[bytes, int]]] = {}
-            for key, version in some:
+            for key, version in batch:
                 by_shard.setdefault(self._client.shard_of(key), []).append((key, version))
             for keys in by_shard.values():
                 self._delete(keys)
 
     def _unprotected(self, listed: Iterator[_Listed]) -> Iterator[tuple[bytes, int]]:
+        """Yield each key that may be deleted, with its version. Count the others as kept."""
         for key, version, value in listed:
             if self._force or not self._is_needed(key, version, value):
                 yield key, version
@@ -98,18 +119,20 @@ class Deletion:
                 self.kept += 1
 
     def _is_needed(self, key: bytes, version: int, value: bytes) -> bool:
+        """Return whether an unfinished job may still need the key."""
         if _parse(key, Protection.ALWAYS):
             return True
         result = _parse(key, Protection.WHILE_NEEDED)
         if result is None:
             return False
-        if version > self._newest.get(result.queue, 0) or key in self._unread:
+        is_newer_than_count = version > self._newest_versions.get(result.queue, 0)
+        if is_newer_than_count or key in self._unread_keys:
             return True
         if result.family is reservedkeys.RESULT:
             return value == PENDING
-        return result.name in self._pending_of(result.queue)
+        return result.name in self._pending_ids(result.queue)
 
-    def _read_pending(self, queue: bytes) -> set[bytes]:
+    def _read_pending_ids(self, queue: bytes) -> set[bytes]:
         """Return the ids of a queue's pending jobs."""
         prefix = queue + reservedkeys.RESULT.folder_bytes
         return {
@@ -119,7 +142,11 @@ class Deletion:
         }
 
     def _delete(self, keys: list[tuple[bytes, int]]) -> None:
-        """Delete the keys that have not changed. A redrive can make a result pending again."""
+        """Delete each key that still has the given version.
+
+        A key may have changed, for example because a redrive has made a result pending again. Then
+        the transaction fails, and each half is tried separately until the changed key is alone.
+        """
         try:
             self._client.execute(
                 [{"delete": key} for key, _ in keys],
@@ -129,15 +156,18 @@ class Deletion:
         except StateRefusedError as error:
             if error.status != Status.CONFLICT:
                 raise
-            if half := len(keys) // 2:
+            half = len(keys) // 2
+            if half:
                 self._delete(keys[half:])  # first, because the others may be expiring
                 self._delete(keys[:half])
             else:
-                self.kept += self._client.kv_get(keys[0][0]) is not None
+                changed_key, _ = keys[0]
+                if self._client.kv_get(changed_key) is not None:
+                    self.kept += 1
 
 
 def _unread_results(client: Client) -> Iterator[bytes]:
-    """Yield the result keys that workflows have yet to read, also those of dead letters."""
+    """Yield the result keys that workflows have yet to read, even if they are dead letters."""
     names = {to_bytes(name).removesuffix(b".dead") for name, _ in client.queues()}
     for name in names:
         if len(name) <= JOB_QUEUE_BYTES_MAX:
@@ -145,12 +175,14 @@ def _unread_results(client: Client) -> Iterator[bytes]:
 
 
 def _unread_results_of(client: Client, queue: str) -> Iterator[bytes]:
+    """Yield the result keys of the children that this queue's workflows have yet to read."""
     prefix = to_bytes(reservedkeys.STEPS.key(queue))
     for key, version, value in client.kv_list(prefix):
-        id = key.removeprefix(prefix)
-        if not id.isdigit():  # a part or a marker
+        job_id = key.removeprefix(prefix)
+        if not job_id.isdigit():  # a further part of the steps, or a marker
             continue
-        read = stepreader.read_unread_children(JobKeys(queue, int(id)), KeyItem(version, 0, value))
+        job = JobKeys(queue, int(job_id))
+        read = stepreader.read_unread_children(job, KeyItem(version, 0, value))
         for child in perform(client, lambda _: read):  # noqa: B023  # called at once
             yield to_bytes(child.result)
 
@@ -158,23 +190,25 @@ def _unread_results_of(client: Client, queue: str) -> Iterator[bytes]:
 def delete_prefix(
     client: Client, prefix: bytes, is_confirmed: bool, force: bool, output: Output
 ) -> int:
-    """Ask, delete, and print the number of deleted keys."""
-    if not (is_confirmed or sys.stdin and sys.stdin.isatty() and output.stderr.isatty()):
-        raise MalformedError("--prefix needs a confirmation: run it in a terminal, or add --yes")
+    """Delete the keys with this prefix, print their number, and return the exit status.
+
+    Ask the user first, unless `is_confirmed` (--yes). With `force`, also delete protected keys.
+    """
+    if not is_confirmed:
+        can_ask = sys.stdin and sys.stdin.isatty() and output.stderr.isatty()
+        if not can_ask:
+            raise MalformedError(
+                "--prefix needs a confirmation: run it in a terminal, or add --yes"
+            )
     deletion = Deletion(client, prefix, force)
     output.count("keys found", lambda: deletion.found)
     deletion.count()
-    if (
-        deletion.found
-        and not is_confirmed
-        and not _confirms(
-            f"Delete {counted(deletion.found, 'key')} with the prefix {shown_name(prefix, 1024)}, "
-            f"{'including' if force else 'except'} any that unfinished jobs need?",
-            output,
-        )
-    ):
-        output.say("nothing was deleted")
-        return REFUSED
+    if deletion.found and not is_confirmed:
+        question = _question(deletion.found, prefix, force)
+        if not _user_confirms(question, output):
+            output.say("nothing was deleted")
+            return REFUSED
+
     output.count(f"of {deletion.found:,} keys deleted", lambda: deletion.deleted)
     try:
         deletion.run()
@@ -189,20 +223,37 @@ def delete_prefix(
             )
         raise
     client.forget_token()
+
     if output.as_json:
         output.document({"deleted": deletion.deleted, "kept": deletion.kept})
     else:
         output.line(str(deletion.deleted))
     if deletion.kept:
-        output.say(
-            f"kept {counted(deletion.kept, 'key')} that changed meanwhile"
-            + ("" if force else ", or that unfinished jobs may need")
-        )
-    return DONE if deletion.deleted else NOTHING_THERE
+        note = f"kept {counted(deletion.kept, 'key')} that changed meanwhile"
+        if not force:
+            note += ", or that unfinished jobs may need"
+        output.say(note)
+    if not deletion.deleted:
+        return NOTHING_THERE
+    return DONE
 
 
-def _confirms(question: str, output: Output) -> bool:
+def _question(key_count: int, prefix: bytes, force: bool) -> str:
+    """Return the question that the user must confirm before the keys are deleted."""
+    preposition = "except"
+    if force:
+        preposition = "including"
+    return (
+        f"Delete {counted(key_count, 'key')} with the prefix {shown_name(prefix, 1024)}, "
+        f"{preposition} any that unfinished jobs need?"
+    )
+
+
+def _user_confirms(question: str, output: Output) -> bool:
+    """Ask the question on stderr, and return whether the user answers yes."""
+    # Remove the progress line, which would be in the way of the question.
     output.count("", None)
     output.hide()
     print(question, "[y/N] ", end="", file=output.stderr, flush=True)
-    return sys.stdin.buffer.readline().strip().lower() in (b"y", b"yes")
+    answer = sys.stdin.buffer.readline().strip().lower()
+    return answer in (b"y", b"yes")

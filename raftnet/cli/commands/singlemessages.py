@@ -30,13 +30,14 @@ from raftnet.wire.reservedkeys import JobKeys
 COMMANDS = Commands()
 REQUEST_IDS_MAX = MachineConfig().ids_per_command_max
 _LOOKUPS_MAX = 20  # unknown ids to look up in the dead-letter queue, with one read each
-_ids = functools.partial(
+_ids_argument = functools.partial(
     argument,
     "ids",
     metavar="ID",
     type=kinds.message_id,
     help="a message id, as printed by enqueue and inspect, a receipt, or an SQS MessageId",
 )
+# The explanation of each outcome that is a failure, except for "unknown".
 _MEANINGS = {
     "leased": "in flight (`leases` shows the consumer); `cancel --running` stops the job of a "
     "worker pool",
@@ -54,7 +55,7 @@ _MEANINGS = {
     'with a stored result fails with the reason "cancelled". The group of a cancelled message '
     "continues. To delete dead letters, select the dead-letter queue with -q.",
     QUEUE,
-    _ids(nargs="*"),
+    _ids_argument(nargs="*"),
     resume_option(),
     argument(
         "--group",
@@ -82,10 +83,10 @@ def cancel(client: Client, arguments: argparse.Namespace, output: Output) -> int
     if bool(arguments.ids) == bool(arguments.group):
         raise MalformedError("cancel needs either message ids or --group, as in: cancel -q jobs 4")
     if (arguments.running or arguments.group) and arguments.resume is not None:
-        raise MalformedError(
-            f"cancel --{'running' if arguments.running else 'group'} is safe to "
-            "repeat: run it again without --resume"
-        )
+        option = "--group"
+        if arguments.running:
+            option = "--running"
+        raise MalformedError(f"cancel {option} is safe to repeat: run it again without --resume")
     if arguments.group:
         arguments.ids = _ids_of_group(queue, arguments.group)
         if not arguments.ids:
@@ -93,28 +94,34 @@ def cancel(client: Client, arguments: argparse.Namespace, output: Output) -> int
                 f"queue {arguments.queue!r} has no message of the group "
                 f"{arguments.group!r}: `groups` lists the largest groups"
             )
-    status = _change(
+    status = _change_messages(
         client,
         arguments,
         output,
         lambda ids: queue.cancel(ids, running=arguments.running),
         encode_cancel_messages,
     )
-    return status if arguments.ids else NOTHING_THERE
+    if not arguments.ids:
+        return NOTHING_THERE
+    return status
 
 
 def _ids_of_group(queue: Queue, group: str) -> list[int]:
-    """Return the newest id first, so that cancelling gives no further message its turn. The states
-    are read in the order in which a message passes them."""
+    """Return the ids of the group's messages, newest first.
+
+    If they are cancelled in that order, no further message of the group becomes ready meanwhile.
+    """
     ids: set[int] = set()
+    # The states are read in the order in which a message passes through them.
     for state in "delayed", "behind", "ready", "leased", "delayed":
         after = None
         while True:
             _, page = queue.inspect(
                 REQUEST_IDS_MAX, state=state, group=group, after=after, preview=1
             )
-            ids.update(each.id for each in page)
-            if (after := page.after) is None:
+            ids.update(message.id for message in page)
+            after = page.after
+            if after is None:
                 break
     return sorted(ids, reverse=True)
 
@@ -126,7 +133,7 @@ def _ids_of_group(queue: Queue, group: str) -> list[int]:
     "promoted, ready, leased, behind or unknown. Exits with status 1 unless all messages were "
     "promoted. To retry dead letters, use redrive.",
     QUEUE,
-    _ids(nargs="+"),
+    _ids_argument(nargs="+"),
     resume_option(),
     argument(
         "--delay",
@@ -143,107 +150,135 @@ def promote(client: Client, arguments: argparse.Namespace, output: Output) -> in
     """Make delayed messages ready."""
     send = functools.partial(client.queue(arguments.queue).promote, delay=arguments.delay)
     encode = functools.partial(encode_promote, delay=new_delay(arguments.delay))
-    status = _change(client, arguments, output, send, encode)
+    status = _change_messages(client, arguments, output, send, encode)
     with contextlib.suppress(RaftnetError):  # a hint must not change the exit status
-        for number in arguments.ids[:_LOOKUPS_MAX]:
-            _say_if_waiting(client, JobKeys(arguments.queue, number), output)
+        for message_id in arguments.ids[:_LOOKUPS_MAX]:
+            _say_if_waiting(client, JobKeys(arguments.queue, message_id), output)
     return status
 
 
 def _say_if_waiting(client: Client, job: JobKeys, output: Output) -> None:
-    if waits := perform(client, lambda _: waits_of(job, time.time())):
-        output.say(
-            f"job {job.id} still {waits_text(waits, time.time())}: promote does not end the "
-            "wait of a workflow"
-        )
-        if any(wait["kind"] == "receive" for wait in waits):
-            option = queue_option(to_bytes(job.queue)) or "-q QUEUE"
-            output.say_command(f"to send the event, run `send {option} {job.id} EVENT VALUE`")
+    """If the job is a workflow that still waits, say that `promote` does not end its wait."""
+    waits = perform(client, lambda _: waits_of(job, time.time()))
+    if not waits:
+        return
+    output.say(
+        f"job {job.id} still {waits_text(waits, time.time())}: promote does not end the "
+        "wait of a workflow"
+    )
+    if any(wait["kind"] == "receive" for wait in waits):
+        option = queue_option(to_bytes(job.queue)) or "-q QUEUE"
+        output.say_command(f"to send the event, run `send {option} {job.id} EVENT VALUE`")
 
 
-def _change(
+def _change_messages(
     client: Client,
     arguments: argparse.Namespace,
     output: Output,
     send: Callable[[list[int]], IdOutcomes],
     encode: Callable[[bytes, list[int]], bytes],
 ) -> int:
-    """Print the outcomes of each request before sending the next, so that any can be resumed."""
-    ids = list(dict.fromkeys(arguments.ids))
-    requests = [ids[at : at + REQUEST_IDS_MAX] for at in range(0, len(ids), REQUEST_IDS_MAX)]
-    first = 0
-    if arguments.resume is not None:  # if no request matches, the client refuses the token
+    """Cancel or promote the messages in batches, print each outcome, and return the exit status.
+
+    `send` sends the request for one batch of ids. `encode` only returns that request's command, to
+    find the batch at which --resume continues. The outcomes of a batch are printed before the next
+    batch is sent, so that any of them can be resumed.
+    """
+    ids = list(dict.fromkeys(arguments.ids))  # without duplicates
+    batches = [
+        ids[start : start + REQUEST_IDS_MAX] for start in range(0, len(ids), REQUEST_IDS_MAX)
+    ]
+    first_batch = 0
+    if arguments.resume is not None:  # if no batch matches, the client refuses the token
         name = queue_name(arguments.queue)
-        first = next(
-            (
-                place
-                for place, some in enumerate(requests)
-                if is_of(arguments.resume[2], encode(name, some))
-            ),
-            0,
-        )
-    listed, outcomes = output.json_list(), IdOutcomes()
+        _, _, checksum = arguments.resume
+        for index, batch in enumerate(batches):
+            if is_of(checksum, encode(name, batch)):
+                first_batch = index
+                break
+
+    json_list = output.json_list()
+    outcomes = IdOutcomes()
     try:
-        for some in requests[first:]:
-            found = send(some)
+        for batch in batches[first_batch:]:
+            batch_outcomes = send(batch)
             if output.as_json:
-                listed.add(id_outcome_objects(found))
+                json_list.add(id_outcome_objects(batch_outcomes))
             else:
-                output.lines([f"{number} {word}" for number, word in found.items()])
-            outcomes.update(found)
+                output.lines(
+                    [f"{message_id} {outcome}" for message_id, outcome in batch_outcomes.items()]
+                )
+            outcomes.update(batch_outcomes)
     except (NoAnswerError, RefusedError, KeyboardInterrupt):
         if outcomes and output.as_json:
-            listed.end()  # the outcomes so far must be readable
+            json_list.end()  # the outcomes so far must be readable
         raise
     if output.as_json:
-        listed.end()
+        json_list.end()
     output.printed_token = client.resume_token
-    _explain(client, arguments.queue, outcomes, output)
+
+    _explain_failures(client, arguments.queue, outcomes, output)
     if vars(arguments).get("running") and "unknown" in outcomes.values():
         output.say("if a pool still runs the job of such a message, it stops that job now")
-    return REFUSED if outcomes.failed else DONE
+    if outcomes.failed:
+        return REFUSED
+    return DONE
 
 
-def _explain(client: Client, queue: str, outcomes: IdOutcomes, output: Output) -> None:
+def _explain_failures(client: Client, queue: str, outcomes: IdOutcomes, output: Output) -> None:
     """Print one line on stderr for each kind of failure."""
 
-    def say(word: str, count: int, meaning: str) -> None:
-        if count:
-            output.say(
-                f"{count} of {len(outcomes)} messages {'is' if count == 1 else 'are'} "
-                f"{word}: {meaning}"
-            )
+    def say(outcome: str, count: int, meaning: str) -> None:
+        if count == 1:
+            output.say(f"{count} of {len(outcomes)} messages is {outcome}: {meaning}")
+        elif count > 1:
+            output.say(f"{count} of {len(outcomes)} messages are {outcome}: {meaning}")
 
-    for word, meaning in _MEANINGS.items():
-        say(word, list(outcomes.values()).count(word), meaning)
-    unknown = [number for number, word in outcomes.items() if word == "unknown"]
-    name, dead = _dead_letters(client, queue, unknown[:_LOOKUPS_MAX])
-    if len(dead) < min(len(unknown), _LOOKUPS_MAX):
+    for outcome, meaning in _MEANINGS.items():
+        say(outcome, list(outcomes.values()).count(outcome), meaning)
+
+    # An unknown message may have become a dead letter. Only the first few are looked up.
+    unknown_ids = [message_id for message_id, outcome in outcomes.items() if outcome == "unknown"]
+    looked_up = unknown_ids[:_LOOKUPS_MAX]
+    dead_queue, dead_ids = _find_dead_letters(client, queue, looked_up)
+    if len(dead_ids) < len(looked_up):
         say(
             "unknown",
-            len(unknown),
+            len(unknown_ids),
             f"not in queue {queue!r} (already completed or removed, or in "
             "another queue; select one with -q)",
         )
-    if dead:
-        option, ids = queue_option(to_bytes(name)) or "-q QUEUE", " ".join(map(str, dead))
-        which = f"{len(dead)} of {len(outcomes)} messages " + (
-            "is a dead letter" if len(dead) == 1 else "are dead letters"
-        )
-        if len(unknown) > _LOOKUPS_MAX:
-            which, ids = f"at least {which}", "ID..."
-        output.say_command(
-            f"{which}: retry with `redrive {option} --id {ids}`, delete with "
-            f"`cancel {option} {ids}`"
-        )
+    if not dead_ids:
+        return
+
+    option = queue_option(to_bytes(dead_queue)) or "-q QUEUE"
+    ids_text = " ".join(map(str, dead_ids))
+    summary = f"{len(dead_ids)} of {len(outcomes)} messages "
+    if len(dead_ids) == 1:
+        summary += "is a dead letter"
+    else:
+        summary += "are dead letters"
+    if len(unknown_ids) > _LOOKUPS_MAX:
+        summary = f"at least {summary}"
+        ids_text = "ID..."
+    output.say_command(
+        f"{summary}: retry with `redrive {option} --id {ids_text}`, delete with "
+        f"`cancel {option} {ids_text}`"
+    )
 
 
-def _dead_letters(client: Client, queue: str, ids: list[int]) -> tuple[str, list[int]]:
-    """Return the queue's dead-letter queue, and those ids that have moved there from the queue."""
-    name, found = "", []
+def _find_dead_letters(client: Client, queue: str, ids: list[int]) -> tuple[str, list[int]]:
+    """Return the name of the queue's dead-letter queue, and which of the ids have moved there.
+
+    The name is "" if there is no such queue, or no id to look up. An error ends the search early.
+    """
+    dead_queue = ""
+    dead_ids = []
     with contextlib.suppress(RaftnetError):  # a hint must not change the exit status
-        name = dead_letter_queue(client, queue, None) if ids else ""
-        for number in ids if name else ():
-            _, page = client.queue(name).inspect(id=number, preview=1)
-            found += [each.id for each in page if each.origin == queue_name(queue)]
-    return name, found
+        if ids:
+            dead_queue = dead_letter_queue(client, queue, local=None)
+        if dead_queue:
+            for message_id in ids:
+                _, page = client.queue(dead_queue).inspect(id=message_id, preview=1)
+                dead_ids += [message.id for message in page if message.origin == queue_name(queue)]
+    return dead_queue, dead_ids
