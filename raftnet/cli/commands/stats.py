@@ -32,12 +32,12 @@ from raftnet.wire.text.describevalues import describe_name, readable_size
 from raftnet.wire.text.limits import DISK, MEMORY, near_limits
 
 COMMANDS = Commands()
-_Cell = Callable[[str, int | None], str]  # formats a number, given its name
+_CellFormat = Callable[[str, int | None], str]  # formats a number, given its name
 _SHOWN = 20  # queues shown by default
-_NODE_IDS = ("voted_for", "node_id")
-_MOST_PERCENT = 99  # the percentile shown for durations
-# The columns of the two queue tables, with their titles.
-_HOLDS = {
+_NODE_IDS = ("voted_for", "node_id")  # the names of the numbers that are node ids
+_PERCENTILE = 99  # the percentile shown for durations
+# The columns of the queue tables, with their titles.
+_CONTENT_COLUMNS = {
     "ready": "READY",
     "ready_bytes": "BYTES",
     "leased": "LEASED",
@@ -46,8 +46,8 @@ _HOLDS = {
     "dead_letters": "DEAD LETTERS",
     "oldest_ready_ms": "OLDEST",
 }
-_GROUPED = {BEHIND: "BEHIND", "held_bytes": "ALL BYTES"}
-_HAPPENED = {
+_GROUP_COLUMNS = {BEHIND: "BEHIND", "held_bytes": "ALL BYTES"}
+_ACTIVITY_COLUMNS = {
     "enqueued": "ENQUEUED",
     "delivered": "DELIVERED",
     "acknowledged": "ACKNOWLEDGED",
@@ -56,7 +56,7 @@ _HAPPENED = {
     "dropped": "DROPPED",
 }
 # Titles and names that are shorter or plainer on a terminal.
-_PLAIN = {
+_TERMINAL_NAMES = {
     "DEAD LETTERS": "DEAD",
     "ACKNOWLEDGED": "ACKED",
     "DEAD-LETTERED": "DEAD",
@@ -113,226 +113,269 @@ _PLAIN = {
 )
 def stats(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Print the statistics of the leader, or of the node named by --local."""
-    found, queues = _ask(client, arguments)
+    statistics, queues = _read_statistics(client, arguments)
     if output.as_json:
-        output.document(_object(found, queues))
+        output.document(_json_object(statistics, queues))
         return DONE
     if output.readable:
-        output.lines(_readable_lines(found, queues, arguments))
+        output.lines(_readable_lines(statistics, queues, arguments))
         return DONE
-    parts = [
-        _queue_rows(found, queues, _HOLDS),
-        _queue_rows(found, queues, _HAPPENED),
-        _limit_rows(found),
-        _peer_rows(found),
-        _duration_rows(found),
+
+    tables = [
+        _queue_rows(statistics, queues, _CONTENT_COLUMNS),
+        _queue_rows(statistics, queues, _ACTIVITY_COLUMNS),
+        _limit_rows(statistics),
+        _peer_rows(statistics),
+        _duration_rows(statistics),
     ]
-    lines = [line for rows in parts if len(rows) > 1 for line in [*columns(rows), ""]]
-    output.lines(
-        [*lines, *columns([(name, _number(name, value)) for name, value in found.numbers.items()])]
-    )
-    if _has_behind(found, queues):  # last, because scripts count columns and tables
-        output.lines(["", *columns(_queue_rows(found, queues, _GROUPED))])
+    lines: list[str | bytes] = []
+    for rows in tables:
+        if len(rows) > 1:  # the first row has the titles
+            lines += [*columns(rows), ""]
+    lines += columns([(name, _number(name, value)) for name, value in statistics.numbers.items()])
+    output.lines(lines)
+    if _has_behind(statistics, queues):  # last, because scripts count columns and tables
+        output.lines(["", *columns(_queue_rows(statistics, queues, _GROUP_COLUMNS))])
     return DONE
 
 
-def _has_behind(found: Statistics, queues: list[QueueStatistics]) -> bool:
-    return bool(found.all_queues.get(BEHIND)) or any(queue.behind for queue in queues)
+def _has_behind(statistics: Statistics, queues: list[QueueStatistics]) -> bool:
+    """Return whether any message is *behind*: waiting for its turn in a group."""
+    return bool(statistics.all_queues.get(BEHIND)) or any(queue.behind for queue in queues)
 
 
-def _ask(client: Client, arguments: argparse.Namespace) -> tuple[Statistics, list[QueueStatistics]]:
+def _read_statistics(
+    client: Client, arguments: argparse.Namespace
+) -> tuple[Statistics, list[QueueStatistics]]:
     """Return the node's first reply and all requested queues, which may take several pages."""
     count = arguments.count or COUNT_MAX
-    page = {
+    selection = {
         "order": arguments.order,
         "prefix": arguments.prefix,
         "part": arguments.find,
         "has_ready": arguments.backlog,
     }
-    found = client.statistics(arguments.local, count, **page)
-    queues = more = found.queues
-    while more and len(queues) < min(count, found.all_queues.get("queues") or 0):
-        more = client.statistics(
-            arguments.local or found.address, count - len(queues), after=queues[-1], **page
-        ).queues
-        queues = queues + more
-    return found, queues
+    first_reply = client.statistics(arguments.local, count, **selection)
+    node = arguments.local or first_reply.address
+    wanted = min(count, first_reply.all_queues.get("queues") or 0)
+    queues = page = first_reply.queues
+    while page and len(queues) < wanted:
+        page = client.statistics(node, count - len(queues), after=queues[-1], **selection).queues
+        queues = queues + page
+    return first_reply, queues
 
 
 # --- tables
 
 
 def _readable_lines(
-    found: Statistics, queues: list[QueueStatistics], arguments: argparse.Namespace
+    statistics: Statistics, queues: list[QueueStatistics], arguments: argparse.Namespace
 ) -> list[str | bytes]:
-    """Return the output for a terminal."""
-    has_behind = _has_behind(found, queues)
-    parts = [_queue_rows(found, queues, _HOLDS | (_GROUPED if has_behind else {}), _readable)]
-    if arguments.all or arguments.order in _HAPPENED:
-        parts.append(_queue_rows(found, queues, _HAPPENED, _readable))
-    if arguments.all:
-        parts += [
-            _limit_rows(found, _readable),
-            _peer_rows(found),
-            _duration_rows(found),
-            [
-                ("COUNTER", "VALUE"),
-                *(
-                    (_PLAIN.get(name, name).removesuffix("_ms"), _readable(name, value))
-                    for name, value in found.numbers.items()
-                ),
-            ],
-        ]
-    lines: list[str | bytes] = [
-        line
-        for titles, *rows in parts
-        if rows
-        for line in [*columns([tuple(_PLAIN.get(each, each) for each in titles), *rows]), ""]
-    ]
-    near = near_limits(found.limits, leads=True, is_disk_full=False)
-    lines += [
-        f"warning: {limit.name} is {limit.percent} % used "
-        f"({_readable(limit.name, limit.used)} of {_readable(limit.name, limit.maximum)}); "
-        "run `why` for advice"
-        for limit in found.limits
-        if limit in near or limit.name == MEMORY and limit.percent >= WARN_PERCENT
-    ]
-    if len(queues) < (total := found.all_queues.get("queues") or 0):
+    """Return the output for a terminal: the tables, then warnings and hints."""
+    lines: list[str | bytes] = []
+    for titles, *rows in _readable_tables(statistics, queues, arguments):
+        if rows:
+            terminal_titles = tuple(_TERMINAL_NAMES.get(title, title) for title in titles)
+            lines += [*columns([terminal_titles, *rows]), ""]
+
+    nearly_reached = near_limits(statistics.limits, leads=True, is_disk_full=False)
+    for limit in statistics.limits:
+        is_memory_low = limit.name == MEMORY and limit.percent >= WARN_PERCENT
+        if limit in nearly_reached or is_memory_low:
+            used = _readable(limit.name, limit.used)
+            maximum = _readable(limit.name, limit.maximum)
+            lines.append(
+                f"warning: {limit.name} is {limit.percent} % used ({used} of {maximum}); "
+                "run `why` for advice"
+            )
+
+    total = statistics.all_queues.get("queues") or 0
+    if len(queues) < total:
         lines.append(f"Showing {len(queues):,} of {total:,} queues. Use -n all to show them all.")
     if not arguments.all:
         lines.append("Use --all to show message totals, limits, members, latencies and counters.")
-    return lines if lines[-1] else lines[:-1]
+    if not lines[-1]:  # the blank line after the last table
+        lines.pop()
+    return lines
+
+
+def _readable_tables(
+    statistics: Statistics, queues: list[QueueStatistics], arguments: argparse.Namespace
+) -> list[list[tuple[str, ...]]]:
+    """Return the tables that a terminal shows. The first row of each has the titles."""
+    first_columns = _CONTENT_COLUMNS
+    if _has_behind(statistics, queues):
+        first_columns = _CONTENT_COLUMNS | _GROUP_COLUMNS
+    tables = [_queue_rows(statistics, queues, first_columns, _readable)]
+    if arguments.all or arguments.order in _ACTIVITY_COLUMNS:
+        tables.append(_queue_rows(statistics, queues, _ACTIVITY_COLUMNS, _readable))
+    if arguments.all:
+        tables += [
+            _limit_rows(statistics, _readable),
+            _peer_rows(statistics),
+            _duration_rows(statistics),
+            _counter_rows(statistics),
+        ]
+    return tables
 
 
 def _readable(name: str, number: int | None) -> str:
-    """Return a number for people, in the unit that its name implies."""
+    """Format a number for a terminal, in the unit that its name implies."""
     if number is None:
         return "-"
     if name == "unix_ms":
         return time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(number // 1000))
     if name.endswith("_ms"):
-        return duration(number).replace("min", "m").replace(" ", "") if number else "-"
+        if not number:
+            return "-"
+        return duration(number).replace("min", "m").replace(" ", "")
     if "bytes" in name or name in (MEMORY, DISK):
         return readable_size(number)
-    return _number(name, number) if name in _NODE_IDS else f"{number:,}"
+    if name in _NODE_IDS:
+        return _number(name, number)
+    return f"{number:,}"
 
 
-def _cell(column: str, number: int | None) -> str:
-    return duration(number) if number and column.endswith("_ms") else _text(number)
+def _piped(name: str, number: int | None) -> str:
+    """Format a number for piped output. Only a duration above 0 gets a unit."""
+    if number and name.endswith("_ms"):
+        return duration(number)
+    return _text(number)
 
 
 def _queue_rows(
-    found: Statistics, queues: list[QueueStatistics], columns: dict[str, str], cell: _Cell = _cell
+    statistics: Statistics,
+    queues: list[QueueStatistics],
+    titles_by_column: dict[str, str],
+    format_cell: _CellFormat = _piped,
 ) -> list[tuple[str, ...]]:
-    rows: list[tuple[str, ...]] = [("QUEUE", *columns.values())]
+    """Return a table: the titles, a row for each of these queues, and the totals of all queues."""
+    rows: list[tuple[str, ...]] = [("QUEUE", *titles_by_column.values())]
     for queue in queues:
+        name = describe_name(queue.name.encode("utf-8", "surrogateescape"))
+        cells = [format_cell(column, getattr(queue, column)) for column in titles_by_column]
+        rows.append((name, *cells))
+
+    totals = statistics.all_queues
+    if format_cell is _readable:
+        total_row = ["(total)"]
+    else:
+        total_row = [f"({_text(totals.get('queues'))} in all)"]
+    for column in titles_by_column:
+        if column in totals:
+            total_row.append(format_cell(column, totals[column]))
+        else:
+            total_row.append("")
+    rows.append(tuple(total_row))
+    return rows
+
+
+def _limit_rows(statistics: Statistics, format_cell: _CellFormat = _piped) -> list[tuple[str, ...]]:
+    """Return the table that shows how much of each of the node's limits is used."""
+    rows: list[tuple[str, ...]] = [("LIMIT", "USED", "OF", "PERCENT")]
+    for limit in statistics.limits:
+        used = format_cell(limit.name, limit.used)
+        maximum = format_cell(limit.name, limit.maximum)
+        rows.append((limit.name, used, maximum, str(limit.percent)))
+    return rows
+
+
+def _peer_rows(statistics: Statistics) -> list[tuple[str, ...]]:
+    """Return the table of the other members, with their replication progress."""
+    rows: list[tuple[str, ...]] = [("MEMBER", "MATCH", "NEXT", "LAG", "SILENT", "ROUND TRIP")]
+    for peer in statistics.peers:
         rows.append(
-            (
-                describe_name(queue.name.encode("utf-8", "surrogateescape")),
-                *(cell(column, getattr(queue, column)) for column in columns),
-            )
-        )
-    sums = found.all_queues
-    label = "(total)" if cell is _readable else f"({_text(sums.get('queues'))} in all)"
-    return [
-        *rows,
-        (label, *(cell(column, sums[column]) if column in sums else "" for column in columns)),
-    ]
-
-
-def _limit_rows(found: Statistics, cell: _Cell = _cell) -> list[tuple[str, ...]]:
-    return [
-        ("LIMIT", "USED", "OF", "PERCENT"),
-        *(
-            (
-                limit.name,
-                cell(limit.name, limit.used),
-                cell(limit.name, limit.maximum),
-                str(limit.percent),
-            )
-            for limit in found.limits
-        ),
-    ]
-
-
-def _peer_rows(found: Statistics) -> list[tuple[str, ...]]:
-    return [
-        ("MEMBER", "MATCH", "NEXT", "LAG", "SILENT", "ROUND TRIP"),
-        *(
             (
                 peer.address,
                 _text(peer.match_index),
                 _text(peer.next_index),
                 _text(peer.lag),
-                *("-" if ms is None else duration(ms) for ms in (peer.silent_ms, peer.rtt_ms)),
+                _duration_text(peer.silent_ms),
+                _duration_text(peer.rtt_ms),
             )
-            for peer in found.peers
-        ),
-    ]
+        )
+    return rows
 
 
-def _duration_rows(found: Statistics) -> list[tuple[str, ...]]:
-    rows: list[tuple[str, ...]] = [("DURATION", "TIMES", "AVERAGE", f"{_MOST_PERCENT} % WITHIN")]
-    for name, numbers in found.rows(DURATIONS).items():
-        count = numbers.get("count") or 0
-        if count:
-            most = next(
-                (
-                    duration(edge)
-                    for edge in EDGES_MS
-                    if 100 * (numbers.get(f"up_to_{edge}_ms") or 0) >= _MOST_PERCENT * count
-                ),
-                "more",
-            )
-            rows.append(
-                (
-                    describe_name(name),
-                    str(count),
-                    f"{(numbers.get('total_us') or 0) / count / 1_000:.2f} ms",
-                    most,
-                )
-            )
+def _duration_rows(statistics: Statistics) -> list[tuple[str, ...]]:
+    """Return the table of latencies, each with its count, average and 99th percentile."""
+    rows: list[tuple[str, ...]] = [("DURATION", "TIMES", "AVERAGE", f"{_PERCENTILE} % WITHIN")]
+    for name, histogram in statistics.rows(DURATIONS).items():
+        count = histogram.get("count") or 0
+        if not count:
+            continue
+        percentile = "more"  # than the edge of the last bucket
+        for edge_ms in EDGES_MS:
+            count_within = histogram.get(f"up_to_{edge_ms}_ms") or 0
+            if 100 * count_within >= _PERCENTILE * count:
+                percentile = duration(edge_ms)
+                break
+        average_ms = (histogram.get("total_us") or 0) / count / 1_000
+        rows.append((describe_name(name), str(count), f"{average_ms:.2f} ms", percentile))
+    return rows
+
+
+def _counter_rows(statistics: Statistics) -> list[tuple[str, ...]]:
+    """Return the table of the node's counters and gauges, for a terminal."""
+    rows: list[tuple[str, ...]] = [("COUNTER", "VALUE")]
+    for name, value in statistics.numbers.items():
+        label = _TERMINAL_NAMES.get(name, name).removesuffix("_ms")
+        rows.append((label, _readable(name, value)))
     return rows
 
 
 def _text(number: int | None) -> str:
-    return "-" if number is None else str(number)
+    if number is None:
+        return "-"
+    return str(number)
+
+
+def _duration_text(ms: int | None) -> str:
+    if ms is None:
+        return "-"
+    return duration(ms)
 
 
 def _number(name: str, number: int) -> str:
-    return f"{number:016x}" if name in _NODE_IDS and number else str(number)
+    """Format a node id in hexadecimal, and any other number in decimal."""
+    if name in _NODE_IDS and number:
+        return f"{number:016x}"
+    return str(number)
 
 
 # --- JSON
 
 
-def _object(found: Statistics, queues: list[QueueStatistics]) -> dict:
+def _json_object(statistics: Statistics, queues: list[QueueStatistics]) -> dict:
     """Return all tables keyed by name, row and column, and the queues as an ordered list."""
-    tables: dict[str, object] = {
-        each.name: {
-            describe_name(name) if name else "": _row(row)
-            for name, row in found.rows(each.name).items()
-        }
-        for each in found.tables
-        if each.name != QUEUES
-    }
-    tables["numbers"] = _row(found.numbers)
-    tables["all_queues"] = found.all_queues
-    return (
-        {"address": found.address, "version": found.version}
-        | tables
-        | {
-            QUEUES: [
-                text_object("queue", queue.name.encode("utf-8", "surrogateescape"))
-                | queue.columns()
-                for queue in queues
-            ]
-        }
-    )
+    document: dict[str, object] = {"address": statistics.address, "version": statistics.version}
+    for table in statistics.tables:
+        if table.name == QUEUES:
+            continue
+        rows = {}
+        for name, row in statistics.rows(table.name).items():
+            label = ""
+            if name:
+                label = describe_name(name)
+            rows[label] = _json_row(row)
+        document[table.name] = rows
+    document["numbers"] = _json_row(statistics.numbers)
+    document["all_queues"] = statistics.all_queues
+    document[QUEUES] = [
+        text_object("queue", queue.name.encode("utf-8", "surrogateescape")) | queue.columns()
+        for queue in queues
+    ]
+    return document
 
 
-def _row(row: Mapping[str, int | None]) -> dict[str, int | str | None]:
-    return {
-        name: (_number(name, value) if value else None) if name in _NODE_IDS else value
-        for name, value in row.items()
-    }
+def _json_row(row: Mapping[str, int | None]) -> dict[str, int | str | None]:
+    """Return the row with its node ids as hexadecimal strings. A node id of 0 becomes None."""
+    fields: dict[str, int | str | None] = {}
+    for name, value in row.items():
+        if name not in _NODE_IDS:
+            fields[name] = value
+        elif value:
+            fields[name] = _number(name, value)
+        else:
+            fields[name] = None
+    return fields

@@ -1,4 +1,7 @@
-"""The commands `tasks` and `groups`, which show what runs in queues and what fills them."""
+"""The commands `tasks` and `groups`, which show what runs in queues and what fills them.
+
+The *figures* are the statistics that worker pools publish about their tasks and running jobs.
+"""
 
 import argparse
 
@@ -17,6 +20,7 @@ from raftnet.report.statusview import duration
 from raftnet.wire.surveys import GROUPS_MAX
 
 COMMANDS = Commands()
+# The column that each value of --sort stands for.
 _ORDERS = {
     "rate": "per_minute",
     "done": "done",
@@ -24,6 +28,7 @@ _ORDERS = {
     "median": "median_s",
     "p95": "p95_s",
 }
+# The columns of `tasks`, `tasks --running` and `tasks --pools`.
 _TASKS = ("queue", "task", "per_minute", "running", "done", "failed", "median_s", "p95_s", "reason")
 _RUNNING = ("queue", "id", "task", "attempt", "pool", "seconds", "state", "progress")
 _POOLS = ("name", "state", "processes", "concurrency", "busy", "queues")
@@ -69,8 +74,11 @@ _TITLES = _TIMES | {"per_minute": "PER MIN", "task_id": "CELERY ID"}
 )
 def tasks(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Print the tasks, the running jobs or the pools."""
-    names = [queue_name(arguments.queue)] if arguments.queue else []
-    figures = perform(client, lambda caller: surveys.figures(caller, names, client.timeout_s))
+    queues = []  # an empty list selects all queues
+    if arguments.queue:
+        queues = [queue_name(arguments.queue)]
+    figures = perform(client, lambda caller: surveys.figures(caller, queues, client.timeout_s))
+
     columns: tuple[str, ...] = _TASKS
     if arguments.running:
         columns = _RUNNING
@@ -83,24 +91,25 @@ def tasks(client: Client, arguments: argparse.Namespace, output: Output) -> int:
                 columns += ("task_id",)
     elif arguments.pools:
         columns = _POOLS
-        rows = [
-            vars(pool)
-            | {"queues": list(map(_name, pool.queues)), "running": [job.id for job in pool.running]}
-            for pool in figures.pools()
-        ]
+        rows = []
+        for pool in figures.pools():
+            pool_queues = list(map(_printable_name, pool.queues))
+            running_ids = [job.id for job in pool.running]
+            rows.append(vars(pool) | {"queues": pool_queues, "running": running_ids})
     else:
         rows = taskviews.task_rows(figures)
         if arguments.sort:
-            rows.sort(key=lambda row: -(row[_ORDERS[arguments.sort]] or 0))
-    rows = [row | ({"queue": _name(row["queue"])} if "queue" in row else {}) for row in rows]
-    status = _print(
-        rows,
-        columns,
-        output,
-        "no pool has reported a job"
-        if figures.records
-        else "no pool has run an app in the last hour: start one with `work MODULE:APP`",
-    )
+            sort_column = _ORDERS[arguments.sort]
+            rows.sort(key=lambda row: -(row[sort_column] or 0))  # the largest first
+    for index, row in enumerate(rows):
+        if "queue" in row:
+            rows[index] = row | {"queue": _printable_name(row["queue"])}
+
+    if figures.records:
+        empty_text = "no pool has reported a job"
+    else:
+        empty_text = "no pool has run an app in the last hour: start one with `work MODULE:APP`"
+    status = _print_rows(rows, columns, output, empty_text)
     for text in taskviews.missing(figures):
         output.say(text)
     return status
@@ -120,39 +129,48 @@ def groups(client: Client, arguments: argparse.Namespace, output: Output) -> int
     """Print the largest groups."""
     name = queue_name(arguments.queue)
     leader = perform(client, lambda caller: surveys.leader_of(caller, name))
-    rows = [
-        text_object("group", group) | {"messages": count}
-        for group, count in perform(client, lambda _: surveys.largest_groups(leader, name))
-    ]
-    return _print(
-        rows, ("group", "messages"), output, f"no message in queue {arguments.queue!r} has a group"
-    )
+    largest = perform(client, lambda _: surveys.largest_groups(leader, name))
+    rows = [text_object("group", group) | {"messages": count} for group, count in largest]
+    empty_text = f"no message in queue {arguments.queue!r} has a group"
+    return _print_rows(rows, ("group", "messages"), output, empty_text)
 
 
-def _name(queue: str) -> str:
+def _printable_name(queue: str) -> str:
     return printable(to_bytes(queue))
 
 
-def _print(rows: list[Object], columns: tuple[str, ...], output: Output, otherwise: str) -> int:
-    def cell(column: str, value: object) -> str:
-        if output.readable and column in _TIMES and isinstance(value, float):
-            return (
-                f"{1000 * value:.3g} ms"
-                if value < 1
-                else f"{value:.3g} s"
-                if value < 60
-                else duration(round(1000 * value))
-            )
-        text = ",".join(value) if isinstance(value, list) else "" if value is None else str(value)
-        return one_line(text) or "-"
+def _print_rows(
+    rows: list[Object], columns: tuple[str, ...], output: Output, empty_text: str
+) -> int:
+    """Print the rows as JSON, or as a table with these columns. Return the exit status.
 
+    If there are no rows, a terminal shows `empty_text`.
+    """
     if output.as_json:
         output.document(rows)
     else:
-        output.table(
-            tuple(_TITLES.get(column, column.upper()) for column in columns),
-            [tuple(cell(column, row[column]) for column in columns) for row in rows],
-        )
-    if not rows and output.for_people:
-        output.say(otherwise)
-    return DONE if rows else NOTHING_THERE
+        titles = tuple(_TITLES.get(column, column.upper()) for column in columns)
+        table = []
+        for row in rows:
+            table.append(tuple(_cell(column, row[column], output.readable) for column in columns))
+        output.table(titles, table)
+    if rows:
+        return DONE
+    if output.for_people:
+        output.say(empty_text)
+    return NOTHING_THERE
+
+
+def _cell(column: str, value: object, readable: bool) -> str:
+    """Format one value of a table. If `readable`, a time in seconds gets a suitable unit."""
+    if readable and column in _TIMES and isinstance(value, float):
+        if value < 1:
+            return f"{1000 * value:.3g} ms"
+        if value < 60:
+            return f"{value:.3g} s"
+        return duration(round(1000 * value))
+    if value is None:
+        return "-"
+    if isinstance(value, list):
+        value = ",".join(value)
+    return one_line(str(value)) or "-"
