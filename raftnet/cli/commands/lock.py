@@ -13,11 +13,18 @@ from raftnet.client.locks import CommandLock
 from raftnet.errors import LockError, NoAnswerError
 
 COMMANDS = Commands()
-_CANNOT_RUN, _NOT_FOUND, _SIGNALLED = 126, 127, 128  # as in shells
+# Exit statuses, as in shells.
+_CANNOT_RUN = 126
+_NOT_FOUND = 127
+_SIGNALLED = 128  # the signal's number is added
 
 
 def _ttl(text: str) -> float:
-    return kinds.ttl(text) or kinds.duration(text)  # the second refuses 0
+    """Parse --ttl, which must be a valid time to live and greater than 0."""
+    seconds = kinds.ttl(text)
+    if not seconds:
+        return kinds.duration(text)  # raises the error for a duration of 0
+    return seconds
 
 
 @COMMANDS.add(
@@ -70,18 +77,18 @@ def lock(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Acquire the lock, run the command and release the lock."""
     from raftnet.cli.supervision import holder  # slow to load, seldom needed
 
-    name, words = arguments.key, arguments.words
-    tell = output.say_once if output.stderr.isatty() else lambda text: None  # cron mails stderr
-    held = CommandLock(
-        client,
-        name,
-        arguments.ttl,
-        arguments.wait,
-        lambda owner: tell(f"the lock {name} is held by {owner}"),
-    )
-    runner = holder.Holder(held, arguments.ttl)
+    name = arguments.key
+    words = arguments.words
+    is_terminal = output.stderr.isatty()
+
+    def say_owner(owner: str) -> None:
+        if is_terminal:  # cron would send a mail for any output on stderr
+            output.say_once(f"the lock {name} is held by {owner}")
+
+    command_lock = CommandLock(client, name, arguments.ttl, arguments.wait, say_owner)
+    runner = holder.Holder(command_lock, arguments.ttl)
     try:
-        if not held.acquire():
+        if not command_lock.acquire():
             return NOTHING_THERE
     except NoAnswerError as error:
         error.resume = None  # there is no --resume: the lock expires, if it was acquired
@@ -91,17 +98,23 @@ def lock(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     try:
         outcome = runner.run(words)
     finally:
-        held.release()
+        command_lock.release()
+
     if outcome.errno:
         output.say(f"cannot run {words[0]!r}: {os.strerror(outcome.errno)}")
-        return _NOT_FOUND if outcome.errno == errno.ENOENT else _CANNOT_RUN
+        if outcome.errno == errno.ENOENT:
+            return _NOT_FOUND
+        return _CANNOT_RUN
     if outcome.stopped:
-        reason = (
-            "its key was deleted or changed, or the token is no longer valid"
-            if outcome.stopped == holder.LOST
-            else "it was not renewed in time, because the "
-            "cluster was unavailable or this process was paused (see --ttl)"
-        )
+        if outcome.stopped == holder.LOST:
+            reason = "its key was deleted or changed, or the token is no longer valid"
+        else:
+            reason = (
+                "it was not renewed in time, because the "
+                "cluster was unavailable or this process was paused (see --ttl)"
+            )
         output.say(f"lost the lock {name} and stopped the command: {reason}")
         return REFUSED
-    return outcome.status if outcome.status >= 0 else _SIGNALLED - outcome.status
+    if outcome.status < 0:  # a signal killed the command, and this is its negated number
+        return _SIGNALLED - outcome.status
+    return outcome.status

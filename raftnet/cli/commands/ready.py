@@ -48,8 +48,10 @@ _FIRST_PAUSE_S = 0.02
 def ready(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Print whether the node is ready, and if not, why."""
     address = arguments.address
-    has_default = client.longest_s > client.timeout_s  # only the default can grow
-    limit_s = TIMEOUT_S if has_default else client.timeout_s
+    has_default_timeout = client.longest_s > client.timeout_s  # only the default can grow
+    limit_s = client.timeout_s
+    if has_default_timeout:
+        limit_s = TIMEOUT_S
     try:
         reason = why_not_ready(client.endpoint.only(address), clock() + limit_s)
     except RaftnetError as error:
@@ -60,20 +62,27 @@ def ready(client: Client, arguments: argparse.Namespace, output: Output) -> int:
         output.line(f"{address} is ready")
     if reason:
         output.say(f"{address} is not ready: {reason}")
-    return REFUSED if reason else DONE
+        return REFUSED
+    return DONE
 
 
 def why_not_ready(node: Endpoint, deadline: float) -> str:
-    """Return the reason, or "" if the node is ready. Raises RaftnetError if it does not respond."""
-    own = leader = _status(node, deadline)
-    if reason := _own_reason(own):
+    """Return why the node is not ready, or "" if it is. Raise RaftnetError if it does not respond.
+
+    If the node only lags behind its leader, it has until about `deadline` to catch up.
+    """
+    own = _status(node, deadline)
+    reason = _own_reason(own)
+    if reason:
         return reason
+    leader = own
     if own.role != "leader":
         try:
             leader = _status(node.only(own.leader), deadline)
         except RaftnetError as error:
             return f"its leader cannot be checked ({error})"
-    if reason := _leaders_reason(own, leader) or _unconnected(node, leader, deadline):
+    reason = _leaders_reason(own, leader) or _connections_reason(node, leader, deadline)
+    if reason:
         return reason
     # A busy node is always a little behind, so the goal is the leader's log of a moment ago.
     pause_s = _FIRST_PAUSE_S
@@ -86,7 +95,8 @@ def why_not_ready(node: Endpoint, deadline: float) -> str:
         time.sleep(pause_s)
         pause_s *= 2
         own = _status(node, deadline)
-        if reason := _own_reason(own):
+        reason = _own_reason(own)
+        if reason:
             return reason
     return ""
 
@@ -96,10 +106,13 @@ def _status(node: Endpoint, deadline: float) -> NodeStatus:
 
 
 def _own_reason(own: NodeStatus) -> str:
+    """Return why the node is not ready according to its own status, or "" if nothing is wrong."""
     if own.heals:
         return "it has set its damaged files aside, and has not rejoined yet"
     if own.role in ("founding", "joining"):
-        return "it is not a member yet" + (f" ({own.note})" if own.note else "")
+        if own.note:
+            return f"it is not a member yet ({own.note})"
+        return "it is not a member yet"
     if own.role == "removed":
         return "it was removed from the cluster"
     if own.snapshot_size:
@@ -117,32 +130,36 @@ def _own_reason(own: NodeStatus) -> str:
 
 
 def _leaders_reason(own: NodeStatus, leader: NodeStatus) -> str:
+    """Return why the node is not ready according to its leader, or "" if nothing is wrong."""
     if (leader.role, leader.cluster_id, leader.term) != ("leader", own.cluster_id, own.term):
         return f"{own.leader} is no longer its leader"
     voters = [member for member in leader.members if member.voter]
-    reached = sum(voter.reachable for voter in voters)
+    reached = len([voter for voter in voters if voter.reachable])
     if reached < quorum(len(voters), leader.quorum_rule):
         return f"the leader {own.leader} reaches only {reached} of {len(voters)} voters"
-    member = next((each for each in leader.members if each.node_id == own.node_id), None)
+    member = next((listed for listed in leader.members if listed.node_id == own.node_id), None)
     if member is None:
         return f"the leader {own.leader} does not list it as a member"
     if not member.reachable:
         return f"the leader {own.leader} does not hear from it"
-    if not member.voter and not member.stays:
+    if not member.voter and not member.stays:  # `stays`: it is meant to remain a learner
         return "it is catching up as a learner, and does not vote yet"
     return ""
 
 
-def _unconnected(node: Endpoint, leader: NodeStatus, deadline: float) -> str:
-    """Return a reason if a running member has not connected to the node. Without that connection,
-    the two could not replace the leader."""
+def _connections_reason(node: Endpoint, leader: NodeStatus, deadline: float) -> str:
+    """Return why the node is not ready if a running member has not connected to it, or else "".
+
+    Without that connection, the two could not replace the leader.
+    """
     try:
         reply = ask_node(
             node, Kind.STATISTICS, encode_statistics(), Kind.STATISTICS_REPLY, deadline
         )
     except RefusedError:  # a token with a prefix, a busy node, or the first release
         return ""
-    others = sum(member.reachable for member in leader.members) - 1
+    running = [member for member in leader.members if member.reachable]
+    others = len(running) - 1  # without the node itself
     connected = decode_statistics_reply(reply).numbers.get("peer_connections")
     if connected is None or connected >= others:
         return ""

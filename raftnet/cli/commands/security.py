@@ -11,7 +11,7 @@ from raftnet.cli.output import Output
 from raftnet.client.client import Client
 from raftnet.client.core.clocks import clock
 from raftnet.errors import MalformedError, RaftnetError
-from raftnet.report.jsonforms import text_object
+from raftnet.report.jsonforms import Object, text_object
 from raftnet.security.credentials import AWS_REGION, read_url, split_token
 from raftnet.termination import cleanup_before_termination
 from raftnet.wire.text.describevalues import describe_name
@@ -115,11 +115,8 @@ COMMANDS.add(
 def create_token(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Create a token and print its URL."""
     _check_secret(client)
-    return _print_url(
-        client.create_token(arguments.name, arguments.role, arguments.prefix, arguments.expires),
-        arguments,
-        output,
-    )
+    url = client.create_token(arguments.name, arguments.role, arguments.prefix, arguments.expires)
+    return _print_url(url, arguments, output)
 
 
 @COMMANDS.add(
@@ -133,38 +130,32 @@ def list_tokens(client: Client, arguments: argparse.Namespace, output: Output) -
     """Print the tokens, including expired ones."""
     tokens = client.tokens()
     if output.as_json:
-        output.document(
-            [
-                {"name": token.name, "role": token.role.name.lower()}
-                | text_object("prefix", token.prefix)
-                | {"expires_ms": token.expires_ms or None}
-                for token in tokens
-            ]
-        )
+        objects = []
+        for token in tokens:
+            fields: Object = {"name": token.name, "role": token.role.name.lower()}
+            fields |= text_object("prefix", token.prefix)
+            fields["expires_ms"] = token.expires_ms or None
+            objects.append(fields)
+        output.document(objects)
         return DONE
-    header = [("NAME", "ROLE", "PREFIX", "EXPIRES")] if output.readable else []
-    output.rows(
-        [
-            *header,
-            *(
-                (
-                    token.name,
-                    token.role.name.lower(),
-                    describe_name(token.prefix),
-                    _expiry(token.expires_ms),
-                )
-                for token in tokens
-            ),
-        ]
-    )
+    rows: list[tuple[str | bytes, ...]] = []
+    if output.readable:
+        rows.append(("NAME", "ROLE", "PREFIX", "EXPIRES"))
+    for token in tokens:
+        role = token.role.name.lower()
+        rows.append((token.name, role, describe_name(token.prefix), _expiry(token.expires_ms)))
+    output.rows(rows)
     return DONE
 
 
 def _expiry(expires_ms: int) -> str:
+    """Format a token's expiry time, given in Unix milliseconds; 0 means that it never expires."""
     if not expires_ms:
         return "never"
     text = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(expires_ms // 1000))
-    return f"{text} (expired)" if expires_ms <= 1000 * time.time() else text
+    if expires_ms <= 1000 * time.time():
+        return f"{text} (expired)"
+    return text
 
 
 @COMMANDS.add(
@@ -193,7 +184,8 @@ def token_url(client: Client, arguments: argparse.Namespace, output: Output) -> 
     url = client.token_url(arguments.name)
     if arguments.aws is None:
         return _print_url(url, arguments, output)
-    key_id, secret_key = split_token(read_url(url)[1].token)
+    _, credential = read_url(url)
+    key_id, secret_key = split_token(credential.token)
     variables = {
         "AWS_ENDPOINT_URL": arguments.aws,
         "AWS_ACCESS_KEY_ID": key_id,
@@ -209,7 +201,10 @@ def token_url(client: Client, arguments: argparse.Namespace, output: Output) -> 
 
 
 def _check_endpoint(text: str) -> None:
-    """Raise MalformedError without showing the text, which may contain a secret key."""
+    """Raise MalformedError unless the value of --aws is a plain HTTP or HTTPS URL.
+
+    The error does not show the value, which may contain a secret key.
+    """
     match = _ENDPOINT.fullmatch(text)
     if match is None or not 1 <= int(match["port"] or 80) <= 65535:
         raise MalformedError(
@@ -250,9 +245,10 @@ def revoke_token(client: Client, arguments: argparse.Namespace, output: Output) 
         output.document({"name": arguments.name, "revoked": existed})
     if not existed:
         output.say(f"no token is named {arguments.name}: `token list` shows the names")
-    elif output.for_people:
+        return NOTHING_THERE
+    if output.for_people:
         output.say(f"revoked the token {arguments.name}")
-    return DONE if existed else NOTHING_THERE
+    return DONE
 
 
 @COMMANDS.add(
@@ -276,5 +272,7 @@ def pipe(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Copy bytes between the standard streams and a node."""
     from raftnet.cli.lines.piping import Pipe  # seldom needed
 
-    Pipe(client.endpoint.only(arguments.address), clock() + client.timeout_s).run(output)
+    node = client.endpoint.only(arguments.address)
+    connect_deadline = clock() + client.timeout_s
+    Pipe(node, connect_deadline).run(output)
     return DONE

@@ -1,4 +1,8 @@
-"""The commands that spread a store over several clusters: `shards` and its subcommands."""
+"""The commands that spread a store over several clusters: `shards` and its subcommands.
+
+A *store* is a set of clusters, its *shards*. Each queue or key belongs to a *slot*, and each slot
+to one shard. A *move* transfers some slots, with their data, to another shard.
+"""
 
 import argparse
 from collections.abc import Callable
@@ -31,6 +35,7 @@ _RUN_AGAIN = " If it is interrupted, run it again."
 
 
 def _numbers(text: str) -> list[int]:
+    """Parse shard numbers that are separated by commas. Return them sorted, each only once."""
     return sorted({kinds.shard(part) for part in text.split(",")})
 
 
@@ -107,13 +112,16 @@ def where(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     examples=("shards move orders mail --to 2",),
 )
 def move(client: Client, arguments: argparse.Namespace, output: Output) -> int:
-    """Move names, and print each move."""
+    """Move the named queues and keys to another shard, and print each move."""
     names = list(map(key_name, arguments.names))
+    pronoun = "it"
+    if len(names) > 1:
+        pronoun = "them"
     return _run_moves(
-        lambda tell: shards.move(client, names, arguments.to, arguments.max_size, tell),
+        lambda on_move: shards.move(client, names, arguments.to, arguments.max_size, on_move),
         output,
-        f"nothing to move: shard {arguments.to} already has {'them' if names[1:] else 'it'}",
-        names,
+        no_moves_text=f"nothing to move: shard {arguments.to} already has {pronoun}",
+        names=names,
     )
 
 
@@ -128,9 +136,9 @@ def move(client: Client, arguments: argparse.Namespace, output: Output) -> int:
 def rebalance(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Even out the slots, and print each move."""
     return _run_moves(
-        lambda tell: shards.rebalance(client, arguments.max_size, tell),
+        lambda on_move: shards.rebalance(client, arguments.max_size, on_move),
         output,
-        "nothing to move: each shard has its share of the slots",
+        no_moves_text="nothing to move: each shard has its share of the slots",
     )
 
 
@@ -169,9 +177,9 @@ def remove(client: Client, arguments: argparse.Namespace, output: Output) -> int
     number, *others = arguments.shard
     if arguments.accept_loss:
         losses, unsynced = shards.give_up(client, arguments.shard, arguments.addresses)
-        for each in arguments.shard:
+        for lost in arguments.shard:
             output.say(
-                f"shard {each} is given up: make sure that none of its nodes is running or "
+                f"shard {lost} is given up: make sure that none of its nodes is running or "
                 "ever starts again, because clients that still reach one would lose writes"
             )
         return _report(losses, unsynced, output)
@@ -180,7 +188,7 @@ def remove(client: Client, arguments: argparse.Namespace, output: Output) -> int
             "only --accept-loss takes several shards, or addresses: remove "
             "working shards one at a time, and give addresses to `shards sync`"
         )
-    _run_moves(lambda tell: shards.remove(client, number, arguments.max_size, tell), output, "")
+    _run_moves(lambda on_move: shards.remove(client, number, arguments.max_size, on_move), output)
     output.say(f"shard {number} is removed: you can stop its nodes in 10 minutes")
     return DONE
 
@@ -208,56 +216,77 @@ def remove(client: Client, arguments: argparse.Namespace, output: Output) -> int
 )
 def sync(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Update all shards, and name those that could not be updated."""
-    return _report(*shards.sync(client, arguments.addresses, arguments.accept_loss), output)
+    losses, unsynced = shards.sync(client, arguments.addresses, arguments.accept_loss)
+    return _report(losses, unsynced, output)
 
 
 def _report(losses: list[str], unsynced: list[str], output: Output) -> int:
+    """Print the lines about accepted losses, and about shards that could not be updated.
+
+    Return the exit status, which is REFUSED if there are such shards.
+    """
     if output.as_json:
         output.document({"losses": losses, "problems": unsynced})
     else:
         output.lines([*losses])
     _warn(unsynced, output)
-    return REFUSED if unsynced else DONE
+    if unsynced:
+        return REFUSED
+    return DONE
 
 
 def _run_moves(
     run: Callable[[shards.OnMove], list[str]],
     output: Output,
-    nothing: str,
+    no_moves_text: str = "",
     names: list[bytes] | None = None,
 ) -> int:
+    """Call `run`, which moves slots between shards, and print each move.
+
+    `run` gets a function to call after each move, and returns a line about each shard that it could
+    not update. `names` are the queues and keys that the user asked to move.
+    """
     moves: list[dict[str, object]] = []
 
-    def tell(move: Move) -> None:
-        count = move.slots.bit_count()
+    def on_move(move: Move) -> None:
         moves.append(
             {
                 "from": move.source,
                 "to": move.target,
-                "slots": count,
+                "slots": move.slots.bit_count(),
                 "bytes": move.size,
                 "seconds": round(move.seconds, 3),
             }
         )
-        shown = " ".join(
-            describe_name(name) for name in names or () if move.slots >> slot_of(name) & 1
-        )
         if not output.as_json:
-            output.line(
-                f"moved {shown + ' in ' if shown else ''}{count} slot{'s' * (count > 1)} "
-                f"({move.size:,} bytes) from shard {move.source} to shard {move.target} "
-                f"in {move.seconds:.1f} s"
-            )
+            output.line(_move_line(move, names or []))
 
-    unsynced = run(tell)
+    unsynced = run(on_move)
     if output.as_json:
         output.document({"moves": moves})
-    elif nothing and not moves:
-        output.line(nothing)
+    elif no_moves_text and not moves:
+        output.line(no_moves_text)
     _warn(unsynced, output)
     return DONE
 
 
+def _move_line(move: Move, names: list[bytes]) -> str:
+    """Describe a finished move, including which of `names` it has moved."""
+    slot_count = move.slots.bit_count()  # `slots` has one bit for each slot
+    moved = f"{slot_count} slot"
+    if slot_count > 1:
+        moved += "s"
+    moved_names = [name for name in names if move.slots & (1 << slot_of(name))]
+    names_text = " ".join(map(describe_name, moved_names))
+    if names_text:
+        moved = f"{names_text} in {moved}"
+    return (
+        f"moved {moved} ({move.size:,} bytes) from shard {move.source} to shard {move.target} "
+        f"in {move.seconds:.1f} s"
+    )
+
+
 def _warn(unsynced: list[str], output: Output) -> None:
+    """Print the lines about shards that could not be updated, on stderr."""
     for line in unsynced:
         output.say(line)
