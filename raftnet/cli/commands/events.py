@@ -51,11 +51,12 @@ def send(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Store an event for a job, or say on stderr why the job does not accept it."""
     job = JobKeys(arguments.queue, arguments.id)
     value = _json_given(arguments.value, output)
-    note = _note_if_not_awaited(client, job, arguments.event)  # first: the event ends the wait
+    # Check this before sending, because the event ends the wait.
+    note = _note_if_not_awaited(client, job, arguments.event)
     try:
         is_stored = client.queue(job.queue).job(job.id).send(arguments.event, value)
     except NoAnswerError as error:
-        error.resume = None  # it would resume only one of several requests
+        error.resume = None  # --resume would repeat only one of this command's several requests
         output.last = "send is safe to repeat: a job accepts only the first event of each name"
         raise
     output.changed(is_stored)
@@ -81,7 +82,10 @@ def _json_given(text: str, output: Output) -> bytes:
 
 
 def _note_if_not_awaited(client: Client, job: JobKeys, event: str) -> str:
-    """Return a note if the job waits for something else, because the name may be mistyped."""
+    """Return a warning if the job does not wait for this event, whose name may be mistyped.
+
+    Return "" if the job waits for the event, or if its waits are unknown.
+    """
     now = time.time()
     waits = perform(client, lambda _: waits_of(job, now))
     if waits is None:

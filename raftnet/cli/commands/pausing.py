@@ -40,7 +40,7 @@ def pause(client: Client, arguments: argparse.Namespace, output: Output) -> int:
             f"queue {queue.name!r} had no messages, settings or consumers; if the name is "
             "wrong, `delete` removes the pause"
         )
-    return _report(True, bool(before.settings.get("paused")), output)
+    return _report(paused=True, was_paused=bool(before.settings.get("paused")), output=output)
 
 
 @COMMANDS.add(
@@ -58,10 +58,11 @@ def unpause(client: Client, arguments: argparse.Namespace, output: Output) -> in
         queue.unpause()
     else:
         output.say(f"queue {queue.name!r} was not paused")
-    return _report(False, was_paused, output)
+    return _report(paused=False, was_paused=was_paused, output=output)
 
 
 def _report(paused: bool, was_paused: bool, output: Output) -> int:
+    """Print the queue's new state if --json was given, and return the exit status."""
     if output.as_json:
         output.document({"paused": paused, "changed": paused != was_paused})
     return DONE

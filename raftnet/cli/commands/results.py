@@ -33,33 +33,46 @@ COMMANDS = Commands()
 )
 def result(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Print a job's result, or say on stderr why there is none."""
-    found = client.queue(arguments.queue).job(arguments.id)
-    state, data = found.outcome(arguments.wait)
-    has_progress = state == "pending" and hasattr(found, "progress")  # not at an older prompt
-    attempt, reason, progress = found.progress() if has_progress else (0, "", "")
+    job = client.queue(arguments.queue).job(arguments.id)
+    state, data = job.outcome(arguments.wait)
+    attempt = 0
+    reason = progress = ""
+    # A prompt that was started before an upgrade loads this file late, and its Job is older.
+    if state == "pending" and hasattr(job, "progress"):
+        attempt, reason, progress = job.progress()
+
     if output.as_json:
-        field = {"done": "result", "failed": "reason"}.get(state)
-        output.document(
-            {"id": arguments.id, "state": state}
-            | (text_object(field, data) if field else {})
-            | ({"attempt": attempt, "reason": reason} if attempt or reason else {})
-        )
+        document = {"id": arguments.id, "state": state}
+        if state == "done":
+            document |= text_object("result", data)
+        elif state == "failed":
+            document |= text_object("reason", data)
+        if attempt or reason:
+            document |= {"attempt": attempt, "reason": reason}
+        output.document(document)
     elif state == "done" and data:
-        output.line(harmless_lines(printable(data)) if output.readable else data)
+        if output.readable:
+            output.line(harmless_lines(printable(data)))
+        else:
+            output.line(data)
     if state == "done":
         return DONE
-    job = f"job {arguments.id} of queue {arguments.queue!r}"
+
+    job_name = f"job {arguments.id} of queue {arguments.queue!r}"
     if state == "failed":
-        output.say(f"{job} has failed: {printable(data)}")
+        output.say(f"{job_name} has failed: {printable(data)}")
         return REFUSED
     if state == "pending":
-        output.say(
-            f"{job} is still pending{progress and ': '}{progress}; use "
-            f"{'a longer ' if arguments.wait else ''}--wait TIME to wait for it"
-        )
+        text = f"{job_name} is still pending"
+        if progress:
+            text += f": {progress}"
+        if arguments.wait:
+            output.say(f"{text}; use a longer --wait TIME to wait for it")
+        else:
+            output.say(f"{text}; use --wait TIME to wait for it")
     else:
         output.say(
-            f"{job} is unknown: it was not enqueued to this queue with --keep, or its "
+            f"{job_name} is unknown: it was not enqueued to this queue with --keep, or its "
             "result has expired"
         )
     return NOTHING_THERE

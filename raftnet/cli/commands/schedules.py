@@ -85,18 +85,17 @@ Put quotes around the rule, so that the shell passes it as one argument."""
 )
 def schedule(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Add or replace a schedule."""
-    output.changed(
-        client.queue(arguments.queue).schedule(
-            arguments.schedule,
-            value_given(arguments.value),
-            every_s=arguments.every,
-            cron=arguments.cron,
-            zone=arguments.zone,
-            group=arguments.group,
-            priority=arguments.priority,
-            ttl_s=arguments.ttl,
-        )
+    changed = client.queue(arguments.queue).schedule(
+        arguments.schedule,
+        value_given(arguments.value),
+        every_s=arguments.every,
+        cron=arguments.cron,
+        zone=arguments.zone,
+        group=arguments.group,
+        priority=arguments.priority,
+        ttl_s=arguments.ttl,
     )
+    output.changed(changed)
     return DONE
 
 
@@ -118,7 +117,9 @@ def unschedule(client: Client, arguments: argparse.Namespace, output: Output) ->
         f"queue {arguments.queue!r} has no schedule {arguments.schedule!r}; "
         "run `schedules` to list the schedules",
     )
-    return DONE if changed else NOTHING_THERE
+    if not changed:
+        return NOTHING_THERE
+    return DONE
 
 
 @COMMANDS.add(
@@ -140,32 +141,25 @@ def unschedule(client: Client, arguments: argparse.Namespace, output: Output) ->
 )
 def schedules(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Print the schedules."""
-    found = client.schedules(arguments.queue, arguments.local)
+    listed = client.schedules(arguments.queue, arguments.local)
     output.read_at(arguments.local, client.read_index)
     if output.as_json:
-        output.document(list(map(schedule_object, found)))
-    else:
-        output.table(
-            ("QUEUE", "NAME", "RULE", "ZONE", "NEXT", "LAST"),
-            [
-                (
-                    each.queue,
-                    each.name,
-                    each.rule,
-                    each.zone,
-                    *(
-                        _time_text(unix_s, each.zone, output.readable)
-                        for unix_s in (each.next, each.last)
-                    ),
-                )
-                for each in found
-            ],
-        )
+        output.document(list(map(schedule_object, listed)))
+        return DONE
+    rows = []
+    for entry in listed:
+        next_tick = _time_text(entry.next, entry.zone, output.readable)
+        last_tick = _time_text(entry.last, entry.zone, output.readable)
+        rows.append((entry.queue, entry.name, entry.rule, entry.zone, next_tick, last_tick))
+    output.table(("QUEUE", "NAME", "RULE", "ZONE", "NEXT", "LAST"), rows)
     return DONE
 
 
 def _time_text(unix_s: int | None, zone: str, readable: bool) -> str:
-    """Return the time of a tick. It is in UTC if this machine does not know the zone."""
+    """Format the time of a tick: as Unix seconds, or if `readable` as a date and time in `zone`.
+
+    UTC is used if this machine does not know the zone.
+    """
     if unix_s is None:
         return "-"
     if not readable:

@@ -70,7 +70,9 @@ def unsubscribe(client: Client, arguments: argparse.Namespace, output: Output) -
         f"queue {arguments.queue!r} does not subscribe to "
         f"{arguments.topic_name!r}; run `subscriptions` to list the subscriptions",
     )
-    return DONE if changed else NOTHING_THERE
+    if not changed:
+        return NOTHING_THERE
+    return DONE
 
 
 @COMMANDS.add(
@@ -97,10 +99,10 @@ def unsubscribe(client: Client, arguments: argparse.Namespace, output: Output) -
 )
 def subscriptions(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Print the pairs of topic and queue."""
-    found = client.subscriptions(arguments.topic_name, arguments.queue, arguments.local)
+    pairs = client.subscriptions(arguments.topic_name, arguments.queue, arguments.local)
     output.read_at(arguments.local, client.read_index)
     if output.as_json:
-        output.document(list(map(subscription_object, found)))
+        output.document(list(map(subscription_object, pairs)))
     else:
-        output.table(("TOPIC", "QUEUE"), found)
+        output.table(("TOPIC", "QUEUE"), pairs)
     return DONE

@@ -173,21 +173,25 @@ COMMANDS = Commands()
     ),
 )
 def work(client: Client, arguments: argparse.Namespace, output: Output) -> int:
-    """Run the pool until a signal arrives or a burst ends. The exit status after SIGTERM is 0."""
+    """Run the pool until a signal arrives or --burst ends it. After SIGTERM, the status is 0."""
     from raftnet.cli.display.poollog import printed_log  # slow to load, seldom needed
     from raftnet.client.workers.pool import WorkerPool
 
-    used = client
+    pool_client = client
 
     def client_for(endpoint: Endpoint) -> Client:
-        nonlocal used
-        if any(name.startswith(SECRET) for name in vars(arguments)):
+        """Return a client for the cluster that an app names. --secret replaces its credential."""
+        nonlocal pool_client
+        has_secret_option = any(name.startswith(SECRET) for name in vars(arguments))
+        if has_secret_option:
             endpoint = client.endpoint.at(endpoint.servers)
-        used = Client(endpoint, arguments.timeout, not arguments.no_redirect, nobody=output.say)
-        return used
+        follows_redirects = not arguments.no_redirect
+        pool_client = Client(endpoint, arguments.timeout, follows_redirects, nobody=output.say)
+        return pool_client
 
+    queues = [client.queue(name) for name in arguments.queues or ()]
     pool = WorkerPool(
-        [client.queue(name) for name in arguments.queues or ()] or client,
+        queues or client,  # a client stands for the default queue, or all queues of an app
         arguments.function,
         arguments.processes,
         arguments.lease,
@@ -204,14 +208,17 @@ def work(client: Client, arguments: argparse.Namespace, output: Output) -> int:
         preload=arguments.preload,
         history_s=arguments.history,
         history_size=arguments.history_size,
-        client_for=None if arguments.servers else client_for,
+        client_for=None if arguments.servers else client_for,  # -s overrides the app's cluster
     )
     with printed_log(output.stderr, arguments.log_format, arguments.quiet):
         try:
             pool.run()
         except RefusedError as error:
-            if used is client:
+            if pool_client is client:
                 raise
-            output.say(str(error))  # the caller would ask the wrong cluster for details
+            # Report the error here, because run.py would ask the wrong cluster for details.
+            output.say(str(error))
             return REFUSED
-    return INTERRUPTED if pool.signal == signal.SIGINT else DONE
+    if pool.signal == signal.SIGINT:
+        return INTERRUPTED
+    return DONE

@@ -47,44 +47,46 @@ def import_directory(client: Client, arguments: argparse.Namespace, output: Outp
     """Copy the keys and print how many were imported."""
     from raftnet.zatt import importing, persist  # seldom needed
 
-    found = persist.read(arguments.directory)
-    if found.damage:
-        output.say(
-            found.damage
-            + (
-                ""
-                if arguments.damaged
-                else ". Nothing was imported: use another node's directory, or "
+    stored = persist.read(arguments.directory)
+    if stored.damage:
+        if not arguments.damaged:
+            output.say(
+                f"{stored.damage}. Nothing was imported: use another node's directory, or "
                 "add --damaged to import the entries before the damage"
             )
-        )
-        if not arguments.damaged:
             return REFUSED
-    done = importing.import_all(client, found.data, arguments.overwrite)
+        output.say(stored.damage)
+
+    outcome = importing.import_all(client, stored.data, arguments.overwrite)
     if output.as_json:
         output.document(
             {
-                "imported": len(done.written),
-                "same": len(done.same),
-                "kept": list(map(_text, done.kept)),
-                "refused": {_text(key): why for key, why in done.refused.items()},
+                "imported": len(outcome.written),
+                "same": len(outcome.same),
+                "kept": list(map(_key_text, outcome.kept)),
+                "refused": {_key_text(key): reason for key, reason in outcome.refused.items()},
             }
         )
     else:
-        output.line(f"{len(done.written)} of {len(found.data)} keys were imported")
-    if done.same:
-        output.say(f"{len(done.same)} already existed with the same value")
-    if done.kept:
-        names = ", ".join(map(_text, done.kept[:_NAMED_MAX]))
+        output.line(f"{len(outcome.written)} of {len(stored.data)} keys were imported")
+    if outcome.same:
+        output.say(f"{len(outcome.same)} already existed with the same value")
+    if outcome.kept:
+        names = ", ".join(map(_key_text, outcome.kept[:_NAMED_MAX]))
+        if len(outcome.kept) > _NAMED_MAX:
+            names += ", ..."
         output.say(
-            f"{len(done.kept)} skipped because the cluster has a different value (use "
-            "--overwrite to replace it): "
-            f"{names}{', ...' if len(done.kept) > _NAMED_MAX else ''}"
+            f"{len(outcome.kept)} skipped because the cluster has a different value (use "
+            f"--overwrite to replace it): {names}"
         )
-    for key, why in done.refused.items():
-        output.say(f"{_text(key)} cannot be stored: {why}")
-    return REFUSED if done.refused else DONE
+    for key, reason in outcome.refused.items():
+        output.say(f"{_key_text(key)} cannot be stored: {reason}")
+    if outcome.refused:
+        return REFUSED
+    return DONE
 
 
-def _text(key: object) -> str:
-    return key if isinstance(key, str) else repr(key)
+def _key_text(key: object) -> str:
+    if isinstance(key, str):
+        return key
+    return repr(key)
