@@ -23,8 +23,8 @@ from raftnet.wire.text.describevalues import (
     readable_duration,
 )
 
-_UNSEEN = select(lambda row: row.hidden)
-_NAMES = {operation.name.lower(): operation.row.display_name for operation in Operation}
+_HIDDEN = select(lambda row: row.hidden)
+_DISPLAY_NAMES = {operation.name.lower(): operation.row.display_name for operation in Operation}
 _MAY_FIND_NOTHING = select(lambda row: row.may_miss)
 _ENQUEUES = select(lambda row: row.display_name == "enqueue")
 # The phrases of piped output, which scripts may read, and their replacements on a terminal.
@@ -46,7 +46,10 @@ _PLAIN = {
 
 
 def _phrase(readable: bool, template: str, *values: object) -> str:
-    return (_PLAIN[template] if readable else template).format(*values)
+    """Fill in a phrase of piped output, or if `readable` its replacement for a terminal."""
+    if readable:
+        template = _PLAIN[template]
+    return template.format(*values)
 
 
 class ReadableLog:
@@ -57,58 +60,72 @@ class ReadableLog:
 
     def __init__(self, readable: bool = False) -> None:
         self._readable = readable
-        self._membership: Membership | None = None  # the latest, or None if unknown
+        self._membership: Membership | None = None  # of the last membership entry, if any was seen
 
     def lines(self, entry: Entry, done: list[Done]) -> list[str]:
         """Return the lines of an entry. `done` is the result of `Replay.apply` for it."""
         if entry.kind == EntryKind.EMPTY:
             texts = [_phrase(self._readable, "a leader begins term {}", entry.term)]
         elif entry.kind == EntryKind.MEMBERSHIP:
-            texts = [self._changes(entry)]
+            texts = [self._membership_text(entry)]
         else:
-            texts = [
-                _done_text(each, self._readable)
-                for each in done
-                if not each.command or each.command[0] not in _UNSEEN
-            ]
+            texts = []
+            for outcome in done:
+                is_hidden = outcome.command and outcome.command[0] in _HIDDEN
+                if not is_hidden:
+                    texts.append(_done_text(outcome, self._readable))
         return aligned_lines(entry, texts)
 
-    def _changes(self, entry: Entry) -> str:
+    def _membership_text(self, entry: Entry) -> str:
+        """Describe what a membership entry changes, and remember its membership.
+
+        If the previous membership is unknown, list the members instead.
+        """
         try:
             after = decode_membership(entry.payload)
         except MalformedError:
             return entry_commands(entry)[0]
-        before, self._membership = self._membership, after
+        before = self._membership
+        self._membership = after
         if before is None and entry.index > 1:
-            return f"members: {', '.join(describe_member(after, m) for m in after.members)}"
-        changes = list(_membership_changes(before, after)) or [("the members stay as they are",)]
+            members = [describe_member(after, member) for member in after.members]
+            return f"members: {', '.join(members)}"
+        changes = list(_membership_changes(before, after))
+        if not changes:
+            return _phrase(self._readable, "the members stay as they are")
         return ", ".join(_phrase(self._readable, *change) for change in changes)
 
 
 def _membership_changes(before: Membership | None, after: Membership) -> Iterator[tuple[str, ...]]:
-    """Yield a phrase and its values for each change."""
-    for member in before.members if before is not None else ():
+    """Yield a phrase of _PLAIN and its values for each change. `before` is None for entry 1."""
+    if before is None:
+        for member in after.members:
+            yield "+ {}", describe_member(after, member)
+        return
+
+    for member in before.members:
         if after.member(member.node_id) is None:
             yield "- {}", member.address
     for member in after.members:
-        old = before.member(member.node_id) if before is not None else None
+        old = before.member(member.node_id)
         if old is None:
             yield "+ {}", describe_member(after, member)
             continue
         if old.address != member.address:
             yield "{} is at {} now", old.address, member.address
         if old.voter != member.voter:
-            yield "{} votes now" if member.voter else "{} votes no more", member.address
-    if before is None:
-        return
+            if member.voter:
+                yield "{} votes now", member.address
+            else:
+                yield "{} votes no more", member.address
+
     if after.founded and not before.founded:
         yield ("the cluster is founded",)
     if after.target != before.target:
-        yield (
-            ("members are to be {}", ", ".join(after.target))
-            if after.target
-            else ("the members are as they were to be",)
-        )
+        if after.target:
+            yield "members are to be {}", ", ".join(after.target)
+        else:
+            yield ("the members are as they were to be",)
     if after.state_version != before.state_version:
         yield "version {} of the replicated state begins", str(after.state_version)
 
@@ -117,32 +134,48 @@ def _membership_changes(before: Membership | None, after: Membership) -> Iterato
 
 
 def _done_text(done: Done, readable: bool) -> str:
+    """Describe a command, followed by its refusal or its result if that is known."""
     text = _command_text(done.command, done.asked_at, readable)
     if done.refusal:
         return f"{text} -> refused: {done.refusal}"
-    found = "" if done.result is None else _result_text(done.command, *done.result, readable)
-    again = _phrase(readable, " (sent again: not done twice)") if done.repeated else ""
-    return text + (f" -> {found}" if found else "") + again
+    if done.result is not None:
+        status, payload = done.result
+        result = _result_text(done.command, status, payload, readable)
+        if result:
+            text += f" -> {result}"
+    if done.repeated:
+        text += _phrase(readable, " (sent again: not done twice)")
+    return text
 
 
 def _command_text(command: bytes, asked_at: int, readable: bool) -> str:
-    waited = f", waiting since entry {asked_at}" if asked_at else ""
-    if removal := _removal_text(command):
+    """Describe a command. `asked_at` is the earlier entry in which it began to wait, or 0."""
+    removal = _removal_text(command)
+    if removal:
         return removal
-    if command[:1] == bytes((Operation.DEQUEUE,)):
-        try:
-            queue, count, wait_ms = commands.decode_dequeue(command)
-        except MalformedError:
-            return describe_command(command)
-        if wait_ms and not asked_at:
-            wait = readable_duration(wait_ms) if readable else f"{wait_ms / 1000:g} s"
-            waited = f", waits up to {wait}"
-        text = f"dequeue {describe_name(queue)}"
-        if count > 1:
-            text += f" count {count}" if readable else f" {count}"
-        return text + waited
-    name, space, rest = describe_command(command, readable).partition(" ")
-    return _NAMES.get(name, name) + space + rest + waited
+    wait_note = ""
+    if asked_at:
+        wait_note = f", waiting since entry {asked_at}"
+
+    if command[:1] != bytes((Operation.DEQUEUE,)):
+        name, space, arguments = describe_command(command, readable).partition(" ")
+        return _DISPLAY_NAMES.get(name, name) + space + arguments + wait_note
+
+    try:
+        queue, count, wait_ms = commands.decode_dequeue(command)
+    except MalformedError:
+        return describe_command(command)
+    if wait_ms and not asked_at:
+        if readable:
+            wait_note = f", waits up to {readable_duration(wait_ms)}"
+        else:
+            wait_note = f", waits up to {wait_ms / 1000:g} s"
+    text = f"dequeue {describe_name(queue)}"
+    if count > 1:
+        if readable:
+            text += " count"
+        text += f" {count}"
+    return text + wait_note
 
 
 def _removal_text(command: bytes) -> str:
@@ -153,14 +186,14 @@ def _removal_text(command: bytes) -> str:
             if not subscribed:
                 return f"unsubscribe {describe_name(queue)} from {describe_name(topic)}"
         if command[:1] == bytes((Operation.SCHEDULE,)):
-            found = schedules.decode_schedule(command)
-            if not found.rule:
-                return f"unschedule {describe_name(found.queue)} {describe_name(found.name)}"
+            schedule = schedules.decode_schedule(command)
+            if not schedule.rule:
+                return f"unschedule {describe_name(schedule.queue)} {describe_name(schedule.name)}"
     return ""
 
 
 def _result_text(command: bytes, status: int, payload: bytes, readable: bool) -> str:
-    """Describe a result; return an empty string for a plain success."""
+    """Describe a command's result; return an empty string for a plain success."""
     operation = command[0] if command else 0
     if status == Status.EMPTY and operation in _MAY_FIND_NOTHING:
         return "nothing"
@@ -170,30 +203,31 @@ def _result_text(command: bytes, status: int, payload: bytes, readable: bool) ->
         return ""
     try:
         if operation == Operation.DEQUEUE:
-            found = commands.decode_messages(payload)
-            return describe_list((describe_bytes(data) for _, data in found), len(found))
+            messages = commands.decode_messages(payload)
+            return describe_list((describe_bytes(body) for _, body in messages), len(messages))
         if operation in _ENQUEUES:
-            twice = [
-                str(number)
-                for number, known in queueresults.decode_enqueue_with_result(payload)
-                if known
-            ]
-            ids = describe_list(twice, len(twice))
-            return _phrase(readable, "there already: {}", ids) if twice else ""
+            return _duplicates_text(payload, readable)
         if operation in LISTS:
-            return _results_text(command, payload, readable)
+            return _transaction_result_text(command, payload, readable)
     except MalformedError as error:
         return f"malformed: {error}"
     return describe_result(status, payload, operation, readable).removeprefix("OK").strip()
 
 
-def _results_text(command: bytes, payload: bytes, readable: bool) -> str:
-    """Describe the results of a transaction."""
-    inner = transactions.decode_list(command)[1]
-    found = [
-        _result_text(piece, status, result, readable) or "done"
-        for piece, (status, result) in zip(
-            inner, commands.decode_execute_result(payload), strict=True
-        )
-    ]
-    return f"[{'; '.join(found)}]"
+def _duplicates_text(payload: bytes, readable: bool) -> str:
+    """Name the existing messages that an enqueue's result reports as duplicates, or return ""."""
+    results = queueresults.decode_enqueue_with_result(payload)
+    ids = [str(message_id) for message_id, is_duplicate in results if is_duplicate]
+    if not ids:
+        return ""
+    return _phrase(readable, "there already: {}", describe_list(ids, len(ids)))
+
+
+def _transaction_result_text(command: bytes, payload: bytes, readable: bool) -> str:
+    """Describe the result of each operation of a transaction."""
+    operations = transactions.decode_list(command)[1]
+    results = commands.decode_execute_result(payload)
+    texts = []
+    for operation, (status, result) in zip(operations, results, strict=True):
+        texts.append(_result_text(operation, status, result, readable) or "done")
+    return f"[{'; '.join(texts)}]"

@@ -16,6 +16,8 @@ from raftnet.wire.requests import INTERNAL_SESSION, NO_SESSION, REQUEST_HEAD_BYT
 ENTRIES_MAX = 50_000
 BYTES_MAX = 16 * 1024 * 1024
 
+_Request = tuple[bytes, int, list[bytes]]  # session, first sequence number, commands
+
 
 class Done(NamedTuple):
     """A command and its outcome."""
@@ -24,7 +26,7 @@ class Done(NamedTuple):
     result: tuple[int, bytes] | None = None  # status and payload; None if unknown or waiting
     refusal: str = ""  # why the request was not executed
     repeated: bool = False  # an earlier entry already executed it
-    asked_at: int = 0  # the entry in which it began to wait
+    asked_at: int = 0  # the index of the earlier entry in which the command began to wait, or 0
 
 
 class Replay:
@@ -33,86 +35,102 @@ class Replay:
     def __init__(self) -> None:
         self.over = ""
         self._machine = Machine(MachineConfig(), WireConfig())
-        self._bytes = 0
-        self._waits: dict[tuple[bytes, int], tuple[int, bytes]] = {}  # (entry, command)
+        self._replayed_bytes = 0
+        # The commands that wait for their result, such as a dequeue from an empty queue. Maps
+        # (session, sequence number) to (index of the command's entry, command).
+        self._waiting: dict[tuple[bytes, int], tuple[int, bytes]] = {}
 
     def apply(self, entry: Entry) -> list[Done]:
-        """Apply the next entry; return its commands and the waiting ones that it completes."""
-        requests_ = _requests_of(entry)
+        """Apply the next entry. Return its commands, and the waiting commands that it completes."""
+        entry_requests = _requests_of(entry)
         if not self.over:
-            self._bytes += len(entry.data)
+            self._replayed_bytes += len(entry.data)
             if entry.index != self._machine.applied_index + 1:
                 self.over = f"entries before {entry.index} were compacted into a snapshot"
-            elif entry.index > ENTRIES_MAX or self._bytes > BYTES_MAX:
+            elif entry.index > ENTRIES_MAX or self._replayed_bytes > BYTES_MAX:
                 self.over = f"the log up to entry {entry.index} is too large to replay"
         if self.over:
-            return [Done(piece) for _, _, pieces in requests_ for piece in pieces]
-        repeated = self._repeated(requests_)
+            without_results: list[Done] = []
+            for _, _, request_commands in entry_requests:
+                without_results += map(Done, request_commands)
+            return without_results
+
+        repeats = self._find_repeats(entry_requests)
         try:
             applied = self._machine.apply(entry)
         except RaftnetError as error:  # the entry needs a newer version
             self.over = str(error)
             return []
-        return self._done(entry.index, requests_, repeated, applied)
+        return self._outcomes(entry.index, entry_requests, repeats, applied)
 
-    def _repeated(self, requests_: list[tuple[bytes, int, list[bytes]]]) -> list[bool]:
-        """Return for each request whether it was executed before."""
-        last: dict[bytes, int] = {}
-        found = []
-        for session, first, pieces in requests_:
-            known = last.get(session, self._machine.last_sequence(session) or 0)
-            found.append(session not in (NO_SESSION, INTERNAL_SESSION) and first <= known)
-            last[session] = known + len(pieces) if first == known + 1 else known
-        return found
+    def _find_repeats(self, entry_requests: list[_Request]) -> list[bool]:
+        """Return for each request whether it was executed before, by its sequence number."""
+        last_sequences: dict[bytes, int] = {}  # by session, including this entry's requests so far
+        repeats = []
+        for session, first, request_commands in entry_requests:
+            last = last_sequences.get(session, self._machine.last_sequence(session) or 0)
+            has_session = session not in (NO_SESSION, INTERNAL_SESSION)
+            repeats.append(has_session and first <= last)
+            if first == last + 1:  # the session's next request, so it is executed
+                last += len(request_commands)
+            last_sequences[session] = last
+        return repeats
 
-    def _done(
-        self,
-        index: int,
-        requests_: list[tuple[bytes, int, list[bytes]]],
-        repeated: list[bool],
-        applied: Applied,
+    def _outcomes(
+        self, index: int, entry_requests: list[_Request], repeats: list[bool], applied: Applied
     ) -> list[Done]:
-        found = []
-        for (session, first, pieces), again, reply in zip(
-            requests_, repeated, applied.replies, strict=False
+        """Return the commands of entry `index` with their results, followed by the waiting
+        commands of earlier entries that this entry has completed."""
+        outcomes = []
+        for request, is_repeat, reply in zip(
+            entry_requests, repeats, applied.replies, strict=False
         ):
-            if reply is None:
-                self._waits.setdefault((session, first), (index, pieces[0]))
-                found.append(Done(pieces[0], repeated=again))
+            session, first, request_commands = request
+            if reply is None:  # the request waits for its result
+                command = request_commands[0]
+                self._waiting.setdefault((session, first), (index, command))
+                outcomes.append(Done(command, repeated=is_repeat))
                 continue
-            refusal, results = _results(pieces, reply)
-            found += [
-                Done(piece, result, refusal, again)
-                for piece, result in zip(pieces, results, strict=False)
-            ]
+            refusal, results = _decode_results(request_commands, reply)
+            for command, result in zip(request_commands, results, strict=False):
+                outcomes.append(Done(command, result, refusal, is_repeat))
+
         for session, first, reply in applied.completions:
-            asked_at, piece = self._waits.pop((session, first), (0, b""))
+            asked_at, command = self._waiting.pop((session, first), (0, b""))
             if asked_at == index:  # already listed above, without a result
-                found[found.index(Done(piece))] = Done(piece, _results([piece], reply)[1][0])
-            elif piece:
-                found.append(Done(piece, _results([piece], reply)[1][0], asked_at=asked_at))
-        return found
+                _, results = _decode_results([command], reply)
+                outcomes[outcomes.index(Done(command))] = Done(command, results[0])
+            elif command:
+                _, results = _decode_results([command], reply)
+                outcomes.append(Done(command, results[0], asked_at=asked_at))
+        return outcomes
 
 
-def _requests_of(entry: Entry) -> list[tuple[bytes, int, list[bytes]]]:
+def _requests_of(entry: Entry) -> list[_Request]:
     """Return (session, first sequence number, commands) for each request in the entry."""
-    found: list[tuple[bytes, int, list[bytes]]] = []
     if entry.kind != EntryKind.BATCH:
-        return found
+        return []
+    entry_requests = []
     for body in commands.decode_batch(entry.payload):
         try:
             session, first, _, _ = requests.decode_request_head(body)
-            found.append((session, first, commands.split_commands(body, REQUEST_HEAD_BYTES)))
+            request_commands = commands.split_commands(body, REQUEST_HEAD_BYTES)
+            entry_requests.append((session, first, request_commands))
         except MalformedError:
-            found.append((NO_SESSION, 1, [b""]))  # our clients never send this
-    return found
+            entry_requests.append((NO_SESSION, 1, [b""]))  # our clients never send this
+    return entry_requests
 
 
-def _results(pieces: list[bytes], reply: bytes) -> tuple[str, list[tuple[int, bytes] | None]]:
-    """Return the refusal text, and the status and payload of each command."""
+def _decode_results(
+    request_commands: list[bytes], reply: bytes
+) -> tuple[str, list[tuple[int, bytes] | None]]:
+    """Return why a request was refused (or ""), and the status and payload of each command.
+
+    If the request was refused, each command's result is None.
+    """
     decoded = requests.decode_reply(reply)
     if decoded.refusal is not None:
-        return requests.describe_error(decoded.refusal[0]), [None] * len(pieces)
-    if decoded.results is None:  # plain enqueues
-        return "", [(0, b"")] * len(pieces)
+        return requests.describe_error(decoded.refusal[0]), [None] * len(request_commands)
+    if decoded.results is None:  # plain enqueues, which all succeeded with an empty payload
+        return "", [(0, b"")] * len(request_commands)
     return "", list(decoded.results)
