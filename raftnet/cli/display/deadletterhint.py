@@ -17,7 +17,7 @@ from raftnet.wire.queuecommands import Setting
 
 
 def say_hint(client: Client, arguments: argparse.Namespace, output: Output, status: int) -> None:
-    """Name the dead-letter queue if it holds messages, after a command ended with `status`."""
+    """Print the hint, if the command is declared to show it after the exit status `status`."""
     if status in arguments.command.dead_letter_hint:
         say_dead_letters(client, arguments, output)
 
@@ -25,26 +25,39 @@ def say_hint(client: Client, arguments: argparse.Namespace, output: Output, stat
 def say_dead_letters(
     client: Client, arguments: argparse.Namespace, output: Output, advice: str = ""
 ) -> None:
-    """Name the dead-letter queue if it holds messages. `advice` replaces the usual commands."""
-    if (output.as_json or arguments.command.is_polled) and not output.stderr.isatty():
+    """If the dead-letter queue holds messages, say how many, and how to show and retry them.
+
+    `advice` replaces the commands that the hint usually suggests.
+    """
+    is_for_scripts = output.as_json or arguments.command.is_polled
+    if is_for_scripts and not output.stderr.isatty():
         return
     local = getattr(arguments, "local", None)
     try:
         name = dead_letter_queue(client, arguments.queue, local)
-        count = client.queue(name).size(local).messages if name else 0
+        if not name:
+            return
+        count = client.queue(name).size(local).messages
     except RaftnetError:
         return
-    if count:
-        option = queue_option(to_bytes(name)) or "-q QUEUE"
-        advice = advice or f"show with `inspect {option}`, retry with `redrive {option}`"
-        output.say_command(
-            f"the dead-letter queue of {shlex.quote(arguments.queue)} holds {count} "
-            f"message{'s' * (count != 1)}: {advice}"
-        )
+    if not count:
+        return
+    option = queue_option(to_bytes(name)) or "-q QUEUE"
+    advice = advice or f"show with `inspect {option}`, retry with `redrive {option}`"
+    noun = "messages"
+    if count == 1:
+        noun = "message"
+    output.say_command(
+        f"the dead-letter queue of {shlex.quote(arguments.queue)} holds {count} {noun}: {advice}"
+    )
 
 
 def dead_letter_queue(client: Client, queue: str, local: str | None) -> str:
-    """Return the name of the queue's dead-letter queue, or "" if it has none."""
-    configured = client.queue(queue).describe(local).settings[Setting.DEAD_LETTER]
-    name = configured if isinstance(configured, bytes) else b""
-    return (name or default_dead_letter(to_bytes(queue))).decode("utf-8", "surrogateescape")
+    """Return the name of the queue's dead-letter queue, or "" if it has none.
+
+    `local` is the address of the node to read from, or None for the leader.
+    """
+    name = client.queue(queue).describe(local).settings[Setting.DEAD_LETTER]
+    if not name or not isinstance(name, bytes):
+        name = default_dead_letter(to_bytes(queue))
+    return name.decode("utf-8", "surrogateescape")

@@ -18,24 +18,25 @@ def say_why_empty(client: Client, arguments: argparse.Namespace, output: Output)
     name = describe_name(to_bytes(arguments.queue))
     text = f"no ready messages in queue {name}"
     with contextlib.suppress(RaftnetError):
-        found = client.queue(arguments.queue).describe(getattr(arguments, "local", None))
-        if bound_option(found.bound) == "memory":
+        queue = client.queue(arguments.queue).describe(getattr(arguments, "local", None))
+        # `bound` is the limit that currently keeps the queue from delivering, if there is one.
+        if bound_option(queue.bound) == "memory":
             text = (
                 f"memory is full, so queue {name} holds back its ready messages "
-                f"({found.ready}) until its jobs succeed; use --wait to wait for one"
+                f"({queue.ready}) until its jobs succeed; use --wait to wait for one"
             )
-        elif found.settings.get("paused"):
+        elif queue.settings.get("paused"):
             text = (
-                f"queue {name} is paused, and holds back its ready messages ({found.ready}); "
+                f"queue {name} is paused, and holds back its ready messages ({queue.ready}); "
                 "use `unpause` to continue its deliveries"
             )
-        elif found.bound:
+        elif queue.bound:
             text = (
-                f"the {bound_option(found.bound)} setting of queue {name} holds back its ready "
-                f"messages ({found.ready}); use --wait to wait for one"
+                f"the {bound_option(queue.bound)} setting of queue {name} holds back its ready "
+                f"messages ({queue.ready}); use --wait to wait for one"
             )
-        elif found.behind:
-            text += f"; waiting behind an unfinished message of their group: {found.behind}"
-        elif found.subscribers:
+        elif queue.behind:
+            text += f"; waiting behind an unfinished message of their group: {queue.behind}"
+        elif queue.subscribers:
             text += "; it is a topic, so its messages go to the queues that `subscriptions` lists"
     output.say(text)

@@ -21,5 +21,6 @@ def needs_dead_letter_queue(settings: Mapping[int, int | bytes]) -> bool:
 def dropped_until(queue: str) -> str:
     """Return the end of a sentence about the queue's expired messages, with the option to set."""
     name = default_dead_letter(to_bytes(queue)).decode("utf-8", "surrogateescape") or "QUEUE"
-    separator = "=" if name.startswith("-") else " "
-    return f"dropped until you set --dead-letter{separator}{shell_word(name)}"
+    if name.startswith("-"):  # as a separate word, the name would look like an option
+        return f"dropped until you set --dead-letter={shell_word(name)}"
+    return f"dropped until you set --dead-letter {shell_word(name)}"

@@ -21,10 +21,10 @@ class HelpFormatter(argparse.HelpFormatter):
     ) -> None:
         """Name only the arguments and the required options; the other options are listed below."""
         actions = list(actions)
-        needed = [action for action in actions if action.required or not action.option_strings]
-        super().add_usage(
-            usage, needed if needed == actions else [_ANY_OPTION, *needed], [], prefix
-        )
+        named = [action for action in actions if action.required or not action.option_strings]
+        if named != actions:
+            named = [_ANY_OPTION, *named]
+        super().add_usage(usage, named, [], prefix)
 
     def _split_lines(self, text: str, width: int) -> list[str]:
         import textwrap  # only help needs it
@@ -32,10 +32,13 @@ class HelpFormatter(argparse.HelpFormatter):
         return textwrap.wrap(text, width, break_on_hyphens=False)  # keeps --if-absent whole
 
     def _fill_text(self, text: str, width: int, indent: str) -> str:
-        return "\n\n".join(
-            part if "\n" in part else "\n".join(self._split_lines(part, width))
-            for part in text.split("\n\n")
-        )
+        """Wrap each paragraph of the text that has no line breaks of its own."""
+        paragraphs = []
+        for paragraph in text.split("\n\n"):
+            if "\n" not in paragraph:
+                paragraph = "\n".join(self._split_lines(paragraph, width))
+            paragraphs.append(paragraph)
+        return "\n\n".join(paragraphs)
 
 
 def first_sentence(command: Command) -> str:
@@ -45,12 +48,18 @@ def first_sentence(command: Command) -> str:
 
 
 def epilog(command: Command, program: str | None) -> str | None:
-    """Return the text below the options. `program` starts each example; it is empty at the prompt,
-    which cannot redirect stdin, and None if no examples are wanted."""
-    lines = [
-        f"  {program} {example}" if program else f"  {example}"
-        for example in command.examples
-        if program or (program is not None and " < " not in example)
-    ]
-    examples = "\n".join(["examples:", *lines]) if lines else None
-    return "\n\n".join(filter(None, (command.epilog, examples))) or None
+    """Return the help text below the options, with the examples, or None if there is none.
+
+    `program` starts each example. It is empty at the prompt, and None if no examples are wanted.
+    """
+    examples = []
+    if program:
+        examples = [f"  {program} {example}" for example in command.examples]
+    elif program is not None:  # the prompt cannot redirect stdin
+        examples = [f"  {example}" for example in command.examples if " < " not in example]
+    paragraphs = []
+    if command.epilog:
+        paragraphs.append(command.epilog)
+    if examples:
+        paragraphs.append("\n".join(["examples:", *examples]))
+    return "\n\n".join(paragraphs) or None

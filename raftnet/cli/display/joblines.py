@@ -15,7 +15,7 @@ from raftnet.wire.listings import Listed
 
 
 def job_fields(details: Details) -> Object:
-    """Return the fields that apply to this job."""
+    """Return the JSON fields for a job's details, without those that are empty."""
     fields = {
         "steps": details.steps,
         "steps_omitted": details.omitted,
@@ -27,10 +27,11 @@ def job_fields(details: Details) -> Object:
 
 
 def job_lines(message: Listed, now_ms: int, details: Details) -> list[str]:
-    """Return nothing for an ordinary message."""
-    now, lines = time.time(), []
+    """Return the lines about a job's parent, progress and steps. An ordinary message has none."""
+    now = time.time()
+    lines = []
     if details.parent:
-        lines.append(f"parent: {_job(*details.parent)}")
+        lines.append(f"parent: {_job_text(*details.parent)}")
     if details.progress:
         lines.append(f"progress: {details.progress}")
     if details.steps or details.is_held or details.unstarted:
@@ -67,18 +68,20 @@ def step_lines(steps: list[Step], omitted: int) -> list[str]:
     lines = []
     if omitted:
         lines.append(f"    {counted(omitted, 'earlier step')} not shown")
-    rows = [tuple(map(one_line, _cells(step, now))) for step in steps]
-    for step, line in zip(steps, columns(rows) if rows else (), strict=True):
-        lines.append(f"    {line}".rstrip())
-        for child in step.get("children", ()):
-            which = f"{child['task']}, {_job(child['queue'], child['id'])}" if "id" in child else ""
-            lines.append(
-                8 * " " + ": ".join(filter(None, (which, child["state"], child["reason"])))
-            )
+    rows = [tuple(map(one_line, _step_cells(step, now))) for step in steps]
+    if rows:
+        for step, line in zip(steps, columns(rows), strict=True):
+            lines.append(f"    {line}".rstrip())
+            for child in step.get("children", ()):
+                name = ""
+                if "id" in child:
+                    name = f"{child['task']}, {_job_text(child['queue'], child['id'])}"
+                parts = [part for part in (name, child["state"], child["reason"]) if part]
+                lines.append(8 * " " + ": ".join(parts))
     return list(map(one_line, lines))
 
 
-def _job(queue: str, id: int) -> str:
+def _job_text(queue: str, id: int) -> str:
     return f"job {id} of {shown_name(to_bytes(queue), 255)}"
 
 
@@ -86,13 +89,12 @@ def _local_time(unix_time: float) -> str:
     return time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(unix_time))
 
 
-def _cells(step: Step, now: float) -> tuple[str, ...]:
-    started, seconds = step["started"], step["seconds"]
-    return (
-        _local_time(started) if started else "-",
-        step["kind"],
-        step["name"],
-        step["state"],
-        "-" if seconds is None else duration(round(1000 * seconds)),
-        step_text(step, now),
-    )
+def _step_cells(step: Step, now: float) -> tuple[str, ...]:
+    """Return a step's row: its start time, kind, name, state, duration and description."""
+    started = "-"
+    if step["started"]:
+        started = _local_time(step["started"])
+    took = "-"
+    if step["seconds"] is not None:
+        took = duration(round(1000 * step["seconds"]))
+    return started, step["kind"], step["name"], step["state"], took, step_text(step, now)

@@ -11,27 +11,35 @@ _OPTIONAL = ("LAST SEEN", _ROUND_TRIP, "MATCH", "NODE")  # in the order in which
 
 def address_order(address: str) -> list[str | int]:
     """Return a sort key that compares numbers by value, so 10.0.0.9 comes before 10.0.0.10."""
-    return [
-        int(part) if place % 2 else part
-        for place, part in enumerate(re.split(r"([0-9]+)", address))
-    ]
+    key: list[str | int] = []
+    for index, part in enumerate(re.split(r"([0-9]+)", address)):
+        is_number = index % 2 == 1  # the split alternates between text and digits
+        if is_number:
+            key.append(int(part))
+        else:
+            key.append(part)
+    return key
 
 
 def fit(table: list[str], notes: list[str], limit: int) -> list[str]:
-    """Return the table and the notes below it within `limit` columns, as far as possible."""
-    cells = {
-        head: rest for head, *rest in zip(*(re.split(" {2,}", line) for line in table), strict=True)
-    }
-    cells[_ROUND_TRIP] = [cell.partition(" (")[0] for cell in cells[_ROUND_TRIP]]
-    for dropped in ("", *_OPTIONAL):
+    """Return the lines of the table and of the notes, at most `limit` characters wide if possible.
+
+    A table that is too wide first loses the details of its RTT cells, and then the _OPTIONAL
+    columns, one at a time.
+    """
+    rows = [re.split(" {2,}", line) for line in table]
+    cells_by_title = {title: cells for title, *cells in zip(*rows, strict=True)}
+    cells_by_title[_ROUND_TRIP] = [cell.partition(" (")[0] for cell in cells_by_title[_ROUND_TRIP]]
+    for dropped_title in ("", *_OPTIONAL):  # the first round drops no column
         if max(map(width, table)) <= limit:
             break
-        cells.pop(dropped, None)
-        table = columns([tuple(cells), *zip(*cells.values(), strict=True)])
-    return table + [
-        line
-        for note in notes
-        for line in textwrap.wrap(
+        cells_by_title.pop(dropped_title, None)
+        titles = tuple(cells_by_title)
+        table = columns([titles, *zip(*cells_by_title.values(), strict=True)])
+
+    lines = list(table)
+    for note in notes:
+        lines += textwrap.wrap(
             note, limit, subsequent_indent="  ", break_long_words=False, break_on_hyphens=False
         )
-    ]
+    return lines

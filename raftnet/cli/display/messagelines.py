@@ -18,37 +18,51 @@ Duration = Callable[[int], str]  # formats milliseconds
 def inspected_lines(
     message: Inspected, now_ms: int, with_sent: bool, readable: bool
 ) -> list[str | bytes]:
-    """Return the lines of a plain `inspect`, which a pipe gets byte for byte."""
-    cells = [str(message.id), *_details(message, now_ms, with_sent, _seconds, readable)]
-    first = b"\t".join([*(cell.encode() for cell in cells), *_origin_and_body(message, readable)])
-    return [first, *(_event_line(event, now_ms, _seconds) for event in message.history)]
+    """Return a message's lines for a plain `inspect`. A pipe gets the body byte for byte.
+
+    `with_sent` adds when the message was enqueued, and `readable` selects the form for a terminal.
+    """
+    cells = [str(message.id), *_attribute_cells(message, now_ms, with_sent, _seconds, readable)]
+    encoded_cells = [cell.encode() for cell in cells] + _origin_and_body(message, readable)
+    history = [_event_line(event, now_ms, _seconds) for event in message.history]
+    return [b"\t".join(encoded_cells), *history]
 
 
 def listed_lines(
     message: Listed, state: str, now_ms: int, with_sent: bool, readable: bool
 ) -> list[str | bytes]:
-    """Return the lines of a listing by state, id or text. Control characters are escaped in a pipe
-    too, because a script that cancels the listed ids must not mistake a line of a body for one."""
-    duration = _with_units if readable else _seconds
-    if readable and message.waiting and state == message.state:
-        state = "waiting"
-    cells = [str(message.id), state, *_details(message, now_ms, with_sent, duration, readable)]
-    left = duration(max(message.due_ms - now_ms, 0))
+    """Return a message's lines for a listing by state, id or text.
+
+    `state` is the state to show: the message's own, or "dead". Control characters are escaped in a
+    pipe too, because a script that cancels the listed ids must not mistake a line of a body for an
+    id.
+    """
+    duration: Duration = _seconds
+    if readable:
+        duration = _with_units
+        if message.waiting and state == message.state:
+            state = "waiting"
+    cells = [str(message.id), state]
+    cells += _attribute_cells(message, now_ms, with_sent, duration, readable)
+
+    time_left = duration(max(message.due_ms - now_ms, 0))
     if message.state == "delayed":
         is_workflow = state == "waiting" and task_object(message.message)
-        cells.append(f"{'next check' if is_workflow else 'due'} in {left}")
+        if is_workflow:
+            cells.append(f"next check in {time_left}")
+        else:
+            cells.append(f"due in {time_left}")
     elif message.state == "leased":
         cells += [
             f"receipt {format_receipt(message.id, message.delivery)}",
             f"held {duration(now_ms - message.taken_ms)}",
-            f"lease ends in {left}",
+            f"lease ends in {time_left}",
         ]
         if message.consumer:
             cells.append(f"by {_escaped(message.consumer)}")
-    return [
-        "\t".join([*cells, *map(_escaped, _origin_and_body(message, readable))]),
-        *(_escaped(_event_line(event, now_ms, duration)) for event in message.history),
-    ]
+    cells += map(_escaped, _origin_and_body(message, readable))
+    history = [_escaped(_event_line(event, now_ms, duration)) for event in message.history]
+    return ["\t".join(cells), *history]
 
 
 def celery_lines(message: Listed) -> list[str]:
@@ -72,9 +86,10 @@ def traceback_lines(example: dict[str, str]) -> list[str]:
     ]
 
 
-def _details(
+def _attribute_cells(
     message: Inspected, now_ms: int, with_sent: bool, duration: Duration, readable: bool
 ) -> list[str]:
+    """Return the cells for the message's task, priority, deliveries, age, expiry and group."""
     cells = []
     if readable:
         task = _task_name(message)
@@ -91,6 +106,7 @@ def _details(
 
 
 def _task_name(message: Inspected) -> str | None:
+    """Return the name of the Celery or raftnet task that the message calls, if it calls one."""
     call = celery_call(message.message)
     if call is not None:
         return call.task
@@ -98,7 +114,10 @@ def _task_name(message: Inspected) -> str | None:
 
 
 def _origin_and_body(message: Inspected, readable: bool) -> list[bytes]:
-    """Return the last cells. A terminal shows a Celery message's call instead of its JSON."""
+    """Return the last cells: the queue that a dead letter came from, and the body.
+
+    A terminal shows a Celery message's call instead of its JSON.
+    """
     body = message.message
     if readable:
         call = celery_call(body)
@@ -110,16 +129,18 @@ def _origin_and_body(message: Inspected, readable: bool) -> list[bytes]:
 
 
 def _event_line(event: Event, now_ms: int, duration: Duration) -> bytes:
+    """Return the line for one event in a message's history, such as a failed delivery."""
     line = f"    {reason_name(event)} {duration(now_ms - event.ended_ms)} ago, entry {event.index}"
     if event.deliveries:
         line += f", delivery {event.deliveries}"
     if event.taken_ms:
         line += f", held {duration(event.ended_ms - event.taken_ms)}"
-    return (
-        line.encode()
-        + (b", by " + event.consumer if event.consumer else b"")
-        + (b": " + event.text if event.text else b"")
-    )
+    data = line.encode()
+    if event.consumer:
+        data += b", by " + event.consumer
+    if event.text:
+        data += b": " + event.text
+    return data
 
 
 def _escaped(data: bytes) -> str:
@@ -132,4 +153,6 @@ def _seconds(ms: int) -> str:
 
 def _with_units(ms: int) -> str:
     """Return a duration such as 250ms or 1h30m, rounded to seconds if it is longer than one."""
-    return readable_duration(round(ms, -3) if ms > 1_000 else max(ms, 0))
+    if ms > 1_000:
+        return readable_duration(round(ms, -3))
+    return readable_duration(max(ms, 0))

@@ -16,21 +16,31 @@ from raftnet.input.redaction import hide_tokens
 
 @contextlib.contextmanager
 def printed_log(stream: TextIO, form: str | None, quiet: bool) -> Iterator[None]:
-    """Print all loggers' records inside the block. `form` is "terminal", "file" or "json"."""
+    """Print the records of all loggers on `stream` while the block runs.
+
+    `form` is "terminal", "file" or "json", or None to choose by the kind of stream. With `quiet`,
+    only warnings and errors are printed.
+    """
     logger = logging.getLogger()
-    handler = _Lines(stream, form or ("terminal" if stream.isatty() else "file"))
-    level = logger.level
+    if not form:
+        form = "terminal" if stream.isatty() else "file"
+    handler = _LineHandler(stream, form)
+    previous_level = logger.level
     logger.addHandler(handler)
-    logger.setLevel(logging.WARNING if quiet else logging.INFO)
-    handler.setLevel(logging.WARNING if quiet else logging.NOTSET)
+    if quiet:
+        logger.setLevel(logging.WARNING)
+        handler.setLevel(logging.WARNING)
+    else:
+        logger.setLevel(logging.INFO)
+        handler.setLevel(logging.NOTSET)
     try:
         yield
     finally:
         logger.removeHandler(handler)
-        logger.setLevel(level)
+        logger.setLevel(previous_level)
 
 
-class _Lines(logging.Handler):
+class _LineHandler(logging.Handler):
     """A handler that holds no lock while it writes, so an unread pipe cannot prevent the exit."""
 
     def __init__(self, stream: TextIO, form: str) -> None:
@@ -42,6 +52,7 @@ class _Lines(logging.Handler):
         self.lock = None
 
     def handle(self, record: logging.LogRecord) -> bool:
+        """Write the record directly to the stream's file descriptor, if it has one."""
         text = hide_tokens(self.format(record)) + "\n"
         with contextlib.suppress(OSError):  # a full or closed log must not stop the jobs
             try:
@@ -51,29 +62,43 @@ class _Lines(logging.Handler):
                 return True
             data = text.encode(self._stream.encoding, "backslashreplace")
             while data:
-                data = data[os.write(descriptor, data) :]
+                written = os.write(descriptor, data)
+                data = data[written:]
         return True
 
     def format(self, record: logging.LogRecord) -> str:
-        job, is_of_worker = getattr(record, "job", {}), hasattr(record, "in_job")
-        when = datetime.fromtimestamp(record.created)  # local; a zone is slow
+        """Return the record as JSON, or as text with its control characters escaped.
+
+        The pool's own line about a job has the attribute `job`. A record that comes from a worker
+        process has `in_job`. Both are dicts with fields for the JSON form.
+        """
+        job = getattr(record, "job", {})
+        is_from_worker = hasattr(record, "in_job")
+        when = datetime.fromtimestamp(record.created)  # naive local time, because a zone is slow
         if self._form == "json":
-            trace = getattr(record, "traceback", "")
-            return json.dumps(
-                {
-                    "time": when.astimezone().isoformat(timespec="milliseconds"),
-                    "level": record.levelname.lower(),
-                    "text": getattr(record, "plain_text", record.getMessage()),
-                }
-                | (vars(record)["in_job"] | {"logger": record.name} if is_of_worker else job)
-                | ({"traceback": trace} if trace else {})
-            )
-        if not (job or is_of_worker) and record.levelno < logging.WARNING:
-            return f"{CLIENT_NAME}: {one_line(record.getMessage())}"  # it has started or stopped
-        time = (
-            when.isoformat(" ", "milliseconds")
-            if self._form == "file"
-            else when.time().isoformat("milliseconds")
-        )
-        mark = "" if record.levelno == logging.INFO else f"{record.levelname}: "
-        return "\n".join(map(one_line, f"[{time}] {mark}{record.getMessage()}".split("\n")))
+            traceback = getattr(record, "traceback", "")
+            fields = {
+                "time": when.astimezone().isoformat(timespec="milliseconds"),
+                "level": record.levelname.lower(),
+                "text": getattr(record, "plain_text", record.getMessage()),
+            }
+            if is_from_worker:
+                fields = fields | vars(record)["in_job"] | {"logger": record.name}
+            else:
+                fields = fields | job
+            if traceback:
+                fields["traceback"] = traceback
+            return json.dumps(fields)
+
+        if not (job or is_from_worker) and record.levelno < logging.WARNING:
+            # A notice about the pool itself, for example that it has started or stopped.
+            return f"{CLIENT_NAME}: {one_line(record.getMessage())}"
+        if self._form == "file":
+            time = when.isoformat(" ", "milliseconds")
+        else:
+            time = when.time().isoformat("milliseconds")
+        if record.levelno == logging.INFO:
+            text = f"[{time}] {record.getMessage()}"
+        else:
+            text = f"[{time}] {record.levelname}: {record.getMessage()}"
+        return "\n".join(map(one_line, text.split("\n")))
