@@ -23,8 +23,14 @@ from raftnet.input.timetable import UTC
 
 LIMIT_S = 0.4
 NAMES_MAX = 200  # per request
-_QUEUES, _KEYS, _NODES, _FILES, _TOKENS = "queue", "key", "node", "file", "token"
-_TOPICS, _ZONES = "topic", "zone"
+# The kinds of name that an argument can take.
+_QUEUES = "queue"
+_KEYS = "key"
+_NODES = "node"
+_FILES = "file"
+_TOKENS = "token"
+_TOPICS = "topic"
+_ZONES = "zone"
 # The kind of name that an argument takes, by its metavar.
 _TAKES = {
     "QUEUE": _QUEUES,
@@ -42,7 +48,7 @@ _TAKES = {
 }
 _SCHEDULE = "schedule"  # the `dest` of a schedule's name
 _SERVERS = "servers"  # the `dest` of -s
-SECRET = "secret of "  # the `dest` of --secret, before the name of its parser
+SECRET = "secret of "  # the `dest` of --secret is this text, followed by the name of its parser
 _WATCH_QUEUE = "queue"  # watch queue NAME; watch key NAME and watch prefix NAME take keys
 
 
@@ -61,8 +67,8 @@ class Names:
 
         def ask() -> list[str]:
             try:
-                found = self._client.statistics(None, NAMES_MAX, "name", os.fsencode(prefix))
-                return [queue.name for queue in found.queues]
+                statistics = self._client.statistics(None, NAMES_MAX, "name", os.fsencode(prefix))
+                return [queue.name for queue in statistics.queues]
             except RefusedError:  # an older node, or a token with a prefix
                 return [name for name, _ in self._client.queues() if name.startswith(prefix)]
 
@@ -74,25 +80,21 @@ class Names:
 
     def schedules(self, queue: str) -> list[str]:
         """Return the names of the queue's schedules."""
-        return self._ask(lambda: [each.name for each in self._client.schedules(queue)])
+        return self._ask(lambda: [schedule.name for schedule in self._client.schedules(queue)])
 
     def keys(self, prefix: str) -> list[str]:
         """Return up to NAMES_MAX keys with this prefix."""
-        return self._ask(
-            lambda: [
-                os.fsdecode(key)
-                for key, _, _ in itertools.islice(
-                    self._client.kv_list(os.fsencode(prefix)), NAMES_MAX
-                )
-            ]
-        )
+
+        def ask() -> list[str]:
+            items = self._client.kv_list(os.fsencode(prefix))
+            return [os.fsdecode(key) for key, _, _ in itertools.islice(items, NAMES_MAX)]
+
+        return self._ask(ask)
 
     def nodes(self) -> list[str]:
         """Return the addresses of the members, or else of all nodes that the client knows."""
-        return (
-            self._ask(lambda: [member.address for member in self._client.members()])
-            or self._client.known_nodes
-        )
+        members = self._ask(lambda: [member.address for member in self._client.members()])
+        return members or self._client.known_nodes
 
     def tokens(self) -> list[str]:
         """Return the names of the tokens."""
@@ -100,17 +102,20 @@ class Names:
 
     @staticmethod
     def _ask(question: Callable[[], list[str]]) -> list[str]:
-        """Return the answer, or [] after LIMIT_S. The thread also bounds a slow DNS lookup."""
-        found: list[str] = []
+        """Call `question` in a thread, and return its answer, or [] after an error or LIMIT_S.
+
+        The thread also puts a time limit on a slow DNS lookup.
+        """
+        answer: list[str] = []
 
         def ask() -> None:
             with contextlib.suppress(RaftnetError, OSError):
-                found.extend(question())
+                answer.extend(question())
 
         thread = threading.Thread(target=ask, name="completion", daemon=True)
         start_thread(thread)
         thread.join(LIMIT_S)
-        return list(found)
+        return list(answer)
 
 
 class Place(NamedTuple):
@@ -119,70 +124,66 @@ class Place(NamedTuple):
     parser: argparse.ArgumentParser  # of the command or subcommand (kv get)
     given: list[str]  # the positional arguments so far
     option: argparse.Action | None  # the option that takes the next word
-    only_texts: bool  # after --
+    only_texts: bool  # whether -- was typed, after which no word is an option
     servers: str  # the value of -s, or ""
     secrets: list[str]  # the values of --secret
     queue: str  # the value or the default of -q, or ""
 
 
 def find_place(parser: argparse.ArgumentParser, words: Iterable[str]) -> Place | None:
-    """Return the state after these words, or None if they name an unknown command."""
+    """Return the state of parsing after these words, or None if they name an unknown command."""
     given: list[str] = []
     option: argparse.Action | None = None
     only_texts = False
-    values: list[tuple[str, str]] = []  # of options: `dest`, text
+    option_values: list[tuple[str, str]] = []  # each option's `dest`, and its value
     for word in words:
-        if option is not None:
-            values.append((option.dest, word))
+        if option is not None:  # the word is the value of the previous word's option
+            option_values.append((option.dest, word))
             option = None
         elif only_texts or word == "-" or not word.startswith("-"):
             commands = subcommands(parser)
             if commands is None:
                 given.append(word)
             elif word in commands:
-                parser, given = commands[word], []
+                parser = commands[word]
+                given = []
             else:
                 return None
         elif word == "--":
             only_texts = True
         else:
             name, equals, value = word.partition("=")
-            option = _option_that_waits(parser, name)
+            option = _option_with_value(parser, name)
             if option is not None and equals:
-                values.append((option.dest, value))
+                option_values.append((option.dest, value))
                 option = None
+    last_values = dict(option_values)
     return Place(
         parser,
         given,
         option,
         only_texts,
-        dict(values).get(_SERVERS, ""),
-        [text for dest, text in values if dest.startswith(SECRET)],
-        dict(values).get("queue") or parser.get_default("queue") or "",
+        servers=last_values.get(_SERVERS, ""),
+        secrets=[value for dest, value in option_values if dest.startswith(SECRET)],
+        queue=last_values.get("queue") or parser.get_default("queue") or "",
     )
 
 
 def subcommands(parser: argparse.ArgumentParser) -> dict[str, argparse.ArgumentParser] | None:
     """Return the parsers of the subcommands by name, or None if there are none."""
-    # argparse offers no public way to list them
-    return next(
-        (
-            action.choices
-            for action in parser._actions
-            if isinstance(action, argparse._SubParsersAction)
-        ),
-        None,
-    )
+    for action in parser._actions:  # argparse offers no public way to list them
+        if isinstance(action, argparse._SubParsersAction):
+            return action.choices
+    return None
 
 
 def listed_commands(parser: argparse.ArgumentParser) -> list[str]:
     """Return the names of the parser's commands, except for those without a help line."""
-    return [
-        command.dest
-        for action in parser._actions
-        if isinstance(action, argparse._SubParsersAction)
-        for command in action._choices_actions
-    ]
+    names = []
+    for action in parser._actions:
+        if isinstance(action, argparse._SubParsersAction):
+            names += [command.dest for command in action._choices_actions]
+    return names
 
 
 def options_of(parser: argparse.ArgumentParser) -> dict[str, argparse.Action]:
@@ -194,105 +195,135 @@ def options_of(parser: argparse.ArgumentParser) -> dict[str, argparse.Action]:
     }
 
 
-def _option_that_waits(parser: argparse.ArgumentParser, word: str) -> argparse.Action | None:
-    """Return the option that this word names, if it takes the next word as its value."""
-    options = parser._option_string_actions
-    found = options.get(word)
-    if found is None and word.startswith("--"):  # argparse accepts abbreviations
-        like = {id(action): action for action, *_ in parser._get_option_tuples(word)}
-        found = next(iter(like.values())) if len(like) == 1 else None
-    return None if found is None or found.nargs == 0 else found
+def _option_with_value(parser: argparse.ArgumentParser, word: str) -> argparse.Action | None:
+    """Return the option that this word names, if that option takes a value."""
+    option = parser._option_string_actions.get(word)
+    if option is None and word.startswith("--"):  # argparse accepts unambiguous abbreviations
+        matches = {id(action): action for action, *_ in parser._get_option_tuples(word)}
+        if len(matches) == 1:
+            (option,) = matches.values()
+    if option is None or option.nargs == 0:
+        return None
+    return option
 
 
 def complete(parser: argparse.ArgumentParser, typed: TypedLine, names: Names | None) -> list[str]:
-    """Return the completions of the last word, quoted as typed. Complete words end in a space."""
+    """Return the completions of the last word, quoted as typed. Complete words end in a space.
+
+    If `names` is None, no names are read from the cluster.
+    """
     place = find_place(parser, typed.words)
     if place is None:
         return []
-    word = typed.word
-    if place.option is not None:
-        found = _values(place.option, place, word, names)
-    elif word.startswith("-") and not place.only_texts:
-        option, equals, value = word.partition("=")
-        if equals:
-            action = place.parser._option_string_actions.get(option)
-            found = (
-                []
-                if action is None
-                else [
-                    (f"{option}={name}", ends)
-                    for name, ends in _values(action, place, value, names)
-                ]
-            )
-        else:
-            found = [(name, True) for name in options_of(place.parser)]
-    elif subcommands(place.parser) is not None:
-        found = [(name, True) for name in listed_commands(place.parser)]
-    elif place.only_texts and place.parser.get_default("command").takes_command:
-        found = _files(word)
-    else:
-        argument = _argument(place)
-        found = [] if argument is None else _values(argument, place, word, names)
     return [
-        typed.with_rest(name, ends)
-        for name, ends in found
-        if name.startswith(word) and name.isprintable()
+        typed.with_rest(text, is_complete)
+        for text, is_complete in _candidates(place, typed.word, names)
+        if text.startswith(typed.word) and text.isprintable()
     ]
 
 
-def _argument(place: Place) -> argparse.Action | None:
-    """Return the next positional argument."""
-    wanted = [action for action in place.parser._actions if not action.option_strings]
-    if len(place.given) < len(wanted):
-        return wanted[len(place.given)]
-    return wanted[-1] if wanted and wanted[-1].nargs in ("+", "*") else None
+def _candidates(place: Place, word: str, names: Names | None) -> list[tuple[str, bool]]:
+    """Return the texts that are valid at this place, each with whether it is a complete word.
+
+    `word` is the part that has been typed. The caller drops the texts that do not start with it.
+    """
+    if place.option is not None:
+        return _values(place.option, place, word, names)
+    if word.startswith("-") and not place.only_texts:
+        option, equals, typed_value = word.partition("=")
+        if not equals:
+            return [(name, True) for name in options_of(place.parser)]
+        action = place.parser._option_string_actions.get(option)
+        if action is None:
+            return []
+        values = _values(action, place, typed_value, names)
+        return [(f"{option}={value}", is_complete) for value, is_complete in values]
+    if subcommands(place.parser) is not None:
+        return [(name, True) for name in listed_commands(place.parser)]
+    if place.only_texts and place.parser.get_default("command").takes_command:
+        return _files(word)
+    argument = _next_positional(place)
+    if argument is None:
+        return []
+    return _values(argument, place, word, names)
+
+
+def _next_positional(place: Place) -> argparse.Action | None:
+    """Return the positional argument that takes the next word, or None if all are given."""
+    positionals = [action for action in place.parser._actions if not action.option_strings]
+    if len(place.given) < len(positionals):
+        return positionals[len(place.given)]
+    if positionals and positionals[-1].nargs in ("+", "*"):
+        return positionals[-1]
+    return None
 
 
 def _values(
     action: argparse.Action, place: Place, word: str, names: Names | None
 ) -> list[tuple[str, bool]]:
-    """Return the possible values, each with whether it is a complete word."""
+    """Return the values that an argument can take, each with whether it is a complete word.
+
+    `word` is the part of the value that has been typed.
+    """
     if action.choices is not None:
         return [(str(choice), True) for choice in action.choices]
-    takes = _TAKES.get(str(action.metavar), "")
+    kind = _TAKES.get(str(action.metavar), "")
     if action.metavar == "NAME" and place.given:  # the argument of `watch`
-        takes = _QUEUES if place.given[0] == _WATCH_QUEUE else _KEYS
-    if takes == _FILES:
+        kind = _KEYS
+        if place.given[0] == _WATCH_QUEUE:
+            kind = _QUEUES
+    if kind == _FILES:
         return _files(word)
-    if takes == _ZONES:
+    if kind == _ZONES:
         import zoneinfo  # slow to load, seldom needed
 
-        return [
-            (name, True)
-            for name in sorted(zoneinfo.available_timezones() | {UTC})
-            if name[0].isupper()
-        ]  # not "localtime", which differs between machines
-    if names is not None and action.dest == _SCHEDULE:
-        return [(name, True) for name in names.schedules(place.queue)]
-    if names is None or not takes:
+        zones = sorted(zoneinfo.available_timezones() | {UTC})
+        # Requiring a capital excludes "localtime", which differs between machines.
+        return [(name, True) for name in zones if name[0].isupper()]
+
+    # All other values are names in the cluster.
+    if names is None:
         return []
-    if takes == _TOPICS and place.queue and place.parser.prog.endswith("unsubscribe"):
+    if action.dest == _SCHEDULE:
+        return [(name, True) for name in names.schedules(place.queue)]
+    if not kind:
+        return []
+    if kind == _TOPICS and place.queue and place.parser.prog.endswith("unsubscribe"):
         return [(name, True) for name in names.topics(place.queue)]
-    if takes == _NODES:
+    if kind == _NODES:
         before, comma, _ = word.rpartition(",")  # as in -s A,B,C
         return [(before + comma + address, True) for address in names.nodes()]
-    if takes == _TOKENS:
+    if kind == _TOKENS:
         return [(name, True) for name in names.tokens()]
-    found = names.keys(word) if takes == _KEYS else names.queues(word)  # topics are queues
-    # If the list is cut off, adding the word itself stops the shell from inserting a common prefix.
-    more = [(word, False)] if len(found) >= NAMES_MAX else []
-    return more + [(name, True) for name in found]
+    if kind == _KEYS:
+        matches = names.keys(word)
+    else:
+        matches = names.queues(word)  # topics are queues
+    values = [(name, True) for name in matches]
+    if len(matches) >= NAMES_MAX:
+        # The list is cut off. Adding the word stops the shell from inserting a common prefix.
+        values.insert(0, (word, False))
+    return values
 
 
 def _files(word: str) -> list[tuple[str, bool]]:
-    folder, slash, beginning = word.rpartition("/")
-    before = folder + slash
+    """Return the paths in the folder that `word` is in, each with whether it is a complete word.
+
+    A folder's path ends with a slash, and is incomplete. Hidden files are included only once a part
+    of the file name has been typed.
+    """
+    folder, slash, typed_name = word.rpartition("/")
+    prefix = folder + slash
+    paths = []
     try:
-        with os.scandir(os.path.expanduser(before) or ".") as entries:
-            return sorted(
-                (before + entry.name + ("/" if entry.is_dir() else ""), not entry.is_dir())
-                for entry in entries
-                if beginning or not entry.name.startswith(".")
-            )
+        with os.scandir(os.path.expanduser(prefix) or ".") as entries:
+            for entry in entries:
+                if entry.name.startswith(".") and not typed_name:
+                    continue
+                if entry.is_dir():
+                    paths.append((f"{prefix}{entry.name}/", False))
+                else:
+                    paths.append((prefix + entry.name, True))
     except OSError:
         return []
+    return sorted(paths)

@@ -24,64 +24,89 @@ class TypedLine(NamedTuple):
         """
         if self.quote:
             return self.quote_at + 1
-        return max(
-            (
-                place + (self.written[place] not in "@$")
-                for place in self.bare
-                if self.written[place] in breaks
-            ),
-            default=0,
-        )
+        kept = 0
+        for offset in self.bare:
+            character = self.written[offset]
+            if character not in breaks:
+                continue
+            if character in "@$":
+                kept = offset
+            else:
+                kept = offset + 1
+        return kept
 
     def with_rest(self, name: str, ends: bool) -> str:
-        """Return the last word completed to `name`; with `ends`, close it and add a space."""
-        rest = name[len(self.word) :]
+        """Return the last word as typed, extended to `name` with any necessary escapes.
+
+        If `ends` is true, the word is complete: close an open quote, and add a space.
+        """
+        added = name[len(self.word) :]
         if self.quote == "'":
-            rest = rest.replace("'", "'\\''")
+            added = added.replace("'", "'\\''")
+        elif self.quote:
+            added = _with_backslashes(added, _SPECIAL_QUOTED)
         else:
-            special = _SPECIAL_QUOTED if self.quote else _SPECIAL
-            rest = "".join(f"\\{c}" if c in special else c for c in rest)
-        return self.written + rest + (f"{self.quote} " if ends else "")
+            added = _with_backslashes(added, _SPECIAL)
+        if ends:
+            added += f"{self.quote} "
+        return self.written + added
+
+
+def _with_backslashes(text: str, special: set[str]) -> str:
+    """Return the text with a backslash before each special character."""
+    return text.translate({ord(character): f"\\{character}" for character in special})
 
 
 def read(line: str) -> TypedLine:
-    """Split the line up to the cursor into words."""
+    """Split the line up to the cursor into words, as a shell does."""
     words: list[str] = []
-    word: list[str] = []
-    quote = ""
-    begin: int | None = None  # of the current word; None between words
-    bare: list[int] = []
-    place = quote_at = 0
-    while place < len(line):
-        character = line[place]
-        if begin is None and not character.isspace():
-            begin = place
+    word: list[str] = []  # the characters of the current word, without quotes and escapes
+    word_start: int | None = None  # None between words
+    bare: list[int] = []  # where the current word has characters that are not quoted or escaped
+    quote = ""  # the quote that is open
+    quote_at = 0
+    index = 0
+    while index < len(line):
+        character = line[index]
+        if word_start is None and not character.isspace():
+            word_start = index
         if quote and character == quote:
             quote = ""
-        elif (
-            quote != "'"
-            and character == "\\"
-            and place + 1 < len(line)
-            and (not quote or line[place + 1] in _SPECIAL_QUOTED)
-        ):
-            place += 1
-            word.append(line[place])
-        elif not quote and character in "'\"":
-            quote, quote_at = character, place
-        elif quote or not character.isspace():
+        elif _is_escape(line, index, quote):
+            index += 1
+            word.append(line[index])
+        elif quote:
             word.append(character)
-            if not quote:
-                bare.append(place)
-        elif begin is not None:
+        elif character in "'\"":
+            quote = character
+            quote_at = index
+        elif not character.isspace():
+            word.append(character)
+            bare.append(index)
+        elif word_start is not None:  # a space ends the word
             words.append("".join(word))
-            word, begin, bare = [], None, []
-        place += 1
-    start = len(line) if begin is None else begin
+            word = []
+            word_start = None
+            bare = []
+        index += 1
+
+    if word_start is None:
+        word_start = len(line)
     return TypedLine(
-        words,
-        "".join(word),
-        line[start:],
-        quote,
-        tuple(at - start for at in bare),
-        quote_at - start,
+        words=words,
+        word="".join(word),
+        written=line[word_start:],
+        quote=quote,
+        bare=tuple(position - word_start for position in bare),
+        quote_at=quote_at - word_start,
     )
+
+
+def _is_escape(line: str, index: int, quote: str) -> bool:
+    """Return whether line[index] is a backslash that escapes the next character.
+
+    `quote` is the quote that is open there, or "".
+    """
+    if line[index] != "\\" or index + 1 == len(line) or quote == "'":
+        return False
+    return not quote or line[index + 1] in _SPECIAL_QUOTED
