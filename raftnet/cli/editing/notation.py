@@ -26,9 +26,11 @@ _PIECE = re.compile(
     r"""\\[\\"']|“[^“”]*”|‘[^‘’]*’|→|->""",
     re.DOTALL,
 )
-# The syntax of shlex.split, which takes quadratic time for a long word.
+# The syntax of shlex.split, which itself takes quadratic time for a long word. The groups of
+# _QUOTED are a text in single quotes, a text in double quotes, and an escaped character.
 _QUOTED = r"""'([^']*)'|"([^"\\]*(?:\\.[^"\\]*)*)"|\\(.)"""
 _WORD = rf"""(?s)(?:[^ \t\r\n'"\\]+|{_QUOTED})+|(?P<open>['"\\])"""
+_OPTIONS_WITH_VALUE = ("--servers", "--secret", "--timeout")  # among the general options
 _OPTIONS_OF_EXECUTE = (
     "--resume",
     "--json",
@@ -39,111 +41,145 @@ _OPTIONS_OF_EXECUTE = (
     "-h",
     "--help",
 )
-_CALL = re.compile(r"\s*[^\W\d]\w*\(")
-_COUNT = re.compile(r"\W*\d")  # only its start; the option -n checks the rest
+_CALL = re.compile(r"\s*[^\W\d]\w*\(")  # the start of a call: a name and a parenthesis
+_COUNT = re.compile(r"\W*\d")  # the start of a number; the option -n checks the rest
 _PLAIN_QUOTES = str.maketrans("“”„‘’", '"""\'\'')
 _FORM = 'expected calls such as queue("text"), dequeue() or request_log(), separated by ->'
 
 
 def split_line(line: str) -> list[list[str]]:
     """Return the words of each command in a line typed at the prompt."""
-    first, _, rest = line.partition(" ")
-    if first == "execute" and _CALL.match(rest):
-        line = rest.strip()
+    first_word, _, remainder = line.partition(" ")
+    if first_word == "execute" and _CALL.match(remainder):
+        line = remainder.strip()
     is_call = line.partition("(")[0].strip().isidentifier() and line.endswith(")")
-    return _split_calls(line) if is_call or _CALL.match(line) else [_split_words(line)]
+    if is_call or _CALL.match(line):
+        return _split_calls(line)
+    return [_split_words(line)]
 
 
 def _split_words(line: str) -> list[str]:
+    """Split a line into words and remove their quotes, as `shlex.split` does."""
     words = []
-    for word in re.finditer(_WORD, line):
-        if word["open"]:
-            raise ValueError("No escaped character" if word[0] == "\\" else "No closing quotation")
-        words.append(re.sub(_QUOTED, _unquoted, word[0], flags=re.DOTALL))
+    for match in re.finditer(_WORD, line):
+        if match["open"] == "\\":
+            raise ValueError("No escaped character")
+        if match["open"]:
+            raise ValueError("No closing quotation")
+        words.append(re.sub(_QUOTED, _unquoted, match[0], flags=re.DOTALL))
     return words
 
 
-def _unquoted(part: re.Match[str]) -> str:
-    return part[1] or part[3] or re.sub(r'\\(["\\])', r"\1", part[2] or "")
+def _unquoted(match: re.Match[str]) -> str:
+    """Return the text that a match of _QUOTED stands for."""
+    single_quoted, double_quoted, escaped = match.groups()
+    if double_quoted:  # in it, a backslash escapes only a double quote or a backslash
+        return re.sub(r'\\(["\\])', r"\1", double_quoted)
+    return single_quoted or escaped or ""
 
 
 def split_arguments(argv: list[str]) -> tuple[list[str], list[list[str]]]:
-    """Split a command line into (general options, the words of each command). Options after calls
-    apply to every call. Without calls, the options stay among the words of the only command."""
-    place = _command_place(argv)
-    first = place + (argv[place : place + 1] == ["execute"])
-    last = first
-    while last < len(argv) and (_CALL.match(argv[last]) or last > first and argv[last] in _ARROWS):
-        last += 1
-    if first == last:
+    """Split a command line into (general options, the words of each command).
+
+    Options after calls apply to every call. Without calls, the options stay among the words of the
+    only command.
+    """
+    command_index = _command_index(argv)
+    calls_start = command_index
+    if command_index < len(argv) and argv[command_index] == "execute":
+        calls_start += 1
+    calls_end = calls_start
+    for word in argv[calls_start:]:
+        joins_calls = calls_end > calls_start and word in _ARROWS
+        if not (_CALL.match(word) or joins_calls):
+            break
+        calls_end += 1
+    if calls_start == calls_end:
         return [], [argv]
-    steps, options = _split_calls(" ".join(argv[first:last])), argv[last:]
+
+    calls = _split_calls(" ".join(argv[calls_start:calls_end]))
+    options = argv[calls_end:]
     if options and not options[0].startswith("-"):
         raise ValueError(
             f"unexpected argument {shown(options[0])}: put text inside the "
             'parentheses, as in queue("text")'
         )
-    return argv[:place], [[words[0], *options, *words[1:]] for words in steps]
+    return argv[:command_index], [[name, *options, *arguments] for name, *arguments in calls]
 
 
-def _command_place(argv: list[str]) -> int:
-    """Return the index of the command, after the general options."""
-    place = 0
-    while place < len(argv) and argv[place].startswith("-") and argv[place] != "--":
-        word = argv[place]
-        has_value = (
-            word == "-s"
-            or len(word) > 2
-            and any(option.startswith(word) for option in ("--servers", "--secret", "--timeout"))
-        )
-        place += 2 if has_value else 1
-    return place
+def _command_index(argv: list[str]) -> int:
+    """Return the index of the command's name, which follows the general options."""
+    index = 0
+    while index < len(argv) and argv[index].startswith("-") and argv[index] != "--":
+        word = argv[index]
+        index += 1
+        takes_value = word == "-s"
+        if len(word) > 2:  # a long option, which may be abbreviated
+            takes_value = any(option.startswith(word) for option in _OPTIONS_WITH_VALUE)
+        if takes_value:
+            index += 1  # skip the option's value
+    return index
 
 
 def without_execute(words: list[str], commands: Container[str]) -> list[str]:
-    """Remove `execute` before a command's name, unless a file has that name."""
-    place = _command_place(words)
-    at = place + 1
-    while words[at : at + 1] in (["--json"], ["--no-redirect"]):
-        at += 1
-    if words[place : place + 1] != ["execute"] or at >= len(words) or words[at] not in commands:
+    """Remove `execute` before a command's name, unless a file has that name.
+
+    Raise ValueError if there is such a file, but the following words look like the command's.
+    """
+    execute_index = _command_index(words)
+    if execute_index >= len(words) or words[execute_index] != "execute":
         return words
-    name = words[at]
+    name_index = execute_index + 1
+    while name_index < len(words) and words[name_index] in ("--json", "--no-redirect"):
+        name_index += 1
+    if name_index >= len(words) or words[name_index] not in commands:
+        return words
+
+    name = words[name_index]
+    following = words[name_index + 1 :]
     if os.path.exists(name) and not os.path.isdir(name):
-        if words[at + 1 :] and words[at + 1] not in _OPTIONS_OF_EXECUTE:
+        if following and following[0] not in _OPTIONS_OF_EXECUTE:
             raise ValueError(
                 f"{name} is both a command and a file in this directory, so execute "
                 "would read the file; to run the command, omit the word execute"
             )
         return words
-    return [*words[:place], name, *words[place + 1 : at], *words[at + 1 :]]
+    options = words[execute_index + 1 : name_index]
+    return [*words[:execute_index], name, *options, *following]
 
 
 # --- calls
 
 
 def _split_calls(line: str) -> list[list[str]]:
-    parts, start = [], 0
+    """Split a line at the arrows outside quotes, and return the command words of each call."""
+    calls = []
+    start = 0
     for piece in _PIECE.finditer(line):
         if piece[0] in _ARROWS:
-            parts.append(line[start : piece.start()])
+            calls.append(line[start : piece.start()])
             start = piece.end()
-    return [_call_words(part.strip()) for part in (*parts, line[start:])]
+    calls.append(line[start:])
+    return [_call_words(call.strip()) for call in calls]
 
 
 def _call_words(text: str) -> list[str]:
-    """Return the words for name(argument, ...), which further (arguments) may follow."""
+    """Translate a call such as `queue("1")` into the words of a command.
+
+    A call may have several lists of arguments: `kv("get")("a")` means `kv("get", "a")`.
+    """
     node = _parse(text)
-    groups = []
-    while isinstance(node, ast.Call):
-        groups.append(node.args)
+    is_call = isinstance(node, ast.Call)
+    arguments: list[ast.expr] = []
+    while isinstance(node, ast.Call):  # from the last list of arguments to the first
         if node.keywords:
             raise ValueError("keyword arguments are not supported in a call")
+        arguments = node.args + arguments
         node = node.func
-    if not isinstance(node, ast.Name) or not groups:
+    if not is_call or not isinstance(node, ast.Name):
         raise ValueError(_FORM)
     values = []
-    for argument in (argument for group in reversed(groups) for argument in group):
+    for argument in arguments:
         value = getattr(argument, "value", None)
         if type(value) not in (str, int):
             raise ValueError("the arguments of a call must be quoted strings or integers")
@@ -154,7 +190,7 @@ def _call_words(text: str) -> list[str]:
 
 
 def _executed_words(values: list[str]) -> list[str]:
-    """Return the words for execute(...), whose first value may be a command."""
+    """Translate the values of `execute(...)` into words. The first value may name a command."""
     command, *arguments = values
     name = re.split("[ (]", command, maxsplit=1)[0]
     if _CALL_NAMES.get(name, name) not in NAMES:
@@ -168,6 +204,7 @@ def _executed_words(values: list[str]) -> list[str]:
 
 
 def _command_words(name: str, values: list[str]) -> list[str]:
+    """Return the command line for a call with this name and these argument values."""
     name = _CALL_NAMES.get(name, name)
     if name in PARENTS and values:
         subcommand, *values = values
@@ -184,11 +221,14 @@ def _command_words(name: str, values: list[str]) -> list[str]:
 
 
 def _as_texts(values: list[str]) -> list[str]:
-    """After --, a text is never mistaken for an option."""
-    return ["--", *values] if values else []
+    """Return the values after a --, so that none of them is mistaken for an option."""
+    if not values:
+        return []
+    return ["--", *values]
 
 
 def _parse(text: str) -> ast.expr:
+    """Parse a call as a Python expression. If that fails, try again with plain quotes."""
     for written in (text, text.translate(_PLAIN_QUOTES)):
         try:
             return ast.parse(written, mode="eval").body

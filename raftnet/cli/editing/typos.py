@@ -20,9 +20,13 @@ from raftnet.input.quantities import TIME_UNITS
 from raftnet.input.quoting import shortened, shown
 from raftnet.input.words import meant_words, names_of
 
-_QUOTES = QUOTES | ({"'": "'"} if os.name == "nt" else {})  # cmd.exe has only double quotes
+# The opening quotes that the shell does not remove, each with the quotes that can close it.
+_QUOTES = dict(QUOTES)
+if os.name == "nt":  # cmd.exe has only double quotes
+    _QUOTES["'"] = "'"
 _PLAIN_QUOTES = 'the shell recognises only plain quotes, "like these"'
-_NAMES = {
+# The parsed arguments that are names, each with the noun that a warning uses for it.
+_NAME_NOUNS = {
     "queue": "queue",
     "key": "key",
     "dead_letter": "queue",
@@ -32,7 +36,7 @@ _NAMES = {
     "schedule": "schedule",
 }
 _TIME_OPTIONS = ("--delay", "--ttl", "--keep", "--every")
-_TOKEN = r"[0-9a-f]{32}:\d+:[0-9a-f]{16}"
+_TOKEN = r"[0-9a-f]{32}:\d+:[0-9a-f]{16}"  # the value of --resume
 _TOKEN_PIECES_MAX = 4
 _WATCHED = ("key", "prefix", "queue")
 # Options that other commands have, by the command that lacks them: what to write instead.
@@ -52,18 +56,25 @@ _INSTEAD_OF_OPTION = {
 
 
 def meant(words: list[str], parser: Callable[[], argparse.ArgumentParser]) -> list[str]:
-    """Return the corrected words, or raise ValueError. `parser` is called only in doubt."""
-    end = words.index("--") if "--" in words else len(words)
-    words, literal = words[:end], words[end:]
+    """Return the words of a command line with unambiguous mistakes corrected.
+
+    Raise ValueError for a mistake that cannot be corrected safely. `parser` builds the parser, and
+    is called only if a word looks doubtful.
+    """
+    end = len(words)
+    if "--" in words:
+        end = words.index("--")
+    literal = words[end:]  # the words after -- are never corrected
+    words = words[:end]
     try:
-        found = meant_words(words, lambda: names_of(parser()), takes_text(words))
-        if "--resume" in found:
-            found = _with_whole_token(found, found.index("--resume") + 1)
-        if "enqueue" in found or "schedule" in found:
-            _refuse_lone_unit(found + literal)
+        corrected = meant_words(words, lambda: names_of(parser()), takes_text(words))
+        if "--resume" in corrected:
+            corrected = _with_whole_token(corrected, corrected.index("--resume") + 1)
+        if "enqueue" in corrected or "schedule" in corrected:
+            _refuse_lone_unit(corrected + literal)
     except MalformedError as error:
         raise ValueError(str(error)) from error
-    return found + literal
+    return corrected + literal
 
 
 def takes_text(words: list[str]) -> bool:
@@ -74,12 +85,15 @@ def takes_text(words: list[str]) -> bool:
     )
 
 
-def _with_whole_token(words: list[str], place: int) -> list[str]:
-    """Join the pieces of a token that was copied across a line break."""
-    for end in range(place + 2, place + 2 + _TOKEN_PIECES_MAX):
-        token = "".join(words[place:end])
+def _with_whole_token(words: list[str], start: int) -> list[str]:
+    """Join the pieces of a --resume token that was copied across a line break.
+
+    The token begins at words[start]. If no pieces form a token, return the words unchanged.
+    """
+    for end in range(start + 2, start + 2 + _TOKEN_PIECES_MAX):
+        token = "".join(words[start:end])
         if re.fullmatch(_TOKEN, token):
-            return [*words[:place], token, *words[end:]]
+            return [*words[:start], token, *words[end:]]
     return words
 
 
@@ -104,22 +118,31 @@ def _refuse_lone_unit(words: list[str]) -> None:
 
 
 def check(arguments: argparse.Namespace, say: Callable[[str], None]) -> None:
-    """Warn about possible mistakes; raise MalformedError for certain ones."""
-    names = [(noun, getattr(arguments, attribute, None)) for attribute, noun in _NAMES.items()]
+    """Check the names, texts and path of a parsed command for copying and typing mistakes.
+
+    Call `say` with a warning for a possible mistake, and raise MalformedError for a certain one.
+    """
+    names = [(noun, getattr(arguments, attribute, None)) for attribute, noun in _NAME_NOUNS.items()]
     names += [("queue", name) for name in getattr(arguments, "queues", None) or ()]
     for noun, name in names:
-        strange = describe_name(name) if isinstance(name, str) else ""
-        if strange and arguments.command.creates_names:
-            raise MalformedError(f"the {noun} name {shown(name)} has {strange}; retype the name")
-        if strange or isinstance(name, str) and is_padded(name):
-            say(f"the {noun} name {shown(name)} has {strange or 'leading or trailing spaces'}")
+        if not isinstance(name, str):
+            continue
+        oddity = describe_name(name)
+        if oddity and arguments.command.creates_names:
+            raise MalformedError(f"the {noun} name {shown(name)} has {oddity}; retype the name")
+        if oddity:
+            say(f"the {noun} name {shown(name)} has {oddity}")
+        elif is_padded(name):
+            say(f"the {noun} name {shown(name)} has leading or trailing spaces")
+
+    # A Literal was typed after --, so it is not checked.
+    values = [*getattr(arguments, "message", []), getattr(arguments, "value", "")]
     texts = [
-        text
-        for text in [*getattr(arguments, "message", []), getattr(arguments, "value", "")]
-        if isinstance(text, str) and text and not isinstance(text, Literal)
+        text for text in values if isinstance(text, str) and text and not isinstance(text, Literal)
     ]
     if texts:
         _check_texts(texts, say)
+
     path = getattr(arguments, "path", "")
     if re.fullmatch(r"(\d+\.\d+\.\d+\.\d+|localhost):\d+", path):
         raise MalformedError(
@@ -129,23 +152,28 @@ def check(arguments: argparse.Namespace, say: Callable[[str], None]) -> None:
 
 
 def _check_texts(texts: list[str], say: Callable[[str], None]) -> None:
-    unclosed = set()  # quotes that no later text closes
-    for place, text in enumerate(texts):
-        ends = _QUOTES.get(text[0])
-        if ends is None:
+    """Check messages or values for quotes that the shell has not removed, and for a final CR."""
+    unclosed = set()  # the closing quotes that were searched for in vain in the later texts
+    for first, text in enumerate(texts):
+        closers = _QUOTES.get(text[0])
+        if closers is None:
             continue
-        if text[-1] in ends and len(text) > 1:
+        if text[-1] in closers and len(text) > 1:
             say(f"the quotes in {shortened(text)} are kept as part of the text: {_PLAIN_QUOTES}")
-        elif ends not in unclosed and not any(end in text[1:] for end in ends):
-            unclosed.add(ends)
-            for last, other in enumerate(texts[place + 1 :], place + 1):
-                if other[-1] in ends:
-                    raise MalformedError(
-                        f"{shortened(' '.join(texts[place : last + 1]))} was split into "
-                        f"{last - place + 1} arguments: {_PLAIN_QUOTES} (to send the arguments "
-                        "unchanged, put them after --)"
-                    )
-    if texts[-1][-1] == "\r":
+            continue
+        if closers in unclosed or any(closer in text[1:] for closer in closers):
+            continue
+        # If a later text closes the quote, the shell has split one text at its spaces.
+        for last in range(first + 1, len(texts)):
+            if texts[last][-1] in closers:
+                pieces = texts[first : last + 1]
+                raise MalformedError(
+                    f"{shortened(' '.join(pieces))} was split into "
+                    f"{len(pieces)} arguments: {_PLAIN_QUOTES} (to send the arguments "
+                    "unchanged, put them after --)"
+                )
+        unclosed.add(closers)
+    if texts[-1].endswith("\r"):
         say(
             "the last argument ends with a carriage return, which is kept; check your script for "
             "Windows line endings"
@@ -156,48 +184,68 @@ def _check_texts(texts: list[str], say: Callable[[str], None]) -> None:
 
 
 def hint(message: str, words: list[str]) -> str:
-    """Return advice in parentheses to append to an argparse error, or an empty string."""
-    command = next((word for word in words if word.isalpha()), "")
-    reason, _, named = message.partition(": ")
-    first = named.split(" ")[0].strip("'")
-    text = ""
-    if not named.isprintable():
+    """Return advice in parentheses to append to an argparse error, or an empty string.
+
+    `message` is the error, and `words` are the command line.
+    """
+    advice = _advice(message, words)
+    if not advice:
         return ""
-    if instead := _instead_of_option(command, words):
-        text = instead
-    elif reason == "argument --prefix" and named.startswith("ignored explicit argument"):
-        text = "separate --prefix and the prefix with a space, not ="
-    elif reason == "unrecognized arguments" and first[:1] not in ("", "-"):
-        stray = catalog.load([command])[command].stray_word if command in catalog.NAMES else ""
-        if any(word[:1] in _QUOTES for word in words):
-            text = _PLAIN_QUOTES
-        elif first.lower() in TIME_UNITS:
-            text = "write a duration without a space, as in 10s"
-        elif command == "schedule":
-            text = "put quotes around the message and the cron rule, as in --cron '0 9 * * *'"
-        elif command == "send":
-            text = "put single quotes around the value, and options before the job's id"
-        elif stray == "message":
-            text = "put options before or after the messages, not between them"
-        elif stray == "port" and first.isdigit():
-            text = "write the address as host:port, without a space"
-        elif stray == "count" and first.isdigit():
-            text = f"for {first} messages, use -n {first}"
-        elif stray in ("count", "queue"):
-            text = f"to select the queue {first}, use -q {first}"
-    elif command == "send" and (reason == "argument ID" or reason.endswith("required")):
-        text = "send is for the events of workflows; to add a message to a queue, use enqueue"
-    elif named == "VALUE" and "=" in words[-1]:
-        text = "separate the key and the value with a space, not ="
-    elif command == "subscribe" and first == "-q/--queue":
-        text = "name the queue that receives the copies; to print messages, use dequeue --follow"
-    elif named == "MESSAGE" and command != "schedule":
-        text = "use - to read one message per line from stdin"
-    elif command == "watch" and words[-1] in _WATCHED and "key, prefix, queue" in message:
-        text = f"swap the arguments: watch {words[-1]} {words[-2]}"
-    elif "' is not a command" in message and is_address(message.split("'")[1]):
-        text = "separate addresses with commas, without spaces"
-    return f" ({text})" if text else ""
+    return f" ({advice})"
+
+
+def _advice(message: str, words: list[str]) -> str:
+    """Return advice for an argparse error, or "" if the mistake is not a known one."""
+    command = next((word for word in words if word.isalpha()), "")
+    # An error looks like "unrecognized arguments: a b": a reason, and then the details.
+    reason, _, details = message.partition(": ")
+    first_detail = details.split(" ")[0].strip("'")
+    if not details.isprintable():
+        return ""
+    replacement = _instead_of_option(command, words)
+    if replacement:
+        return replacement
+    if reason == "argument --prefix" and details.startswith("ignored explicit argument"):
+        return "separate --prefix and the prefix with a space, not ="
+    if reason == "unrecognized arguments" and first_detail[:1] not in ("", "-"):
+        return _stray_word_advice(command, first_detail, words)
+    if command == "send" and (reason == "argument ID" or reason.endswith("required")):
+        return "send is for the events of workflows; to add a message to a queue, use enqueue"
+    if details == "VALUE" and "=" in words[-1]:
+        return "separate the key and the value with a space, not ="
+    if command == "subscribe" and first_detail == "-q/--queue":
+        return "name the queue that receives the copies; to print messages, use dequeue --follow"
+    if details == "MESSAGE" and command != "schedule":
+        return "use - to read one message per line from stdin"
+    if command == "watch" and words[-1] in _WATCHED and "key, prefix, queue" in message:
+        return f"swap the arguments: watch {words[-1]} {words[-2]}"
+    if "' is not a command" in message and is_address(message.split("'")[1]):
+        return "separate addresses with commas, without spaces"
+    return ""
+
+
+def _stray_word_advice(command: str, stray: str, words: list[str]) -> str:
+    """Return advice for `stray`, an argument that the command does not expect, or ""."""
+    meaning = ""  # what an extra argument of this command probably is
+    if command in catalog.NAMES:
+        meaning = catalog.load([command])[command].stray_word
+    if any(word[:1] in _QUOTES for word in words):
+        return _PLAIN_QUOTES
+    if stray.lower() in TIME_UNITS:
+        return "write a duration without a space, as in 10s"
+    if command == "schedule":
+        return "put quotes around the message and the cron rule, as in --cron '0 9 * * *'"
+    if command == "send":
+        return "put single quotes around the value, and options before the job's id"
+    if meaning == "message":
+        return "put options before or after the messages, not between them"
+    if meaning == "port" and stray.isdigit():
+        return "write the address as host:port, without a space"
+    if meaning == "count" and stray.isdigit():
+        return f"for {stray} messages, use -n {stray}"
+    if meaning in ("count", "queue"):
+        return f"to select the queue {stray}, use -q {stray}"
+    return ""
 
 
 def _instead_of_option(command: str, words: list[str]) -> str:

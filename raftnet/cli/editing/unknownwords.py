@@ -97,24 +97,28 @@ OTHER_WORDS = {
 
 
 def not_a_command(word: str, names: Collection[str], at_prompt: bool) -> str:
-    """Return the error for a word that is none of these commands."""
-    pointer = "help" if at_prompt else f"{PROGRAM} help"
-    return f"{shown(word)} is not a command" + (
-        _meant("", word, names) or f"; `{pointer}` lists the commands"
-    )
+    """Return the error for a word that is not among `names`, the valid commands."""
+    help_command = f"{PROGRAM} help"
+    if at_prompt:
+        help_command = "help"
+    advice = _guess("", word, names) or f"; `{help_command}` lists the commands"
+    return f"{shown(word)} is not a command{advice}"
 
 
 def not_a_subcommand(parent: str, word: str, names: Collection[str]) -> str:
-    """Return the error for a word that is none of the parent's subcommands."""
-    return f"{shown(word)} is not a subcommand of {parent}" + (
-        _meant(parent, word, names) or f"; choose from {', '.join(names)}"
-    )
+    """Return the error for a word that is not among `names`, the subcommands of `parent`."""
+    advice = _guess(parent, word, names) or f"; choose from {', '.join(names)}"
+    return f"{shown(word)} is not a subcommand of {parent}{advice}"
 
 
-def _meant(parent: str, word: str, names: Collection[str]) -> str:
-    known = [
+def _guess(parent: str, word: str, names: Collection[str]) -> str:
+    """Return "; did you mean X?" if the word comes from another system or is a typo, or else "".
+
+    `parent` is the command whose subcommands are `names`, or "" for the top level.
+    """
+    equivalents = [
         command
-        for command, words in OTHER_WORDS.get(parent, {}).items()
-        if plain_word(word) in words.split()
+        for command, other_words in OTHER_WORDS.get(parent, {}).items()
+        if plain_word(word) in other_words.split()
     ]
-    return suggestion(known or likely_names(word, names))
+    return suggestion(equivalents or likely_names(word, names))
