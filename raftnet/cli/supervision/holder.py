@@ -1,4 +1,8 @@
-"""Holder: the part of `raftnet lock` that tells the watchdog about renewals, loss and signals."""
+"""Holder: the part of `raftnet lock` that tells the watchdog about renewals, loss and signals.
+
+The *watchdog* (watchdog.py) is a second process. It starts the user's command, and stops it before
+the lock can expire.
+"""
 
 import contextlib
 import json
@@ -26,41 +30,58 @@ from raftnet.errors import RaftnetError
 from raftnet.server.childprocess import python_command
 
 _IS_POSIX = hasattr(os, "setsid")
+# The signals that a user types at a terminal, and all signals that are forwarded to the command.
 _TYPED = [getattr(signal, name) for name in ("SIGINT", "SIGQUIT") if hasattr(signal, name)]
-_FORWARDED = [*_TYPED, signal.SIGTERM, signal.SIGHUP] if _IS_POSIX else _TYPED
+_FORWARDED = list(_TYPED)
+if _IS_POSIX:
+    _FORWARDED += [signal.SIGTERM, signal.SIGHUP]
 
 
 class Holder:
-    """The runner of one command. It takes over the signals of this process for good, and must be
-    created before any thread. Until `run` is called, a signal ends the process."""
+    """Runs one command under a lock.
+
+    A Holder takes over the signals of this process permanently, and must be created before any
+    thread. Until `run` is called, a signal ends the process.
+    """
 
     def __init__(self, lock: CommandLock, ttl_s: float) -> None:
         self._lock = lock
         self._ttl_s = ttl_s
         self._check_s = min(watchdog.CHECK_SHARE * ttl_s, watchdog.CHECK_S_MAX)
-        self._channel, self._their_channel = socket.socketpair()
+        self._channel, self._watchdog_channel = socket.socketpair()
         self._has_started = False
-        self._signals: list[int] = []  # still to be forwarded
-        self._handled = [each for each in _FORWARDED if signal.getsignal(each) != signal.SIG_IGN]
+        self._signals_to_forward: list[int] = []
+        self._handled_signals = [
+            number for number in _FORWARDED if signal.getsignal(number) != signal.SIG_IGN
+        ]
         if _IS_POSIX and hasattr(signal, "sigwaitinfo"):
-            signal.pthread_sigmask(signal.SIG_BLOCK, self._handled)
+            signal.pthread_sigmask(signal.SIG_BLOCK, self._handled_signals)
             threading.Thread(target=self._wait_for_signals, daemon=True).start()
-        else:  # the sender of a signal is unknown
-            for each in self._handled:
-                signal.signal(
-                    each, lambda number, _: self._note_signal(number, any(map(os.isatty, range(3))))
-                )
+        else:
+            for number in self._handled_signals:
+                signal.signal(number, self._handle_signal)
 
     def _wait_for_signals(self) -> None:
+        """Receive the blocked signals in this thread, which also learns who sent each one."""
         while True:
-            received = signal.sigwaitinfo(self._handled)
-            self._note_signal(received.si_signo, received.si_code > 0)  # sent by the kernel
+            received = signal.sigwaitinfo(self._handled_signals)
+            is_from_kernel = received.si_code > 0
+            self._note_signal(received.si_signo, from_terminal=is_from_kernel)
+
+    def _handle_signal(self, number: int, _frame: object) -> None:
+        """Handle a signal on a system that does not tell who sent it.
+
+        The signal is assumed to come from the terminal if stdin, stdout or stderr is one.
+        """
+        self._note_signal(number, from_terminal=any(map(os.isatty, range(3))))
 
     def _note_signal(self, number: int, from_terminal: bool) -> None:
+        """Queue a signal for the command. Before the command is run, exit instead."""
         if not self._has_started:
-            os._exit(128 + number)
-        if not (from_terminal and number in _TYPED):  # the terminal also signals the command
-            self._signals.append(number)
+            os._exit(128 + number)  # as shells report a signal
+        # A typed signal is not forwarded, because the terminal also sends it to the command.
+        if not (from_terminal and number in _TYPED):
+            self._signals_to_forward.append(number)
 
     def run(self, words: list[str]) -> Outcome:
         """Run the command while the lock is held, and return when it has ended."""
@@ -68,52 +89,63 @@ class Holder:
         environment = watchdog.original_environment()
         environment["RAFTNET_LOCK_NUMBER"] = str(self._lock.number)
         try:
-            return (self._run_watched if _IS_POSIX else self._run_directly)(words, environment)
+            if _IS_POSIX:
+                return self._run_watched(words, environment)
+            return self._run_directly(words, environment)
         except OSError as error:
             return Outcome(errno=error.errno or 0)
 
     def _run_watched(self, words: list[str], environment: dict[str, str]) -> Outcome:
-        prctl(SET_CHILD_SUBREAPER, 1)
+        """Start a watchdog process, let it run the command, and return the outcome that it sends.
+
+        If the watchdog dies, kill the command and raise RaftnetError.
+        """
+        prctl(SET_CHILD_SUBREAPER, 1)  # if the watchdog dies, this process adopts the command
         signal.signal(signal.SIGCHLD, signal.SIG_DFL)  # if ignored, exit statuses are lost
-        mask = signal.pthread_sigmask(signal.SIG_BLOCK, self._handled)
-        with self._their_channel as theirs:
-            theirs.set_inheritable(True)
+        # The watchdog inherits the blocked signals.
+        previous_mask = signal.pthread_sigmask(signal.SIG_BLOCK, self._handled_signals)
+        with self._watchdog_channel as watchdog_channel:
+            watchdog_channel.set_inheritable(True)
             process = subprocess.Popen(
-                python_command(watchdog.__name__, str(theirs.fileno())),
+                python_command(watchdog.__name__, str(watchdog_channel.fileno())),
                 env=environment,
                 close_fds=False,
             )
-        signal.pthread_sigmask(signal.SIG_SETMASK, mask)
-        pid, replies = 0, map(json.loads, self._channel.makefile())
+        signal.pthread_sigmask(signal.SIG_SETMASK, previous_mask)
+
+        command_pid = 0
+        replies = map(json.loads, self._channel.makefile())
         with process, contextlib.suppress(StopIteration, OSError):
-            next(replies)
-            send(
-                self._channel,
-                (
-                    [os.fsencode(word).decode("latin-1") for word in words],
-                    self._ttl_s,
-                    self._lock.expiry,
-                ),
-            )
+            next(replies)  # the watchdog is ready
+            command = [os.fsencode(word).decode("latin-1") for word in words]
+            send(self._channel, (command, self._ttl_s, self._lock.expiry))
             RepeatingThread(self._report, self._check_s, "raftnet watchdog").start()
-            pid = next(replies)
+            command_pid = next(replies)
             return Outcome(*next(replies))
-        Watchdog(pid, self._ttl_s, expiry=0).run()
+
+        # The watchdog has ended without an outcome. An expiry in the past kills the command.
+        Watchdog(command_pid, self._ttl_s, expiry=0).run()
         raise RaftnetError(
             "the command was killed, because its watchdog process ended unexpectedly"
         )
 
     def _report(self) -> None:
-        send(self._channel, (LOST, 0) if self._lock.is_revoked else (EXPIRY, self._lock.expiry))
-        while self._signals:
-            send(self._channel, (SIGNAL, self._signals.pop(0)))
+        """Send the lock's current expiry or its loss to the watchdog, and any queued signals."""
+        if self._lock.is_revoked:
+            send(self._channel, (LOST, 0))
+        else:
+            send(self._channel, (EXPIRY, self._lock.expiry))
+        while self._signals_to_forward:
+            send(self._channel, (SIGNAL, self._signals_to_forward.pop(0)))
 
     def _run_directly(self, words: list[str], environment: dict[str, str]) -> Outcome:
-        """Run the command on Windows, which has neither a watchdog nor SIGTERM."""
+        """Run the command on Windows, which has neither a watchdog nor SIGTERM.
+
+        Kill the command and its descendants if the lock is lost or about to expire.
+        """
+        margin_s = watchdog.TERM_SHARE * self._ttl_s
         with subprocess.Popen(words, env=environment) as process:
-            while not self._lock.is_revoked and (
-                clock() < self._lock.expiry - watchdog.TERM_SHARE * self._ttl_s
-            ):
+            while not self._lock.is_revoked and clock() < self._lock.expiry - margin_s:
                 if process.poll() is not None:
                     return Outcome(process.returncode)
                 time.sleep(self._check_s)
@@ -124,4 +156,6 @@ class Holder:
                     check=False,
                 )
             process.terminate()
-        return Outcome(stopped=LOST if self._lock.is_revoked else EXPIRY)
+        if self._lock.is_revoked:
+            return Outcome(stopped=LOST)
+        return Outcome(stopped=EXPIRY)

@@ -11,11 +11,13 @@ import subprocess
 import sys
 
 IS_LINUX = sys.platform == "linux"
-SET_PDEATHSIG, SET_CHILD_SUBREAPER = 1, 36
+# Options of prctl(2).
+SET_PDEATHSIG = 1  # the signal that this process gets when its parent dies
+SET_CHILD_SUBREAPER = 36  # whether this process adopts its orphaned descendants
 
 
 def prctl(option: int, value: int) -> None:
-    """Set an option of this process. Does nothing except on Linux."""
+    """Set an option of this process with Linux's prctl(2). Do nothing on other systems."""
     if IS_LINUX:
         ctypes.CDLL(None).prctl(option, *map(ctypes.c_ulong, (value, 0, 0, 0)))
 
@@ -30,11 +32,19 @@ class ProcessTree:
 
     def members(self) -> list[int]:
         """Return the ids of the processes that exist now, parents before their children."""
-        parents = _parents_from_proc() if IS_LINUX else _parents_from_ps()
-        found = dict.fromkeys([os.getpid()] if IS_LINUX else filter(parents.get, self._seen))
-        while children := [pid for pid in parents if parents[pid] in found and pid not in found]:
-            found |= dict.fromkeys(children)
-        self._seen = [pid for pid in found if pid != os.getpid()]
+        if IS_LINUX:
+            parents = _parents_from_proc()
+            roots = [os.getpid()]
+        else:
+            parents = _parents_from_ps()
+            roots = [pid for pid in self._seen if parents.get(pid)]  # those that still exist
+        tree = dict.fromkeys(roots)  # an ordered set, which grows by one generation at a time
+        while True:
+            children = [pid for pid in parents if parents[pid] in tree and pid not in tree]
+            if not children:
+                break
+            tree |= dict.fromkeys(children)
+        self._seen = [pid for pid in tree if pid != os.getpid()]
         return self._seen
 
     def send(self, *signals: int) -> None:
@@ -42,18 +52,25 @@ class ProcessTree:
         when the current one ends."""
         for pid in self.members():
             for number in signals:
-                with contextlib.suppress(OSError):  # it has ended, or belongs to another user
+                # The process may have ended, or belong to another user.
+                with contextlib.suppress(OSError):
                     os.kill(pid, number)
 
 
 def _parents_from_proc() -> dict[int, int]:
-    found = {}
+    """Return the parent's id for the id of each process, from Linux's /proc."""
+    parents = {}
     for pid in filter(str.isdigit, os.listdir("/proc")):
         with contextlib.suppress(OSError, IndexError), open(f"/proc/{pid}/stat", "rb") as file:
-            found[int(pid)] = int(file.read().rpartition(b")")[2].split()[1])
-    return found
+            # The format is "PID (NAME) STATE PARENT ...", and NAME may contain any character.
+            _, _, after_name = file.read().rpartition(b")")
+            parents[int(pid)] = int(after_name.split()[1])
+    return parents
 
 
 def _parents_from_ps() -> dict[int, int]:
+    """Return the parent's id for the id of each process, from the output of `ps`."""
     numbers = subprocess.check_output(["/bin/ps", "-A", "-o", "pid=", "-o", "ppid="]).split()
-    return dict(zip(map(int, numbers[::2]), map(int, numbers[1::2]), strict=True))
+    pids = map(int, numbers[::2])
+    parent_pids = map(int, numbers[1::2])
+    return dict(zip(pids, parent_pids, strict=True))

@@ -1,8 +1,9 @@
 """The watchdog: a process that starts the command, and stops it when renewals stop arriving.
 
-It is separate from `raftnet lock` and has its own session, so it still acts if that process or its
-process group is frozen or killed. It inherits blocked signals, and never unblocks them. The two
-processes exchange lines of JSON over a socket:
+The watchdog is separate from the *holder*, the process of `raftnet lock` that renews the lock. It
+has its own session, so it still acts if the holder or its process group is frozen or killed. It
+inherits blocked signals, and never unblocks them. The two processes exchange lines of JSON over a
+socket:
 
     watchdog    null when it is ready; the command's pid (0 if none was started); the Outcome
     holder      [command, ttl_s, expiry]; then any number of [EXPIRY, time], [SIGNAL, N], [LOST, 0]
@@ -31,17 +32,23 @@ from raftnet.cli.supervision.processtree import (
     prctl,
 )
 
-EXPIRY, SIGNAL, LOST, _EXITED = "expiry", "signal", "lost", "exited"
-# Shares of the time to live: what is left at SIGTERM and at SIGKILL, and the interval of checks.
-TERM_SHARE, _KILL_SHARE, CHECK_SHARE = 0.3, 0.1, 0.02
+# The kinds of the holder's messages, and the watchdog's own event for the end of the command.
+EXPIRY = "expiry"
+SIGNAL = "signal"
+LOST = "lost"
+_EXITED = "exited"
+# Fractions of the lock's time to live.
+TERM_SHARE = 0.3  # the command gets SIGTERM when only this much is left
+_KILL_SHARE = 0.1  # the command gets SIGKILL when only this much is left
+CHECK_SHARE = 0.02  # the interval between checks
 CHECK_S_MAX = 0.1  # timeouts do not count the time in which the machine is suspended
-_GRACE_S = 2.0
+_GRACE_S = 2.0  # the time that processes get to exit before the next, stronger signal
 
 
 class Outcome(NamedTuple):
     """How the command ended."""
 
-    status: int = 0  # negative: the signal that killed it
+    status: int = 0  # its exit status, or the negated number of the signal that killed it
     stopped: str = ""  # why the watchdog stopped it: EXPIRY or LOST
     errno: int = 0  # why it could not be started
 
@@ -49,28 +56,39 @@ class Outcome(NamedTuple):
 def _clock() -> float:
     """Return the time of the client's clock. Importing the client would double the start time."""
     boot_time = getattr(time, "CLOCK_BOOTTIME", None)
-    return time.monotonic() if boot_time is None else time.clock_gettime(boot_time)
+    if boot_time is None:
+        return time.monotonic()
+    return time.clock_gettime(boot_time)
 
 
 def original_environment() -> dict[str, str]:
-    """Return the environment without the LC_CTYPE that Python sets in the C locale (PEP 538)."""
+    """Return the environment without the LC_CTYPE that Python sets in the C locale (PEP 538).
+
+    If the process was started with another LC_CTYPE, that value is restored.
+    """
     environment = dict(os.environ)
     if environment.get("LC_CTYPE") not in ("C.UTF-8", "C.utf8", "UTF-8"):
         return environment
     try:
         with open("/proc/self/environ", "rb") as file:
-            given = [each for each in file.read().split(b"\0") if each.startswith(b"LC_CTYPE=")]
+            original_entries = file.read().split(b"\0")
     except OSError:
         # The old value is lost. Before Python 3.15, UTF-8 mode shows that it meant the C locale.
-        if (
-            not sys.flags.utf8_mode
-            or sys.version_info >= (3, 15)
-            or environment.keys() & {"PYTHONUTF8", "LC_ALL"}
-        ):
+        was_c_locale = (
+            sys.flags.utf8_mode
+            and sys.version_info < (3, 15)
+            and "PYTHONUTF8" not in environment
+            and "LC_ALL" not in environment
+        )
+        if not was_c_locale:
             return environment
-        given = []
+        original_entries = []
     del environment["LC_CTYPE"]
-    return environment | dict(os.fsdecode(each).split("=", 1) for each in given[:1])
+    for entry in original_entries:
+        if entry.startswith(b"LC_CTYPE="):
+            environment["LC_CTYPE"] = os.fsdecode(entry).removeprefix("LC_CTYPE=")
+            break
+    return environment
 
 
 def send(channel: socket.socket, message: object) -> None:
@@ -80,14 +98,15 @@ def send(channel: socket.socket, message: object) -> None:
 
 
 class Watchdog:
-    """The supervision of one running command. Reaps all children of this process."""
+    """Supervises one running command, and reaps all children of this process."""
 
     def __init__(self, pid: int, ttl_s: float, expiry: float) -> None:
         self._pid = pid
         self._ttl_s = ttl_s
-        self._expiry = expiry
+        self._expiry = expiry  # the time before which the lock cannot expire
+        # Pairs of a kind (SIGNAL, LOST or _EXITED) and a signal's number or 0.
         self._events: queue.SimpleQueue[tuple[str, int]] = queue.SimpleQueue()
-        self._status = 0
+        self._status = 0  # the command's exit status, as in Outcome
 
     def listen(self, lines: Iterable[str]) -> None:
         """Receive the holder's messages. The lock counts as lost when the holder has ended."""
@@ -100,6 +119,7 @@ class Watchdog:
         self._events.put((LOST, 0))
 
     def _reap(self) -> None:
+        """Wait for child processes until none is left. Post an event when the command exits."""
         with contextlib.suppress(ChildProcessError):
             while True:
                 pid, status = os.wait()
@@ -108,58 +128,73 @@ class Watchdog:
                     self._events.put((_EXITED, 0))
 
     def run(self) -> Outcome:
-        """Wait for the command. If a signal is involved, also wait for its descendants: a shell
-        dies at once, and leaves its current command running."""
-        tree, reaper = ProcessTree(self._pid), threading.Thread(target=self._reap, daemon=True)
+        """Wait for the command, forward signals, and stop it if the lock is lost or may expire.
+
+        If a signal is involved, also wait for the command's descendants: a shell dies at once, and
+        leaves its current command running.
+        """
+        tree = ProcessTree(self._pid)
+        reaper = threading.Thread(target=self._reap, daemon=True)
         reaper.start()
-        stopped, forwarded, term_at, kill_at = "", 0, math.inf, math.inf
+        stop_reason = ""  # LOST or EXPIRY, once the command is being stopped
+        forwarded_signal = 0  # the last one, or 0
+        term_at = kill_at = math.inf  # when to send SIGTERM and SIGKILL
         while True:
-            kind, number = "", 0
+            kind = ""
+            number = 0
             with contextlib.suppress(queue.Empty):
                 kind, number = self._events.get(timeout=min(CHECK_SHARE * self._ttl_s, CHECK_S_MAX))
             now = _clock()
-            if not stopped and (kind == LOST or now >= self._expiry - TERM_SHARE * self._ttl_s):
-                stopped, term_at = LOST if kind == LOST else EXPIRY, now
-                kill_at = (
-                    now + _GRACE_S
-                    if kind == LOST
-                    else now + (TERM_SHARE - _KILL_SHARE) * self._ttl_s
-                )
+
+            if not stop_reason:
+                if kind == LOST:
+                    stop_reason = LOST
+                    term_at = now
+                    kill_at = now + _GRACE_S
+                elif now >= self._expiry - TERM_SHARE * self._ttl_s:
+                    stop_reason = EXPIRY
+                    term_at = now
+                    kill_at = now + (TERM_SHARE - _KILL_SHARE) * self._ttl_s
+
             if kind == SIGNAL:
-                tree.send(forwarded := number)
-            elif kind == _EXITED and not stopped:
-                if self._status >= 0 and not forwarded:
+                forwarded_signal = number
+                tree.send(number)
+            elif kind == _EXITED and not stop_reason:
+                if self._status >= 0 and not forwarded_signal:  # an ordinary exit
                     break
-                if forwarded != signal.SIGTERM:  # background jobs of a shell ignore SIGINT
+                if forwarded_signal != signal.SIGTERM:  # background jobs of a shell ignore SIGINT
                     term_at = now + _GRACE_S
+
             if now >= min(kill_at, self._expiry - _KILL_SHARE * self._ttl_s):
                 tree.send(signal.SIGKILL)
             elif now >= term_at:
                 tree.send(signal.SIGTERM, signal.SIGCONT)
                 term_at = math.inf
-            if (stopped or forwarded or self._status < 0) and not (
-                tree.members() or reaper.is_alive()
-            ):
+
+            is_signal_involved = stop_reason or forwarded_signal or self._status < 0
+            if is_signal_involved and not tree.members() and not reaper.is_alive():
                 break
-        return Outcome(self._status, stopped)
+        return Outcome(self._status, stop_reason)
 
 
 def _prepare_command() -> None:
-    prctl(SET_PDEATHSIG, signal.SIGKILL)  # in case both other processes are killed
-    signal.pthread_sigmask(signal.SIG_SETMASK, ())
+    """Set up the command's process, between fork and exec."""
+    prctl(SET_PDEATHSIG, signal.SIGKILL)  # in case the holder and the watchdog are both killed
+    signal.pthread_sigmask(signal.SIG_SETMASK, ())  # unblock all signals
 
 
 def main(channel: socket.socket) -> None:
     """Run the command that the holder sends, and report its outcome."""
     channel.set_inheritable(False)
     prctl(SET_CHILD_SUBREAPER, 1)
-    send(channel, None)
+    send(channel, None)  # ready
     lines = channel.makefile()
     try:
         words, ttl_s, expiry = json.loads(lines.readline())
     except (OSError, ValueError):  # the holder was killed
         return
-    pid, outcome = 0, Outcome(stopped=EXPIRY)
+    pid = 0
+    outcome = Outcome(stopped=EXPIRY)  # in case too little time is left to start the command
     try:
         if _clock() < expiry - TERM_SHARE * ttl_s:
             command = subprocess.Popen(
