@@ -11,7 +11,7 @@ from typing import Any, Self
 
 from raftnet.client.core.clocks import clock
 
-_PATIENCE = 3
+_FORCING_COUNT = 3  # from this Ctrl-C on, KeyboardInterrupt is raised anywhere
 
 
 class Interrupts:
@@ -22,22 +22,24 @@ class Interrupts:
         self.count = 0
         self.allowed = False
         self.since = 0.0  # clock() at the first Ctrl-C
-        self._before: Any = None
+        self._previous_handler: Any = None
 
     def __enter__(self) -> Self:
         if (
             threading.current_thread() is threading.main_thread()
             and signal.getsignal(signal.SIGINT) is signal.default_int_handler
         ):
-            self._before = signal.signal(signal.SIGINT, self._note)
+            self._previous_handler = signal.signal(signal.SIGINT, self._on_sigint)
         return self
 
     def __exit__(self, *_: object) -> None:
-        if self._before is not None:
-            signal.signal(signal.SIGINT, self._before)
+        if self._previous_handler is not None:
+            signal.signal(signal.SIGINT, self._previous_handler)
 
-    def _note(self, _: int, __: FrameType | None) -> None:
-        self.since = self.since or clock()
+    def _on_sigint(self, _: int, __: FrameType | None) -> None:
+        """Count a Ctrl-C, and raise KeyboardInterrupt if that is allowed or the user insists."""
+        if not self.since:
+            self.since = clock()
         self.count += 1
-        if self.allowed or self.count >= _PATIENCE:
+        if self.allowed or self.count >= _FORCING_COUNT:
             raise KeyboardInterrupt

@@ -18,100 +18,125 @@ from raftnet.client.core.clocks import clock
 
 FIRST_S = 2.0  # delay before the first notice, and minimum time between two
 SAME_S = 5.0  # time between notices that differ only in the elapsed time
-_LOOK_S = 0.25
-_LOOKS = 12  # the rate is averaged over this many samples
+_LOOK_S = 0.25  # the interval at which the thread samples the progress
+_SAMPLES_MAX = 12  # the rate is averaged over this many samples
 _COLUMNS = 80  # if the terminal's width is unknown
 
 
 class WaitingLine:
-    """The status line, as a context manager. `awaited` returns what is awaited now, or ""."""
+    """The status line, as a context manager.
+
+    `awaited` returns a phrase for what the command is waiting for at the moment, or "".
+    """
 
     def __init__(self, stderr: TextIO, awaited: Callable[[], str]):
         self._stderr = stderr
         self._awaited = awaited
         self._lock = threading.Lock()
         self._began = self._quiet_since = clock()
-        self._shown = ""  # the subject of the current waiting notice
-        self._shown_at = 0.0
-        self._number: Callable[[], int] | None = None
-        self._of = ""  # the label of the count
-        self._numbers: deque[tuple[float, int]] = deque(maxlen=_LOOKS)
-        self._text = ""  # the line with count and rate
-        self._over = threading.Event()
+        self._notice_subject = ""  # what the visible waiting notice names; "" if there is none
+        self._updated_at = 0.0  # when the notice was last written, or the count last changed
+        self._read_count: Callable[[], int] | None = None
+        self._count_label = ""
+        self._samples: deque[tuple[float, int]] = deque(maxlen=_SAMPLES_MAX)  # (time, count)
+        self._count_text = ""  # the line with the count and its rate
+        self._stopped = threading.Event()
         self._thread = threading.Thread(target=self._run, name="waiting line", daemon=True)
 
     def __enter__(self) -> Self:
         try:
             start_thread(self._thread)
-        except BaseException:  # the shell continues after Ctrl-C
-            self._over.set()
+        except BaseException:  # the prompt continues after Ctrl-C, so the thread must end
+            self._stopped.set()
             raise
         return self
 
     def __exit__(self, *_: object) -> None:
-        self._over.set()
+        self._stopped.set()
         self.hide()
-        self._text = ""
+        self._count_text = ""
 
     def count(self, what: str, number: Callable[[], int] | None) -> None:
-        """Show a count and its rate from now on, or with None no count. `what` is a label such as
-        "lines enqueued"."""
+        """Show the count that `number` returns, and its rate. If `number` is None, stop counting.
+
+        `what` is a label such as "lines enqueued".
+        """
         with self._lock:
-            if self._text:
+            if self._count_text:
                 self._write("")
-            self._of, self._number, self._text = what, number, ""
-            self._numbers.clear()
+            self._count_label = what
+            self._read_count = number
+            self._count_text = ""
+            self._samples.clear()
 
     def hide(self) -> None:
         """Erase the line before other output."""
         with self._lock:
             self._quiet_since = clock()
-            if self._shown or self._text:
-                self._shown = ""
+            if self._notice_subject or self._count_text:
+                self._notice_subject = ""
                 self._write("")
 
     def show(self) -> None:
         """Restore the count after other output."""
-        if self._text:
+        if self._count_text:
             with self._lock:
-                if not self._over.is_set():
-                    self._write(self._text)
+                if not self._stopped.is_set():
+                    self._write(self._count_text)
 
     def _run(self) -> None:
-        while not self._over.wait(_LOOK_S):
+        """Update the line every _LOOK_S seconds, until the command ends."""
+        while not self._stopped.wait(_LOOK_S):
             with self._lock:
-                if self._over.is_set():
+                if self._stopped.is_set():
                     return
-                if self._number is None:
-                    self._look(clock())
+                if self._read_count is None:
+                    self._update_notice(clock())
                 else:
-                    self._look_at_number(clock(), self._number())
+                    self._update_count(clock(), self._read_count())
 
-    def _look(self, now: float) -> None:
+    def _update_notice(self, now: float) -> None:
+        """Write a "still waiting" notice, if the command is waiting and a notice is due."""
         awaited = self._awaited()
-        stays_s = SAME_S if awaited == self._shown else FIRST_S
-        if awaited and now - max(self._quiet_since, self._shown_at + stays_s - FIRST_S) >= FIRST_S:
-            self._shown, self._shown_at = awaited, now
+        if not awaited:
+            return
+        interval_s = FIRST_S
+        if awaited == self._notice_subject:
+            interval_s = SAME_S
+        # A notice is due when FIRST_S have passed since any other output, and `interval_s` since
+        # the previous notice.
+        pause_began = max(self._quiet_since, self._updated_at + interval_s - FIRST_S)
+        if now - pause_began >= FIRST_S:
+            self._notice_subject = awaited
+            self._updated_at = now
             self._write(
                 f"{CLIENT_NAME}: still waiting for {awaited}, {now - self._began:.0f} s so far"
             )
 
-    def _look_at_number(self, now: float, number: int) -> None:
-        if not self._numbers or self._numbers[-1][1] != number:
-            self._shown_at = now  # when the count last changed
-        self._numbers.append((now, number))
-        before, earlier = self._numbers[0]
-        text = f"{CLIENT_NAME}: {number:,} {self._of}"
-        if now - self._shown_at < FIRST_S:
-            text += f", {(number - earlier) / max(now - before, _LOOK_S):,.0f} per second"
-        elif awaited := self._awaited():
-            text += f"; waiting for {awaited}"
-        if text != self._text:
-            self._text = text
+    def _update_count(self, now: float, count: int) -> None:
+        """Show the count with its rate. If the count has stalled, show what is awaited instead."""
+        previous_count = None
+        if self._samples:
+            _, previous_count = self._samples[-1]
+        if count != previous_count:
+            self._updated_at = now
+        self._samples.append((now, count))
+
+        text = f"{CLIENT_NAME}: {count:,} {self._count_label}"
+        if now - self._updated_at < FIRST_S:
+            oldest_time, oldest_count = self._samples[0]
+            rate = (count - oldest_count) / max(now - oldest_time, _LOOK_S)
+            text += f", {rate:,.0f} per second"
+        else:
+            awaited = self._awaited()
+            if awaited:
+                text += f"; waiting for {awaited}"
+        if text != self._count_text:
+            self._count_text = text
             self._write(text)
 
     def _write(self, text: str) -> None:
-        """Replace the line's text."""
+        """Replace the line's text, cut to the terminal's width. An empty text erases the line."""
         try:
             columns = os.get_terminal_size(self._stderr.fileno()).columns or _COLUMNS
         except OSError:
@@ -123,4 +148,4 @@ class WaitingLine:
             self._stderr.write(f"\r{' ' * width}\r{shown[:width]}")
             self._stderr.flush()
         except OSError:
-            self._over.set()  # the terminal is gone
+            self._stopped.set()  # the terminal is gone

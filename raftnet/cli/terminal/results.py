@@ -14,8 +14,17 @@ def body_lines(bodies: Iterable[bytes]) -> bytes:
 
 
 def json_text(value: object, stdout: BinaryIO) -> str:
-    """Return a value as JSON. A terminal gets JSON's own escapes, so it stays valid."""
+    """Return a value as JSON.
+
+    On a terminal, unprintable characters get JSON's own escapes, so that the text stays valid JSON.
+    """
     text = json.dumps(value, ensure_ascii=False)
     if text.isprintable() or not stdout.isatty():
         return text
-    return "".join(c if c.isprintable() else json.dumps(c)[1:-1] for c in text)
+    pieces = []
+    for character in text:
+        if character.isprintable():
+            pieces.append(character)
+        else:
+            pieces.append(json.dumps(character)[1:-1])  # without the quotes
+    return "".join(pieces)

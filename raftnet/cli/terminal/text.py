@@ -12,51 +12,64 @@ def one_line(text: str) -> str:
     """Escape characters that would break the line or control the terminal."""
     if text.isprintable():
         return text
-    return "".join(c if c.isprintable() else c.encode("unicode_escape").decode() for c in text)
+    pieces = []
+    for character in text:
+        if character.isprintable():
+            pieces.append(character)
+        else:
+            pieces.append(character.encode("unicode_escape").decode())
+    return "".join(pieces)
 
 
 def harmless_lines(text: str) -> str:
     """Escape characters that would control the terminal, except for line feeds and tabs."""
-    return "\n".join("\t".join(map(one_line, line.split("\t"))) for line in text.split("\n"))
+    lines = []
+    for line in text.split("\n"):
+        cells = map(one_line, line.split("\t"))
+        lines.append("\t".join(cells))
+    return "\n".join(lines)
 
 
 def width(text: str) -> int:
     """Return the number of terminal columns that the text occupies."""
     if text.isascii():
         return len(text)
-    columns = last = 0
-    joined = False
+    total = 0
+    last_width = 0  # of the last character that took up columns of its own
+    follows_joiner = False
     for character in text:
-        if character == _AS_EMOJI and last == 1:
-            columns += 1
-            last = 2
-        elif joined or _is_added(character):
-            joined = character == _JOINER
+        if character == _AS_EMOJI and last_width == 1:
+            total += 1
+            last_width = 2
+        elif follows_joiner or _is_zero_width(character):
+            follows_joiner = character == _JOINER
         else:
-            last = 2 if unicodedata.east_asian_width(character) in "WF" else 1
-            columns += last
-    return columns
+            last_width = 1
+            if unicodedata.east_asian_width(character) in "WF":  # wide or full-width
+                last_width = 2
+            total += last_width
+    return total
 
 
-def _is_added(character: str) -> bool:
+def _is_zero_width(character: str) -> bool:
     """Return whether the character is drawn in the cell of the previous one."""
-    return (
-        unicodedata.category(character) in _INVISIBLE
-        and character != _SOFT_HYPHEN
-        or "\u1160" <= character <= "\u11ff"
-    )  # Hangul vowels and final consonants
+    if unicodedata.category(character) in _INVISIBLE and character != _SOFT_HYPHEN:
+        return True
+    return "\u1160" <= character <= "\u11ff"  # Hangul vowels and final consonants
 
 
 def columns(rows: list[tuple[str, ...]]) -> list[str]:
     """Align rows of cells in columns as wide as their widest cell, two spaces apart."""
-    widths = [max(map(width, column)) for column in zip(*rows, strict=True)][:-1]
+    column_widths = [max(map(width, column)) for column in zip(*rows, strict=True)]
+    padded_widths = column_widths[:-1]  # the last column is not padded
     lines = []
-    for *cells, last in rows:
-        line = "".join(
-            [
-                f"{cell}{' ' * (wide - width(cell))}  "
-                for cell, wide in zip(cells, widths, strict=True)
-            ]
-        )
-        lines.append(line + last if last else line.rstrip(" "))
+    for *cells, last_cell in rows:
+        line = ""
+        for cell, column_width in zip(cells, padded_widths, strict=True):
+            padding = " " * (column_width - width(cell))
+            line += f"{cell}{padding}  "
+        if last_cell:
+            lines.append(line + last_cell)
+        else:
+            lines.append(line.rstrip(" "))
     return lines
