@@ -13,34 +13,54 @@ PROGRAM = f"python3 {CLIENT_COMMAND}" if IS_CHECKOUT else CLIENT_COMMAND
 
 def command_again(arguments: argparse.Namespace, options: dict[str, str | None]) -> str:
     """Return the typed command with `options` replaced; a value of None removes the option.
-    `arguments.typed` holds the words from the command line, or from the prompt (`at_prompt`)."""
+
+    `arguments.typed` holds the words from the command line, or from the prompt (`at_prompt`).
+    """
     words = list(getattr(arguments, "typed", []))
-    end = words.index("--") if "--" in words else len(words)
-    kept: list[str] = []
-    left = iter(words[:end])
-    for word in left:
-        if any(_is_option(word, option) for option in options):
-            if "=" not in word and (word.startswith("--") or len(word) == 2):
-                next(left, None)  # its value
-        else:
-            kept.append(word)
-    given = [
-        text for option, value in options.items() if value is not None for text in (option, value)
-    ]
-    text = " ".join(map(_quote, [*kept, *given, *words[end:]]))
-    return text if getattr(arguments, "at_prompt", False) else f"{PROGRAM} {text}"
+    options_end = len(words)
+    if "--" in words:
+        options_end = words.index("--")
+
+    new_words: list[str] = []
+    old_words = iter(words[:options_end])
+    for word in old_words:
+        if not any(_is_option(word, option) for option in options):
+            new_words.append(word)
+            continue
+        # The value is the next word, except in forms such as --count=5 and -n5.
+        if "=" not in word and (word.startswith("--") or len(word) == 2):
+            next(old_words, None)
+    for option, value in options.items():
+        if value is not None:
+            new_words += [option, value]
+    new_words += words[options_end:]
+
+    command = " ".join(map(_quote, new_words))
+    if getattr(arguments, "at_prompt", False):
+        return command
+    return f"{PROGRAM} {command}"
 
 
 def _quote(word: str) -> str:
-    """Quote a word for the shell. A URL has a token in it, so it is replaced: by a variable that
-    has this value, or else by a placeholder."""
-    start = word.lower().find("raftnet://")
-    if start < 0 or not is_url(url := word[start:]):
-        return shlex.quote(word) if word.isprintable() else shell_word(word)
-    variables = (
-        f'"${name}"' for name, value in os.environ.items() if value == url and name.isidentifier()
-    )
-    return (shlex.quote(word[:start]) if start else "") + next(variables, "SAME-URL")
+    """Quote a word for the shell.
+
+    A raftnet:// URL contains a token, so it is replaced: by an environment variable that has this
+    value, or else by a placeholder.
+    """
+    url_start = word.lower().find("raftnet://")
+    if url_start < 0 or not is_url(word[url_start:]):
+        if word.isprintable():
+            return shlex.quote(word)
+        return shell_word(word)
+
+    url = word[url_start:]
+    prefix = word[:url_start]  # such as --servers=
+    if prefix:
+        prefix = shlex.quote(prefix)
+    for name, value in os.environ.items():
+        if value == url and name.isidentifier():
+            return f'{prefix}"${name}"'
+    return prefix + "SAME-URL"
 
 
 def _is_option(word: str, option: str) -> bool:

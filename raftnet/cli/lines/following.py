@@ -25,7 +25,7 @@ from raftnet.report.jsonforms import message_object
 MOMENT_S = 0.001  # a wait too short to notice
 _SETTLE_S = 2.0  # time to learn the outcome of an interrupted request
 _WAIT_S = 3600.0  # per request; the next request continues the wait
-_PIECE = MachineConfig().dequeue_count_max
+_PIECE = MachineConfig().dequeue_count_max  # the most messages that one request dequeues
 
 T = TypeVar("T")
 
@@ -35,14 +35,17 @@ class Unsaid(int):
 
 
 def ask_again(client: Client, question: Callable[[Client], T]) -> T | None:
-    """Return the outcome of the client's last request, which Ctrl-C interrupted, or None if it is
-    not learned in time. `question` repeats the call on a client that resumes the request."""
+    """Resume the client's last request, which Ctrl-C interrupted, and return its outcome.
+
+    `question` must repeat the interrupted call on the client that it is given. Return None if there
+    is no request to resume, or if its outcome cannot be learned in time.
+    """
     if client.resume_token is None:
         return None
     token = kinds.resumed(client.resume_token)
     try:
-        with Client(client.store_endpoint, _SETTLE_S, resume=token, nobody=stay_silent) as own:
-            return question(own)
+        with Client(client.store_endpoint, _SETTLE_S, resume=token, nobody=stay_silent) as resuming:
+            return question(resuming)
     except (NoAnswerError, RefusedError):
         return None
 
@@ -55,43 +58,62 @@ class Following:
         self._arguments = arguments
         self._output = output
         self._queue = arguments.queue
-        self._left: int | None = None if isinstance(arguments.count, Unsaid) else arguments.count
-        self._taken = 0
-        self._has_asked = False  # until then, the token of --resume is still needed
+        self._remaining: int | None = None  # the messages still to dequeue; None without -n
+        if not isinstance(arguments.count, Unsaid):
+            self._remaining = arguments.count
+        self._dequeued = 0
+        # Until a request has been sent, a token that was passed with --resume is still needed.
+        self._has_sent_request = False
         self._interrupts = Interrupts()
 
     def run(self) -> int:
-        """Run until Ctrl-C, the count of -n, or an empty --wait. Return the exit status."""
-        self._output.count("messages dequeued", lambda: self._taken)
+        """Print messages until Ctrl-C, until -n is reached, or until --wait passes without one.
+
+        Return the exit status.
+        """
+        self._output.count("messages dequeued", lambda: self._dequeued)
         with self._interrupts:
-            while self._left != 0 and not self._interrupts.count:
-                messages = self._take(_PIECE if self._left is None else min(self._left, _PIECE))
+            while self._remaining != 0 and not self._interrupts.count:
+                count = _PIECE
+                if self._remaining is not None:
+                    count = min(self._remaining, _PIECE)
+                messages = self._dequeue(count)
                 if messages is None:
                     self._output.interrupted()
-                    self._say_how_to_go_on(True)
+                    self._advise_how_to_continue(is_outcome_unknown=True)
                     self._output.say(
-                        f"interrupted: {self._told}; the last request may have dequeued more"
+                        f"interrupted: {self._summary}; the last request may have dequeued more"
                     )
                     return INTERRUPTED
                 if not messages and self._arguments.wait and not self._interrupts.count:
-                    return DONE if self._taken else NOTHING_THERE
-                self._write(messages)
-        if not self._interrupts.count or self._left == 0:
+                    if not self._dequeued:
+                        return NOTHING_THERE
+                    return DONE
+                self._print(messages)
+        if not self._interrupts.count or self._remaining == 0:
             return DONE
         self._output.interrupted()
-        self._say_how_to_go_on(False)
-        self._output.say(f"interrupted: {self._told}")
+        self._advise_how_to_continue(is_outcome_unknown=False)
+        self._output.say(f"interrupted: {self._summary}")
         return INTERRUPTED
 
     @property
-    def _told(self) -> str:
-        return f"{self._taken or 'no'} message{' was' if self._taken < 2 else 's were'} dequeued"
+    def _summary(self) -> str:
+        """A phrase that says how many messages have been dequeued."""
+        if self._dequeued < 2:
+            return f"{self._dequeued or 'no'} message was dequeued"
+        return f"{self._dequeued} messages were dequeued"
 
-    def _take(self, count: int) -> list[Message] | None:
-        """Return the next messages, or None if the outcome is unknown after Ctrl-C."""
+    def _dequeue(self, count: int) -> list[Message] | None:
+        """Wait for up to `count` messages, and return them.
+
+        After Ctrl-C, ask for the outcome of the interrupted request. Return None if it stays
+        unknown, for example after a second Ctrl-C.
+        """
         wait_s = self._arguments.wait or _WAIT_S
+        if self._client.resume_token is not None:
+            self._has_sent_request = True
         # Ctrl-C must not ask again for the previous request, whose messages are printed.
-        self._has_asked |= self._client.resume_token is not None
         self._client.forget_token()
         try:
             try:
@@ -104,42 +126,51 @@ class Following:
                 if self._client.resume_token is None:
                     return []  # nothing was sent
                 return ask_again(
-                    self._client, lambda own: own.queue(self._queue).dequeue_many(count, MOMENT_S)
+                    self._client,
+                    lambda resuming: resuming.queue(self._queue).dequeue_many(count, MOMENT_S),
                 )
             finally:
                 self._interrupts.allowed = False
         except KeyboardInterrupt:
             return None
         except NoAnswerError as error:
-            self._say_how_to_go_on(error.resume is not None)
+            self._advise_how_to_continue(is_outcome_unknown=error.resume is not None)
             raise NoAnswerError(
-                f"{self._told}, then the next request failed: {error}", error.known
+                f"{self._summary}, then the next request failed: {error}", error.known
             ) from error.__cause__ or error
         except RefusedError:
-            self._say_how_to_go_on(False)
+            self._advise_how_to_continue(is_outcome_unknown=False)
             raise
 
-    def _write(self, messages: list[Message]) -> None:
+    def _print(self, messages: list[Message]) -> None:
+        """Print the messages, one per line, and count them."""
         if self._output.as_json:
             self._output.lines(
                 [json_text(message_object(message), self._output.stdout) for message in messages]
             )
         elif messages:
             self._output.write(body_lines(message.data for message in messages))
-        self._taken += len(messages)
-        if self._left is not None:
-            self._left -= len(messages)
-            self._output.resumed_with = f"-n {self._left} "  # for the next request
+        self._dequeued += len(messages)
+        if self._remaining is not None:
+            self._remaining -= len(messages)
+            # A hint about resuming the next request must show the new count.
+            self._output.resumed_with = f"-n {self._remaining} "
 
-    def _say_how_to_go_on(self, is_open: bool) -> None:
-        """Set the closing hint. `is_open`: the last request may have taken unprinted messages."""
+    def _advise_how_to_continue(self, is_outcome_unknown: bool) -> None:
+        """End the output with the command that continues this one.
+
+        If `is_outcome_unknown`, the last request may have dequeued messages that were not printed,
+        so the command resumes that request.
+        """
         options: dict[str, str | None] = {}
-        if self._left is not None:
-            options["-n"] = str(self._left)
-        if self._has_asked or self._client.resume_token is not None:
-            # An earlier token is now obsolete.
-            options["--resume"] = self._client.resume_token if is_open else None
-        self._output.last = (
-            f"to continue, run{' within 5 minutes' if is_open else ''}: "
-            f"{command_again(self._arguments, options)}"
-        )
+        if self._remaining is not None:
+            options["-n"] = str(self._remaining)
+        if self._has_sent_request or self._client.resume_token is not None:
+            options["--resume"] = None  # removes the typed token, which is obsolete
+            if is_outcome_unknown:
+                options["--resume"] = self._client.resume_token
+        command = command_again(self._arguments, options)
+        if is_outcome_unknown:
+            self._output.last = f"to continue, run within 5 minutes: {command}"
+        else:
+            self._output.last = f"to continue, run: {command}"

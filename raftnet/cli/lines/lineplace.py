@@ -28,7 +28,10 @@ _NUMBER_MAX = 10**18
 
 @dataclass(frozen=True, slots=True)
 class LinePlace:
-    """A position in the input. `line` is the first unfinished line, counted from 1."""
+    """A position in the input. `line` is the first unfinished line, counted from 1.
+
+    The module's docstring explains the other fields.
+    """
 
     line: int = 1
     check: int | None = None
@@ -59,10 +62,12 @@ class LinePlace:
 
 
 def resumed(text: str) -> LinePlace | tuple[bytes, int, int | None]:
-    """Parse the --resume of enqueue for argparse: a position, or the token of a single request,
-    which starts with more digits than a line number can have."""
-    first = text.partition(":")[0]
-    if not first.isdecimal() or len(first) > SESSION_BYTES:
+    """Parse the value of `enqueue --resume`: a position, or the token of a single request.
+
+    A token starts with a session id, which has more digits than a line number can have.
+    """
+    first_part = text.partition(":")[0]
+    if not first_part.isdecimal() or len(first_part) > SESSION_BYTES:
         return arguments.resumed(text)
     return parse_line_place(text)
 
@@ -74,14 +79,18 @@ def parse_line_place(text: str) -> LinePlace:
         if len(parts) not in (1, 2, 6, 7):
             raise ValueError
         line = _number(parts[0])
-        check = _checksum(parts[1]) if len(parts) > 1 else None
-        if len(parts) < 6:
+        if len(parts) == 1:
+            return LinePlace(line)
+        check = _checksum(parts[1])
+        if len(parts) == 2:
             return LinePlace(line, check)
         session = bytes.fromhex(parts[2])
         if len(session) != SESSION_BYTES or session in (NO_SESSION, INTERNAL_SESSION):
             raise ValueError
         sequence, count, minute = map(_number, parts[3:6])
-        open_check = _checksum(parts[6]) if len(parts) > 6 else None
+        open_check = None
+        if len(parts) == 7:
+            open_check = _checksum(parts[6])
         return LinePlace(line, check, session, sequence, count, minute, open_check)
     except ValueError:
         raise argparse.ArgumentTypeError(
@@ -91,12 +100,16 @@ def parse_line_place(text: str) -> LinePlace:
 
 
 def _checksum(text: str) -> int:
+    """Parse a checksum of exactly _CHECK_DIGITS hex digits, or raise ValueError."""
     if len(text) != _CHECK_DIGITS:
         raise ValueError
     return int(text, 16)
 
 
 def _number(text: str) -> int:
-    if not (text.isascii() and text.isdigit()) or not 0 < int(text[:20]) < _NUMBER_MAX:
+    """Parse a decimal number above 0 and below _NUMBER_MAX, or raise ValueError."""
+    if not (text.isascii() and text.isdigit()):
+        raise ValueError
+    if not 0 < int(text[:20]) < _NUMBER_MAX:  # 20 digits already exceed the maximum
         raise ValueError
     return int(text)

@@ -1,5 +1,8 @@
-"""pipe: copies stdin to a node and the node's bytes to stdout, like `nc -N`, but through TLS if
-there is a credential. Each direction has its own thread, so a full one never blocks the other."""
+"""pipe: copies stdin to a node and the node's bytes to stdout, like `nc -N`.
+
+The connection uses TLS if there is a credential. Each direction has its own thread, so a full
+buffer in one direction never blocks the other.
+"""
 
 import contextlib
 import os
@@ -17,60 +20,69 @@ from raftnet.errors import FrameError, MalformedError, NoAnswerError, RaftnetErr
 
 
 class Pipe:
-    """A connection to the endpoint's first node. Raises RefusedError or NoAnswerError."""
+    """A raw connection to the endpoint's first node.
+
+    The constructor connects by `deadline`, or raises RefusedError or NoAnswerError.
+    """
 
     def __init__(self, endpoint: Endpoint, deadline: float) -> None:
         if sys.stdin is None:
             raise MalformedError("cannot read stdin: it is closed")
         self._address = endpoint.address
         self._stdin = sys.stdin.fileno()
-        self._problem = ""
-        self._tls_lock, self._sending = threading.Lock(), threading.Lock()
+        self._problem = ""  # the text of an error in either thread, which `run` raises at its end
+        self._tls_lock = threading.Lock()
+        self._send_lock = threading.Lock()
         try:
             self._socket, self._tls = open_socket(endpoint, deadline)
         except (OSError, FrameError) as error:
-            raise NoAnswerError(f"{self._address}: {describe_os_error(error)}", True) from error
+            text = f"{self._address}: {describe_os_error(error)}"
+            raise NoAnswerError(text, known=True) from error
 
     def run(self, output: Output) -> None:
         """Copy both ways until the node closes the connection. Raises RaftnetError, or the OSError
         of `output`."""
         with self._socket:
             self._socket.setblocking(True)
-            start_thread(threading.Thread(target=self._send, name="pipe", daemon=True))
+            start_thread(threading.Thread(target=self._send_stdin, name="pipe", daemon=True))
             while data := self._receive():
                 if self._tls is not None:
                     with self._tls_lock:
                         data = self._tls.decrypt(data)
                 output.write(data)
-            with self._sending:  # the system may have reported a reset to that thread only
+            # Wait for a running send: the system may have reported a reset only to that thread.
+            with self._send_lock:
                 if self._problem:
                     raise RaftnetError(self._problem)
 
     def _receive(self) -> bytes:
+        """Return the next bytes from the node, or b"" if the connection is closed or lost."""
         try:
             return self._socket.recv(READ_BYTES)
         except OSError as error:
-            self._note_lost(error)
+            self._note_lost_connection(error)
             return b""
 
-    def _send(self) -> None:
+    def _send_stdin(self) -> None:
+        """Send all of stdin to the node, and then half-close the connection."""
         while data := self._read_stdin():
-            with self._sending:
+            with self._send_lock:
                 try:
                     if self._tls is not None:
                         with self._tls_lock:
                             data = self._tls.encrypt(data)
                     self._socket.sendall(data)
                 except (OSError, FrameError) as error:
-                    self._note_lost(error)
+                    self._note_lost_connection(error)
                     break
         with contextlib.suppress(OSError):  # the node has closed the connection
             self._socket.shutdown(socket.SHUT_WR)
 
-    def _note_lost(self, error: Exception) -> None:
+    def _note_lost_connection(self, error: Exception) -> None:
         self._problem = f"{self._address}: {describe_os_error(error)}; the output may be incomplete"
 
     def _read_stdin(self) -> bytes:
+        """Wait for the next bytes of stdin. Return b"" at its end, or after an error."""
         while True:
             try:
                 return os.read(self._stdin, READ_BYTES)
