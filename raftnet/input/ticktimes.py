@@ -1,15 +1,16 @@
-"""The times at which a schedule's rule (timetable.py) is due.
+"""The *ticks* of a schedule: the times at which its rule (timetable.py) is due.
 
-A local time is a naive datetime. When the clocks change, some local times do not exist (a gap) or
-occur twice. A cron rule whose hour field starts with * follows real time: it is due whenever the
-clock shows a matching time. Any other rule is due once at the end of a gap, and only the first
-time in a repeated hour.
+A rule is an interval in seconds, or a Cron. A *local time* is what a clock in the schedule's zone
+shows: a naive datetime, or in seconds a Unix time plus the zone's UTC offset.
+
+When the clocks change, some local times do not exist (a *gap*) or occur twice. A cron rule whose
+hour field starts with * follows *real time*: it is due whenever the clock shows a matching time.
+Any other rule is due once at the end of a gap, and only the first time in a repeated hour.
 """
 
 from bisect import bisect_left
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from datetime import date, datetime, timedelta, tzinfo
-from itertools import takewhile
 from typing import NamedTuple
 
 from raftnet.input.timetable import Cron
@@ -18,7 +19,7 @@ from raftnet.input.timetable import Cron
 _END_S = 250_246_627_200
 _EPOCH = datetime.fromisoformat("1970-01-01")
 _SECOND = timedelta(seconds=1)
-_COUNTED_S = 1_461 * 86_400  # four years; the ticks of a longer time are estimated from these
+_COUNTED_S = 1_461 * 86_400  # four years; the ticks of a longer period are extrapolated from these
 
 RuleAndZone = tuple[int | Cron, tzinfo]
 
@@ -42,118 +43,156 @@ def next_tick(
     if max(after_s, after_local_s) >= _END_S:
         return None
     if isinstance(rule, int):
-        return TickTime(after_s - after_s % rule + rule, 0)
+        previous_multiple_s = after_s - after_s % rule
+        return TickTime(previous_multiple_s + rule, offset_s=0)
     if rule.real_time:
-        unix_s = min(_first_showing(rule, zone, after_s, fold) for fold in (0, 1))
+        unix_s = min(_next_match_s(rule, zone, after_s, fold) for fold in (0, 1))
     else:
-        after = _EPOCH + _SECOND * max(after_s + _offset_s(zone, after_s), after_local_s)
-        reached = (_reached_s(local, zone) for local in _local_times(rule, after))
-        unix_s = next(each for each in reached if each > after_s)
+        start_local_s = max(after_s + _offset_s(zone, after_s), after_local_s)
+        local_times = _local_times(rule, after=_EPOCH + _SECOND * start_local_s)
+        due_times = (_reached_s(local, zone) for local in local_times)
+        unix_s = next(due_s for due_s in due_times if due_s > after_s)
     return TickTime(unix_s, _offset_s(zone, unix_s))
 
 
 def count_ticks(rule: int | Cron, zone: tzinfo, after_s: int, until_s: int) -> tuple[int, bool]:
-    """Return the number of ticks after one Unix time and up to another, and whether it is only an
-    estimate. The work is bounded. Only one clock change is considered, as pairs cancel out."""
+    """Count the ticks after the Unix time `after_s`, up to and including `until_s`.
+
+    Return the count, and whether it is only an estimate. The work is bounded. Only one clock change
+    is considered, because pairs of changes cancel out.
+    """
     if isinstance(rule, int):
         return until_s // rule - after_s // rule, False
     if until_s - after_s > _COUNTED_S:
         count, _ = count_ticks(rule, zone, after_s, after_s + _COUNTED_S)
         return count * (until_s - after_s) // _COUNTED_S, True
-    old_s, new_s = _offset_s(zone, after_s), _offset_s(zone, until_s)
-    if old_s == new_s:
-        return _count_local(rule, after_s + old_s, until_s + old_s), False
-    last_old_s = (
-        after_s
-        - 1
-        + bisect_left(
-            range(after_s, until_s), True, key=lambda unix_s: _offset_s(zone, unix_s) != old_s
-        )
+    old_offset_s = _offset_s(zone, after_s)
+    new_offset_s = _offset_s(zone, until_s)
+    if old_offset_s == new_offset_s:
+        return _count_local(rule, after_s + old_offset_s, until_s + old_offset_s), False
+
+    # Find the last second before the clock change, and count both sides of it separately.
+    seconds_to_change = bisect_left(
+        range(after_s, until_s), True, key=lambda unix_s: _offset_s(zone, unix_s) != old_offset_s
     )
-    count = _count_local(rule, after_s + old_s, last_old_s + old_s)
+    last_old_s = after_s + seconds_to_change - 1
+    count = _count_local(rule, after_s + old_offset_s, last_old_s + old_offset_s)
     if rule.real_time:
-        return count + _count_local(rule, last_old_s + new_s, until_s + new_s), False
-    # The times in a gap, and the first one after it, are a single tick.
-    resumed_s = last_old_s + max(old_s, new_s + 1)
-    return (
-        count
-        + bool(_count_local(rule, last_old_s + old_s, resumed_s))
-        + _count_local(rule, resumed_s, until_s + new_s)
-    ), False
+        count += _count_local(rule, last_old_s + new_offset_s, until_s + new_offset_s)
+        return count, False
+    # The local times in a gap, and the first one after it, are a single tick. The second pass of a
+    # repeated hour has no ticks.
+    resumed_local_s = last_old_s + max(old_offset_s, new_offset_s + 1)
+    if _count_local(rule, last_old_s + old_offset_s, resumed_local_s):
+        count += 1
+    count += _count_local(rule, resumed_local_s, until_s + new_offset_s)
+    return count, False
 
 
 def _count_local(rule: Cron, after_s: int, until_s: int) -> int:
-    """Return the number of matching local times after one, and up to another."""
-    after, until = _EPOCH + _SECOND * after_s, _EPOCH + _SECOND * until_s
+    """Count the matching local times after `after_s`, up to and including `until_s`.
 
-    def passed(day: date, moment: datetime) -> int:
-        if day != moment.date():
-            return len(rule.hours) * len(rule.minutes) * (day < moment.date())
-        return bisect_left(rule.hours, moment.hour) * len(rule.minutes) + (
-            moment.hour in rule.hours
-        ) * bisect_left(rule.minutes, moment.minute + 1)
+    Both bounds are local times in seconds.
+    """
+    after = _EPOCH + _SECOND * after_s
+    until = _EPOCH + _SECOND * until_s
 
-    days = takewhile(lambda day: day <= until.date(), _days(rule, after.date()))
-    return max(0, sum(passed(day, until) - passed(day, after) for day in days))
+    def ticks_up_to(day: date, moment: datetime) -> int:
+        """Return how many ticks of a matching day are at or before `moment`."""
+        if day > moment.date():
+            return 0
+        if day < moment.date():
+            return len(rule.hours) * len(rule.minutes)
+        earlier_hours = bisect_left(rule.hours, moment.hour)
+        ticks = earlier_hours * len(rule.minutes)
+        if moment.hour in rule.hours:
+            ticks += bisect_left(rule.minutes, moment.minute + 1)
+        return ticks
+
+    count = 0
+    for day in _days(rule, after.date()):
+        if day > until.date():
+            break
+        count += ticks_up_to(day, until) - ticks_up_to(day, after)
+    return max(0, count)
 
 
-def _first_showing(rule: Cron, zone: tzinfo, after_s: int, fold: int) -> int:
-    """Return when the clock next shows a matching time. Of a repeated hour, only the first pass
-    counts with `fold` 0, and only the second with 1."""
+def _next_match_s(rule: Cron, zone: tzinfo, after_s: int, fold: int) -> int:
+    """Return the first Unix time after `after_s` at which the clock shows a matching time.
+
+    In a repeated hour, only the first pass counts if `fold` is 0, and only the second if it is 1.
+    """
     now = datetime.fromtimestamp(after_s, zone).replace(tzinfo=None)
-    after = now - _SECOND * max(_unix_s(now, zone, fold) - after_s, 0)
-    for local in _local_times(rule, after):
-        passes = _unix_s(local, zone, 0), _unix_s(local, zone, 1)
-        if passes[0] <= passes[1] and passes[fold] > after_s:  # reversed in a gap
-            return passes[fold]
+    # During the first pass of a repeated hour, the whole second pass still lies ahead. So for that
+    # pass, the search starts at an earlier local time.
+    rewind_s = max(_unix_s(now, zone, fold) - after_s, 0)
+    for local in _local_times(rule, after=now - _SECOND * rewind_s):
+        passes_s = (_unix_s(local, zone, fold=0), _unix_s(local, zone, fold=1))
+        is_in_gap = passes_s[0] > passes_s[1]
+        if not is_in_gap and passes_s[fold] > after_s:
+            return passes_s[fold]
     return _END_S  # every matching time is in a gap
 
 
 def _reached_s(local: datetime, zone: tzinfo) -> int:
-    """Return when the clock first shows that local time, or jumps over it."""
-    first_s, second_s = _unix_s(local, zone, 0), _unix_s(local, zone, 1)
+    """Return the Unix time at which the clock first shows that local time, or jumps over it."""
+    first_s = _unix_s(local, zone, fold=0)
+    second_s = _unix_s(local, zone, fold=1)
     if first_s <= second_s:
         return first_s
-    # In a gap, the two readings lie on either side of the clock change.
-    return second_s + bisect_left(
-        range(second_s, first_s),
-        _offset_s(zone, first_s),
-        key=lambda unix_s: _offset_s(zone, unix_s),
+    # The local time is in a gap, so its two Unix times lie on either side of the clock change.
+    # Search between them for the first second that has the new offset.
+    new_offset_s = _offset_s(zone, first_s)
+    seconds_to_change = bisect_left(
+        range(second_s, first_s), new_offset_s, key=lambda unix_s: _offset_s(zone, unix_s)
     )
+    return second_s + seconds_to_change
 
 
 def _local_times(rule: Cron, after: datetime) -> Iterator[datetime]:
-    """Yield the matching local times after the given one, in order."""
+    """Yield the local times after `after` that match the rule, in order."""
     start = after.replace(second=0) + timedelta(minutes=1)
     for day in _days(rule, start.date()):
-        earliest = (start.hour, start.minute) if day == start.date() else (0, 0)
-        for hour in rule.hours[bisect_left(rule.hours, earliest[0]) :]:
-            skipped = bisect_left(rule.minutes, earliest[1]) if hour == earliest[0] else 0
-            for minute in rule.minutes[skipped:]:
+        first_hour = first_minute = 0
+        if day == start.date():
+            first_hour = start.hour
+            first_minute = start.minute
+        for hour in rule.hours[bisect_left(rule.hours, first_hour) :]:
+            minutes = rule.minutes
+            if hour == first_hour:
+                minutes = minutes[bisect_left(minutes, first_minute) :]
+            for minute in minutes:
                 yield _EPOCH.replace(day.year, day.month, day.day, hour, minute)
 
 
 def _days(rule: Cron, start: date) -> Iterator[date]:
-    """Yield the matching days from `start` on, for as long as the rarest rule needs."""
-    weekdays = {weekday or 7 for weekday in rule.weekdays}
+    """Yield the days from `start` on that match the rule, in order.
+
+    The search covers 42 years, because the rarest rule is due every 40 years.
+    """
+    iso_weekdays = {weekday or 7 for weekday in rule.weekdays}  # cron's Sunday may be 0
+    day_numbers: Sequence[int] = rule.days
+    if rule.either_day:  # any day can match by its weekday alone
+        day_numbers = range(1, 32)
     for year in range(start.year, start.year + 42):
         for month in rule.months:
             if (year, month) < (start.year, start.month):
                 continue
-            first = date(year, month, 1)
-            for number in range(1, 32) if rule.either_day else rule.days:
-                day = date.fromordinal(first.toordinal() + number - 1)
-                if (
-                    day >= start
-                    and day.month == month
-                    and (day.isoweekday() in weekdays or rule.either_day and number in rule.days)
-                ):
+            first_of_month = date(year, month, 1)
+            for number in day_numbers:
+                day = date.fromordinal(first_of_month.toordinal() + number - 1)
+                if day < start or day.month != month:  # the month may have too few days
+                    continue
+                if day.isoweekday() in iso_weekdays or (rule.either_day and number in rule.days):
                     yield day
 
 
 def _unix_s(local: datetime, zone: tzinfo, fold: int) -> int:
+    """Return the Unix time of a local time. `fold` 1 selects the second pass of a repeated hour."""
     return int(local.replace(tzinfo=zone, fold=fold).timestamp())
 
 
 def _offset_s(zone: tzinfo, unix_s: int) -> int:
-    return (datetime.fromtimestamp(unix_s, zone).utcoffset() or timedelta()) // _SECOND
+    """Return the zone's UTC offset at a Unix time, in seconds."""
+    offset = datetime.fromtimestamp(unix_s, zone).utcoffset() or timedelta()
+    return offset // _SECOND

@@ -31,15 +31,17 @@ _SHORTHANDS = {
 _MONTHS = ("jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec")
 _WEEKDAYS = ("sun", "mon", "tue", "wed", "thu", "fri", "sat")
 _MONTH_DAYS = (31, 29, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31)
-# The capital excludes files that are no zones or differ between machines, such as "localtime".
+# The capital letter excludes files that are not zones or differ between machines ("localtime").
 _ZONE_NAME = r"(?a)[A-Z][\w+-]{0,31}(/[\w+-]{1,32}){0,2}"
 
 
 class _Field(NamedTuple):
+    """One field of a cron rule, with the range of its values."""
+
     title: str
     low: int
     high: int
-    names: tuple[str, ...] = ()  # of the values from `low` on
+    names: tuple[str, ...] = ()  # the names of the values, starting with that of `low`
 
 
 _FIELDS = (
@@ -64,7 +66,7 @@ class Cron(NamedTuple):
 
 
 def checked_rule(every_s: float | None, cron: str | None, zone: "Zone | None") -> tuple[str, str]:
-    """Return the texts of rule and zone that are stored for these arguments of a user."""
+    """Validate a user's interval or cron rule and time zone. Return the rule and zone to store."""
     if (every_s is None) == (cron is None):
         raise MalformedError(
             "a schedule needs either an interval (every) or a cron rule: specify "
@@ -84,7 +86,7 @@ def checked_rule(every_s: float | None, cron: str | None, zone: "Zone | None") -
         )
     rule = " ".join(cron.split())
     rule = _SHORTHANDS.get(rule.lower(), rule)
-    _parse_cron(rule)
+    _parse_cron(rule)  # only to validate it
     return rule, _checked_zone(zone)
 
 
@@ -92,7 +94,9 @@ def checked_rule(every_s: float | None, cron: str | None, zone: "Zone | None") -
 def parse_rule(rule: str) -> int | Cron:
     """Parse a stored rule. An interval is returned as its number of seconds."""
     interval = re.fullmatch(r"every ([0-9]{1,10})s", rule)
-    return _whole_seconds(int(interval[1])) if interval else _parse_cron(rule)
+    if interval:
+        return _whole_seconds(int(interval[1]))
+    return _parse_cron(rule)
 
 
 def load_zone(name: str) -> "tzinfo | None":
@@ -107,21 +111,24 @@ def load_zone(name: str) -> "tzinfo | None":
         import zoneinfo  # slow to import, and most programs never need it
 
         return zoneinfo.ZoneInfo(name)
-    except Exception:  # noqa: BLE001 - a missing file, a folder and each kind of damage differ
+    except Exception:  # noqa: BLE001 - the type differs for a missing file, a folder or damage
         return None
 
 
 def _checked_zone(zone: object) -> str:
+    """Return the name of a time zone, given as a name or a ZoneInfo. None means UTC.
+
+    Raise MalformedError if the zone is unknown.
+    """
     zone = getattr(zone, "key", None) or zone  # the name of a ZoneInfo
     if zone in (None, UTC, "utc") or zone == load_zone(UTC):
         return UTC
-    # A machine without any zone data cannot tell, and leaves the decision to the leader.
-    if (
-        isinstance(zone, str)
-        and re.fullmatch(_ZONE_NAME, zone)
-        and (load_zone(zone) is not None or load_zone("Europe/London") is None)
-    ):
-        return zone
+    if isinstance(zone, str) and re.fullmatch(_ZONE_NAME, zone):
+        if load_zone(zone) is not None:
+            return zone
+        has_zone_data = load_zone("Europe/London") is not None
+        if not has_zone_data:  # this machine cannot tell, so the leader decides
+            return zone
     raise MalformedError(
         f"unknown time zone {shown(zone)}: use a name from the IANA database, "
         "such as Europe/Berlin, America/New_York or UTC"
@@ -129,6 +136,7 @@ def _checked_zone(zone: object) -> str:
 
 
 def _whole_seconds(every_s: object) -> int:
+    """Return an interval as an int. Raise MalformedError unless it is whole and within range."""
     # Rounding accepts a product such as 1.1 * 3600, which is not exact as a float.
     if (
         isinstance(every_s, int | float)
@@ -144,6 +152,7 @@ def _whole_seconds(every_s: object) -> int:
 
 
 def _parse_cron(rule: str) -> Cron:
+    """Parse the five fields of a cron rule, separated by single spaces, or raise MalformedError."""
     texts = rule.split(" ")
     try:
         if len(texts) != len(_FIELDS):
@@ -151,11 +160,9 @@ def _parse_cron(rule: str) -> Cron:
                 "write five fields (minute, hour, day of the month, month, day of "
                 "the week), such as '30 2 * * mon-fri'"
             )
-        minutes, hours, days, months, weekdays = (
-            sorted({value for item in text.split(",") for value in _values(item, field)})
-            for text, field in zip(texts, _FIELDS, strict=True)
-        )
-        either_day = not texts[2].startswith("*") and not texts[4].startswith("*")
+        minutes, hours, days, months, weekdays = map(_field_values, texts, _FIELDS)
+        _, hour_text, day_text, _, weekday_text = texts
+        either_day = not day_text.startswith("*") and not weekday_text.startswith("*")
         if not either_day and all(days[0] > _MONTH_DAYS[month - 1] for month in months):
             raise MalformedError(
                 f"it is never due, because none of its months has {days[0]} "
@@ -163,34 +170,52 @@ def _parse_cron(rule: str) -> Cron:
             )
     except MalformedError as error:
         raise MalformedError(f"invalid cron rule {shown(rule)}: {error}") from None
-    return Cron(minutes, hours, days, months, weekdays, either_day, texts[1].startswith("*"))
+    real_time = hour_text.startswith("*")
+    return Cron(minutes, hours, days, months, weekdays, either_day, real_time)
 
 
-def _values(item: str, field: _Field) -> range:
-    """Return the values of one item of a list: `*`, `5` or `1-5`, each with an optional `/2`."""
-    span, slash, step = item.partition("/")
+def _field_values(text: str, field: _Field) -> list[int]:
+    """Return the sorted values of one field, whose items are separated by commas."""
+    values: set[int] = set()
+    for item in text.split(","):
+        values.update(_item_values(item, field))
+    return sorted(values)
+
+
+def _item_values(item: str, field: _Field) -> range:
+    """Return the values of one item of a field: `*`, `5` or `1-5`, each with an optional `/2`."""
+    span, slash, step_text = item.partition("/")
     first, dash, last = span.partition("-")
     if span == "*":
-        low, high = field.low, field.high
+        low = field.low
+        high = field.high
     else:
-        low = _value(first, field)
-        high = _value(last, field) if dash else field.high if slash else low
-    if field is _FIELDS[-1] and high == 0 < low:
-        high = 7  # fri-sun
+        low = high = _value(first, field)
+        if dash:
+            high = _value(last, field)
+        elif slash:  # 5/2 runs from 5 to the field's highest value
+            high = field.high
+    is_weekday = field is _FIELDS[-1]
+    if is_weekday and high == 0 and low > 0:
+        high = 7  # Sunday at the end of a range, as in fri-sun
     if low > high:
         raise MalformedError(
             f"the range {shown(span)} runs backwards; write it as two ranges, separated by a comma"
         )
-    steps = _Field(f"step for the {field.title}", 1, field.high - field.low + 1)
-    return range(low, high + 1, _value(step, steps) if slash else 1)
+    step = 1
+    if slash:
+        valid_steps = _Field(f"step for the {field.title}", low=1, high=field.high - field.low + 1)
+        step = _value(step_text, valid_steps)
+    return range(low, high + 1, step)
 
 
 def _value(word: str, field: _Field) -> int:
+    """Parse one value of a field, given as a number or a name, or raise MalformedError."""
     if word.isascii() and word.lower() in field.names:
         return field.low + field.names.index(word.lower())
     if word.isascii() and word.isdigit() and field.low <= int(word) <= field.high:
         return int(word)
-    names = f", or {field.names[0]} to {field.names[-1]}" if field.names else ""
-    raise MalformedError(
-        f"{shown(word)} is not a valid {field.title}; use {field.low} to {field.high}{names}"
-    )
+    text = f"{shown(word)} is not a valid {field.title}; use {field.low} to {field.high}"
+    if field.names:
+        text += f", or {field.names[0]} to {field.names[-1]}"
+    raise MalformedError(text)
