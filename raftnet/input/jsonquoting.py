@@ -1,4 +1,4 @@
-"""Names and values of users' JSON, as an error quotes them."""
+"""Quotes the names and values of a user's JSON in error messages."""
 
 import json
 from collections import Counter
@@ -9,8 +9,9 @@ from raftnet.input.quoting import shortened, shown
 
 
 def field_names(names: Iterable[object]) -> str:
-    """Return the first few of these names, for an error."""
-    return shortened(", ".join(map(shown, sorted(islice(names, 100), key=str))), 200)
+    """Return the first few of these field names as a sorted list in one line, for an error."""
+    first_names = sorted(islice(names, 100), key=str)
+    return shortened(", ".join(map(shown, first_names)), most=200)
 
 
 def repeated_name(pairs: list[tuple[str, object]]) -> str:

@@ -1,9 +1,12 @@
-"""JSON files as people write and save them: read with a reason that helps where they are none.
+"""Reads JSON as people write and save it, with a helpful error if it is invalid.
 
-Rules: UTF-8, UTF-16 and byte-order marks as JSON readers know them. Bytes that are no UTF-8
-(Latin-1) come through to where texts become bytes again (surrogateescape), and that is said.
-A member named "json" is the payload of a transaction: its numbers keep their text, which write_json
-writes again. Everywhere else numbers are options, and 3.0 is read as 3.
+The input may be UTF-8 or UTF-16, with or without a byte-order mark. Bytes that are not valid UTF-8
+(such as Latin-1) cause a warning, and are preserved with `surrogateescape` until the text is
+encoded again.
+
+A member named "json" or "result" is a *payload*: the user's own data in a transaction. Its numbers
+keep their exact text, which `write_json` writes again. All other numbers are *options*, and 3.0 is
+read as 3.
 """
 
 import json
@@ -13,7 +16,7 @@ from raftnet.errors import MalformedError
 from raftnet.input.plaintext import describe_latin
 
 Pairs = list[tuple[str, object]]
-# What stands where JSON was expected to go on, and what that means.
+# The advice for each character at which parsing can fail.
 _HINTS = {
     "“": 'use " for quotes, not “ or ”',
     "'": "use \" for quotes, not '",
@@ -28,7 +31,7 @@ _HINTS |= dict.fromkeys("”„‟‘’«»", _HINTS["“"])
 
 
 class _Number:
-    """A number whose text would change on its way through a Python number."""
+    """A number that is kept as text, because converting it to a Python number would change it."""
 
     __slots__ = ("text",)
 
@@ -39,33 +42,46 @@ class _Number:
 def read_json(
     data: bytes, say: Callable[[str], None], pairs_hook: Callable[[Pairs], object] | None = None
 ) -> object:
-    """What a JSON document holds; raises MalformedError. `pairs_hook`: as that of json.loads."""
-    text = _decoded(data, say)
+    """Parse a JSON document, or raise MalformedError.
+
+    `say` is called with any warning. `pairs_hook` is the `object_pairs_hook` of json.loads.
+    """
+    text = _decode(data, say)
     try:
-        return _with_options(
-            json.loads(text, object_pairs_hook=pairs_hook, parse_float=_Number, parse_int=_integer)
+        document = json.loads(
+            text, object_pairs_hook=pairs_hook, parse_float=_Number, parse_int=_parse_integer
         )
+        return _convert_options(document)
     except json.JSONDecodeError as error:
         hint = _hint(error)
-        raise MalformedError(f"invalid JSON: {error}{hint and '; '}{hint}") from error
+        if hint:
+            raise MalformedError(f"invalid JSON: {error}; {hint}") from error
+        raise MalformedError(f"invalid JSON: {error}") from error
     except (ValueError, RecursionError) as error:
         raise MalformedError(f"invalid JSON: {error}") from error
 
 
-def _integer(text: str) -> int | _Number:
-    return _Number(text) if text == "-0" else int(text)
+def _parse_integer(text: str) -> int | _Number:
+    if text == "-0":  # an int would lose the sign
+        return _Number(text)
+    return int(text)
 
 
-def _with_options(value: object) -> object:
-    """Convert the numbers outside payloads. 3.0, as spreadsheets write it, becomes 3."""
+def _convert_options(value: object) -> object:
+    """Return the value with each _Number outside a payload converted to an int or a float.
+
+    3.0, as spreadsheets write it, becomes 3. Dicts are changed in place.
+    """
     if isinstance(value, _Number):
         number = float(value.text)
-        return int(number) if number.is_integer() else number
+        if number.is_integer():
+            return int(number)
+        return number
     if isinstance(value, list):
-        return list(map(_with_options, value))
+        return list(map(_convert_options, value))
     if isinstance(value, dict):
         for name in value.keys() - {"json", "result"}:
-            value[name] = _with_options(value[name])
+            value[name] = _convert_options(value[name])
     return value
 
 
@@ -75,7 +91,7 @@ class _HasNumberText(Exception):
 
 class _Encoder(json.JSONEncoder):
     def default(self, o: object) -> object:
-        """Raise an exception: no other type is JSON."""
+        """Raise _HasNumberText for a _Number, and TypeError for any other unknown type."""
         if isinstance(o, _Number):
             raise _HasNumberText
         return super().default(o)
@@ -89,21 +105,28 @@ def write_json(value: object) -> str:
     try:
         return _encode(value)
     except _HasNumberText:
-        return _write(value)
+        return _encode_with_number_texts(value)
 
 
-def _write(value: object) -> str:
+def _encode_with_number_texts(value: object) -> str:
+    """Return the JSON text of a value, in which each _Number has its original text."""
     if isinstance(value, _Number):
         return value.text
     if isinstance(value, list):
-        return f"[{', '.join(map(_write, value))}]"
+        items = map(_encode_with_number_texts, value)
+        return f"[{', '.join(items)}]"
     if isinstance(value, dict):
-        members = map("{}: {}".format, map(_encode, value), map(_write, value.values()))
-        return f"{{{', '.join(members)}}}"
-    return str(value) if type(value) is int else _encode(value)
+        names = map(_encode, value)
+        values = map(_encode_with_number_texts, value.values())
+        members = map("{}: {}".format, names, values)
+        return "{" + ", ".join(members) + "}"
+    if type(value) is int:
+        return str(value)
+    return _encode(value)
 
 
-def _decoded(data: bytes, say: Callable[[str], None]) -> str:
+def _decode(data: bytes, say: Callable[[str], None]) -> str:
+    """Decode the bytes of a JSON document. Invalid UTF-8 is preserved, with a warning to `say`."""
     encoding = json.detect_encoding(data)
     try:
         return data.decode(encoding)
@@ -118,16 +141,17 @@ def _decoded(data: bytes, say: Callable[[str], None]) -> str:
 
 
 def _hint(error: json.JSONDecodeError) -> str:
-    """What to do, where that can be told."""
+    """Return advice on how to fix a syntax error, or "" if the mistake is not a known one."""
     if not error.doc.strip():
         return "the input is empty"
-    at = error.doc[error.pos : error.pos + 1]
     if error.msg.startswith("Invalid \\escape"):
         return "write a backslash as \\\\"
     if error.msg.startswith("Extra data"):
         return "put all items in one list: [..., ...]"
-    # Python 3.13 points at the comma, older ones at what follows.
-    before, behind = error.doc[: error.pos].rstrip(), error.doc[error.pos :].lstrip(", \t\r\n")
-    if behind[:1] in ("]", "}") and (at == "," or before.endswith(",")):
-        return f"remove the comma before {behind[0]}"
-    return _HINTS.get(at, "")
+    character = error.doc[error.pos : error.pos + 1]
+    # For a trailing comma, Python 3.13 points at the comma, and older versions at the bracket.
+    has_comma = character == "," or error.doc[: error.pos].rstrip().endswith(",")
+    following = error.doc[error.pos :].lstrip(", \t\r\n")[:1]
+    if has_comma and following in ("]", "}"):
+        return f"remove the comma before {following}"
+    return _HINTS.get(character, "")

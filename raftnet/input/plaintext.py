@@ -1,9 +1,9 @@
-"""Texts as Notepad, Excel and PowerShell save them, into the bytes of a clean file: UTF-8 without a
-byte-order mark, lines that end with a line feed.
+"""Converts text as Notepad, Excel and PowerShell save it into *clean* text: UTF-8 without a
+byte-order mark (BOM), with lines that end in a line feed.
 
-Rules: the first line decides for all of them whether lines end as on Windows. What cannot be known
-(Latin-1, UTF-16 without its mark) is kept byte for byte. Whatever is changed or doubtful is said,
-once. A clean text costs next to nothing, a long one no memory: it is read in blocks.
+The first line decides whether all lines have Windows line endings. If the encoding cannot be known
+(Latin-1, or UTF-16 without a BOM), the bytes are kept unchanged. Each change or doubt causes one
+warning. Clean text costs almost no time, and long text no memory, because it is read in blocks.
 """
 
 import codecs
@@ -12,15 +12,16 @@ from collections.abc import Callable, Iterator
 
 from raftnet.errors import MalformedError
 
-_MARKS = (
+# UTF-32 comes before UTF-16, because its little-endian BOM starts with that of UTF-16.
+_BOMS = (
     (codecs.BOM_UTF8, "utf-8"),
     (codecs.BOM_UTF32_LE, "utf-32"),
     (codecs.BOM_UTF32_BE, "utf-32"),
     (codecs.BOM_UTF16_LE, "utf-16"),
     (codecs.BOM_UTF16_BE, "utf-16"),
-)  # the mark of UTF-16 begins that of UTF-32
+)
 _SHOWN_BYTES = 40
-_NO_MARK = (
+_NO_BOM = (
     "the input looks like UTF-16 without a byte-order mark, and is kept unchanged; to "
     "convert it, use iconv -f UTF-16LE -t UTF-8"
 )
@@ -31,10 +32,11 @@ _NO_LINES = (
 
 
 def describe_latin(error: UnicodeDecodeError) -> str:
-    """What is said of a text with bytes that are no UTF-8, with the first line that has some."""
-    start = error.object.rfind(b"\n", 0, error.start) + 1
-    start = max(start, error.start - _SHOWN_BYTES // 2)
-    line = error.object[start : start + _SHOWN_BYTES].partition(b"\n")[0].rstrip(b"\r")
+    """Return the warning for input that is not UTF-8. It quotes the line around the bad byte."""
+    line_start = error.object.rfind(b"\n", 0, error.start) + 1
+    start = max(line_start, error.start - _SHOWN_BYTES // 2)
+    excerpt = error.object[start : start + _SHOWN_BYTES]
+    line = excerpt.partition(b"\n")[0].rstrip(b"\r")
     return (
         f"'{line.decode('utf-8', 'backslashreplace')}' is not valid UTF-8 (perhaps Latin-1), "
         "and is kept unchanged; to convert the input, use iconv -f LATIN1 -t UTF-8"
@@ -44,111 +46,144 @@ def describe_latin(error: UnicodeDecodeError) -> str:
 def clean_blocks(
     blocks: Iterator[bytes | None], say: Callable[[str], None]
 ) -> Iterator[bytes | None]:
-    """The blocks of a text, each cleaned as soon as it comes; a None is passed on. Raises
-    MalformedError where its encoding breaks off."""
-    text = _Text(say)
+    """Yield each block of a text as clean text, as soon as it arrives. A None is passed through.
+
+    `say` is called with each warning. Raise MalformedError if a text with the BOM of UTF-16 or
+    UTF-32 is not valid in that encoding.
+    """
+    cleaner = _Cleaner(say)
     for block in blocks:
         if block is None:
             yield None
         elif block:
-            yield text.clean(block)
-    yield text.clean(b"", last=True)
+            yield cleaner.clean(block)
+    yield cleaner.clean(b"", last=True)
 
 
-class _Text:
-    """What is known of a text so far. `say` gets a line for each thing that is found."""
+class _Cleaner:
+    """Cleans one text, block by block. `say` is called with each warning."""
 
     def __init__(self, say: Callable[[str], None]):
         self._say = say
-        self._head: bytes | None = b""  # the first bytes, until it is known what they are
-        self._decoder: codecs.IncrementalDecoder | None = None  # of UTF-16
-        self._checker: codecs.IncrementalDecoder | None = None  # None: nothing is to be checked
-        self._checks = False  # a character is cut by the end of the last block
-        self._lines = 0  # decoded so far
-        self._encoding = ""  # if it is another one than UTF-8
-        self._found: list[str] = []  # what no message has; said with the first line
-        self._windows: bool | None = None  # None: the first line has not ended yet
-        self._held = b""  # a carriage return, of which more must be known
-        self._returns = 0  # carriage returns in the first line
+        # The first bytes, while they may still be part of a BOM. None once the encoding is known.
+        self._head: bytes | None = b""
+        self._decoder: codecs.IncrementalDecoder | None = None  # only for UTF-16 and UTF-32
+        self._encoding = ""  # the name of the decoder's encoding, for the warning
+        self._decoded_lines = 0
+        # Validates UTF-8, until it has found the first invalid byte.
+        self._checker: codecs.IncrementalDecoder | None = None
+        self._has_partial_character = False  # the last block ended within a UTF-8 character
+        self._removed: list[str] = []  # what cleaning removes; reported after the first line
+        self._has_crlf: bool | None = None  # None until the first line has ended
+        self._held_return = b""  # a block's final carriage return, which a line feed may follow
+        self._first_line_returns = 0  # the number of carriage returns in the first line
 
     def clean(self, data: bytes, last: bool = False) -> bytes:
-        """A block, or the rest of what is held."""
-        if self._head is not None:
-            data = self._without_mark(self._head + data, last)
-        if self._decoder is not None:
-            data = self._decoded(self._decoder, data, last)
-        elif self._checker is not None:
-            self._check(self._checker, data, last)
-        return data if self._windows is False else self._with_line_feeds(data, last)
+        """Return the clean text of the next block.
 
-    def _without_mark(self, data: bytes, last: bool) -> bytes:
-        """All that has come, or nothing while it may still be the beginning of a mark."""
-        if not last and any(len(data) < len(mark) and mark.startswith(data) for mark, _ in _MARKS):
+        A few bytes may be held back until the next call, unless this is the `last` one.
+        """
+        if self._head is not None:
+            data = self._detect_encoding(self._head + data, last)
+        if self._decoder is not None:
+            data = self._to_utf8(self._decoder, data, last)
+        elif self._checker is not None:
+            self._check_utf8(self._checker, data, last)
+        if self._has_crlf is False:
+            return data
+        return self._convert_line_endings(data, last)
+
+    def _detect_encoding(self, data: bytes, last: bool) -> bytes:
+        """Choose the encoding by the BOM of `data`, which is the start of the text.
+
+        Return the bytes to process next. While `data` may be an incomplete BOM, keep it and return
+        b"".
+        """
+        if not last and any(len(data) < len(bom) and bom.startswith(data) for bom, _ in _BOMS):
             self._head = data
             return b""
         self._head = None
-        for mark, encoding in _MARKS:
-            if data.startswith(mark):
+        for bom, encoding in _BOMS:
+            if data.startswith(bom):
+                self._removed.append("a byte-order mark")
                 break
         else:
-            mark, encoding = b"", "utf-8"
-            if len(data) >= 4 and (
-                data[1] == data[3] == 0 != data[0] or data[0] == data[2] == 0 != data[1]
-            ):
-                self._say(_NO_MARK)
-        if mark:
-            self._found.append("a byte-order mark")
+            bom = b""
+            encoding = "utf-8"
+            if len(data) >= 4:
+                # ASCII characters in UTF-16 have a zero in every other byte.
+                is_little_endian = data[0] != 0 and data[1] == data[3] == 0
+                is_big_endian = data[1] != 0 and data[0] == data[2] == 0
+                if is_little_endian or is_big_endian:
+                    self._say(_NO_BOM)
         if encoding == "utf-8":
             self._checker = codecs.getincrementaldecoder(encoding)()
-            return data[len(mark) :]
-        self._encoding = f"{encoding.upper()} "
+            return data[len(bom) :]
+        self._encoding = encoding.upper()
         self._decoder = codecs.getincrementaldecoder(encoding)()
-        return data
+        return data  # the decoder removes the BOM
 
-    def _decoded(self, decoder: codecs.IncrementalDecoder, data: bytes, last: bool) -> bytes:
+    def _to_utf8(self, decoder: codecs.IncrementalDecoder, data: bytes, last: bool) -> bytes:
+        """Convert a block of UTF-16 or UTF-32 to UTF-8, or raise MalformedError."""
         try:
             text = decoder.decode(data, last).encode()
         except UnicodeError as error:
             raise MalformedError(
-                f"after line {self._lines}, the input does not match the encoding "
+                f"after line {self._decoded_lines}, the input does not match the encoding "
                 f"of its byte-order mark: {error}"
             ) from error
-        self._lines += text.count(b"\n")
+        self._decoded_lines += text.count(b"\n")
         return text
 
-    def _check(self, checker: codecs.IncrementalDecoder, data: bytes, last: bool) -> None:
-        if self._checks or last or not data.isascii():
+    def _check_utf8(self, checker: codecs.IncrementalDecoder, data: bytes, last: bool) -> None:
+        """Warn if the block is not valid UTF-8. After one warning, the checks stop."""
+        if self._has_partial_character or last or not data.isascii():
             try:
                 checker.decode(data, last)
             except UnicodeDecodeError as error:
                 self._say(describe_latin(error))
                 self._checker = None
                 return
-            self._checks = bool(checker.getstate()[0])
+            undecoded, _ = checker.getstate()
+            self._has_partial_character = bool(undecoded)
 
-    def _with_line_feeds(self, data: bytes, last: bool) -> bytes:
-        if self._windows is None:
-            self._returns += data.count(b"\r")
-        data, self._held = self._held + data, b""
-        if self._windows is None:
-            end = data.find(b"\n")
-            if end >= 0:
-                self._windows = data[:end].endswith(b"\r")
-                if self._windows and os.linesep != "\r\n":  # there they are as they should be
-                    self._found.append("Windows line endings")
-            elif last and self._returns > len(data):  # not only the one that may be held
+    def _convert_line_endings(self, data: bytes, last: bool) -> bytes:
+        """Return the block with LF in place of CRLF, if the text's first line ends with CRLF."""
+        if self._has_crlf is None:
+            self._first_line_returns += data.count(b"\r")
+        data = self._held_return + data
+        self._held_return = b""
+
+        if self._has_crlf is None:
+            line_end = data.find(b"\n")
+            if line_end >= 0:
+                self._has_crlf = data[:line_end].endswith(b"\r")
+                if self._has_crlf and os.linesep != "\r\n":  # on Windows, CRLF is normal
+                    self._removed.append("Windows line endings")
+            elif last and self._first_line_returns > len(data):  # more than the one held back
                 self._say(_NO_LINES)
-            if (end >= 0 or last) and self._found:
-                self._say(
-                    f"stdin is {self._encoding}text with {' and '.join(self._found)}; "
-                    f"converting it to plain {'UTF-8 ' if self._encoding else ''}lines (use "
-                    "--raw to keep every byte)"
-                )
-        if self._windows is False:
+            if (line_end >= 0 or last) and self._removed:
+                self._say_what_is_converted()
+
+        if self._has_crlf is False:
             return data
         if data.endswith(b"\r") and not last:
-            self._held, data = b"\r", data[:-1]
-        if self._windows:
+            self._held_return = b"\r"
+            data = data[:-1]
+        if self._has_crlf:
             data = data.replace(b"\r\n", b"\n")
-            return data.removesuffix(b"\r") if last else data
+            if last:
+                data = data.removesuffix(b"\r")
         return data
+
+    def _say_what_is_converted(self) -> None:
+        """Warn that the text has a BOM or Windows line endings, which are being removed."""
+        source = "text"
+        target = "lines"
+        if self._encoding:
+            source = f"{self._encoding} text"
+            target = "UTF-8 lines"
+        self._say(
+            f"stdin is {source} with {' and '.join(self._removed)}; "
+            f"converting it to plain {target} (use --raw to keep every byte)"
+        )
