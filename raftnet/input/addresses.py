@@ -1,8 +1,8 @@
-"""Addresses as people type and paste them, into the one form that is kept.
+"""Converts addresses as people type and paste them into the canonical form HOST:PORT.
 
-Rules: quotes, `http://`, a slash at the end, blanks and wide signs around or between addresses say
-nothing and are left out. What asks for more than an address can give is refused: a scheme for
-TLS, a path, a user. What an address is at all: raftnet/wire/address.py.
+Harmless extras are ignored: quotes, `http://`, a trailing slash, and spaces around or between
+addresses. Full-width punctuation is read as ASCII. Anything that an address cannot express is
+refused: a scheme for TLS, a path or a user. raftnet/wire/address.py defines a valid address.
 """
 
 import ipaddress
@@ -15,14 +15,14 @@ from raftnet.wire.address import format_address, parse_address
 
 QUOTES = "\"'`“”„‟‘’‚‛«»"
 INVISIBLE = "\u00a0\u00ad\u200b\u200c\u200d\u200e\u200f\u2060\ufeff"
-AROUND = QUOTES + INVISIBLE + " \t\r\n"  # left around a word by pasting
-_WIDE = str.maketrans("：，；．", ":,;.")  # of Chinese and Japanese keyboards
-_ENCRYPTED = ("https", "wss", "tls", "ssl", "amqps", "rediss")
-_USER = re.compile(r"^([^:@]*://)?.*@", re.DOTALL)
+AROUND = QUOTES + INVISIBLE + " \t\r\n"  # the characters that pasting leaves around a word
+_FULL_WIDTH = str.maketrans("：，；．", ":,;.")  # as typed on Chinese and Japanese keyboards
+_TLS_SCHEMES = ("https", "wss", "tls", "ssl", "amqps", "rediss")
+_USER = re.compile(r"^([^:@]*://)?.*@", re.DOTALL)  # the start of a URL, with user and password
 
 
 def read_address(text: str) -> str:
-    """host:port; raises MalformedError."""
+    """Return a typed address as HOST:PORT. Raise MalformedError, whose text shows no token."""
     try:
         return _read_address(text)
     except MalformedError as error:
@@ -30,50 +30,62 @@ def read_address(text: str) -> str:
 
 
 def _read_address(text: str) -> str:
-    word = text.translate(_WIDE).strip(AROUND + ",;")
-    scheme, mark, rest = word.partition("://")
-    text = _USER.sub(r"\1***@", text, 1).partition("?")[0]  # errors must show no password
-    if mark and (scheme.startswith("[") or "?" in rest):  # [ is from `node.py HOST PORT`
-        parse_address(word)
-    if mark and scheme.lower() in _ENCRYPTED:
+    """Do the work of `read_address`, except for hiding tokens in errors."""
+    address = text.translate(_FULL_WIDTH).strip(AROUND + ",;")
+    scheme, separator, after_scheme = address.partition("://")
+    # Errors quote this text, which has no password and no query.
+    safe_text = _USER.sub(r"\1***@", text, count=1).partition("?")[0]
+
+    # A leading [ comes from `node.py HOST PORT`, which puts brackets around a host with colons.
+    if separator and (scheme.startswith("[") or "?" in after_scheme):
+        parse_address(address)  # raises an error that quotes only the scheme
+    if separator and scheme.lower() in _TLS_SCHEMES:
         raise MalformedError(
-            f"{shown(text)}: nodes do not support {scheme}://, and it would not "
-            f"enable encryption; write {_host_and_port(rest)}, and for TLS use "
+            f"{shown(safe_text)}: nodes do not support {scheme}://, and it would not "
+            f"enable encryption; write {_host_and_port(after_scheme)}, and for TLS use "
             "--secret FILE or a raftnet:// URL"
         )
-    if scheme.lower() == "raftnet" and "@" in rest:
+    if scheme.lower() == "raftnet" and "@" in after_scheme:
         raise MalformedError(
             "expected an address (HOST:PORT), got a URL; pass the URL on its own, "
             "with -s or in RAFTNET_URL"
         )
-    word = (rest if mark else word).rstrip("/")
-    if "/" in word or "@" in word:
+
+    if separator:
+        address = after_scheme
+    address = address.rstrip("/")
+    if "/" in address or "@" in address:
         raise MalformedError(
-            f"expected only HOST:PORT, got {shown(text)}; write {_host_and_port(word)}"
+            f"expected only HOST:PORT, got {shown(safe_text)}; write {_host_and_port(address)}"
         )
-    if "," in word or ";" in word:
+    if "," in address or ";" in address:
         raise MalformedError(
-            f"expected one address, got {shown(text)} (if the command takes "
+            f"expected one address, got {shown(safe_text)} (if the command takes "
             "several addresses, separate them with spaces)"
         )
-    host, _, port = word.rpartition(":")
-    if host.isdigit() and not port.isdigit() and port:
-        word = f"{port}:{host}"  # 5001:127.0.0.1
-    return format_address(*parse_address(word))
+    host, _, port = address.rpartition(":")
+    if host.isdigit() and not port.isdigit() and port:  # swapped, as in 5001:127.0.0.1
+        address = f"{port}:{host}"
+    return format_address(*parse_address(address))
 
 
 def _host_and_port(text: str) -> str:
-    return shortened(text.rpartition("@")[2].partition("/")[0])
+    """Return the HOST:PORT part of USER@HOST:PORT/PATH, shortened for an error."""
+    _, _, without_user = text.rpartition("@")
+    host_and_port, _, _ = without_user.partition("/")
+    return shortened(host_and_port)
 
 
 def read_addresses(text: str) -> list[str]:
-    """Addresses with commas between them, or blanks, or semicolons; at least one."""
-    words = re.split(r"[\s,;]+", text.translate(_WIDE).strip(AROUND + ",;"))
-    return [read_address(word) for word in ([text] if "@" in text else words)]
+    """Parse one or more addresses that are separated by commas, semicolons or spaces."""
+    words = re.split(r"[\s,;]+", text.translate(_FULL_WIDTH).strip(AROUND + ",;"))
+    if "@" in text:  # do not split a password, or an error could show a part of it
+        words = [text]
+    return [read_address(word) for word in words]
 
 
 def is_address(text: str) -> bool:
-    """Whether it can be read as one."""
+    """Return whether `read_address` accepts the text."""
     try:
         read_address(text)
     except MalformedError:
@@ -82,10 +94,10 @@ def is_address(text: str) -> bool:
 
 
 def is_loopback(host: str) -> bool:
-    """Whether a host, without a port, is this machine as only its own programs reach it."""
+    """Return whether a host (without a port) can be reached only from this machine."""
     if host == "localhost":
         return True
     try:
         return ipaddress.ip_address(host).is_loopback
     except ValueError:
-        return False  # a name: where it leads is not known
+        return False  # a host name, which could resolve to any address

@@ -5,7 +5,7 @@ The second and the last group of digits are the id. The others come from the nam
 
 import re
 
-_UUID = re.compile(
+_match_uuid = re.compile(
     r"[0-9a-f]{8}-([0-9a-f]{4})-[0-9a-f]{4}-[0-9a-f]{4}-([0-9a-f]{12})", re.ASCII | re.IGNORECASE
 ).fullmatch
 
@@ -14,11 +14,14 @@ def format_uuid(queue: bytes, message_id: int) -> str:
     """Return the UUID of a message. It has the version 4, because validators expect one."""
     import hashlib  # most commands do not load it
 
-    name, number = hashlib.sha256(queue).hexdigest(), f"{message_id:016x}"
-    return f"{name[:8]}-{number[:4]}-4{name[8:11]}-8{name[11:14]}-{number[4:]}"
+    queue_hash = hashlib.sha256(queue).hexdigest()
+    id_hex = f"{message_id:016x}"
+    return f"{queue_hash[:8]}-{id_hex[:4]}-4{queue_hash[8:11]}-8{queue_hash[11:14]}-{id_hex[4:]}"
 
 
 def id_in_uuid(text: str) -> int:
-    """Return the message id in a UUID, or 0 if the text is no UUID."""
-    found = _UUID(text)
-    return int(found[1] + found[2], 16) if found else 0
+    """Return the message id in a UUID, or 0 if the text is not a UUID."""
+    match = _match_uuid(text)
+    if not match:
+        return 0
+    return int(match[1] + match[2], 16)

@@ -1,13 +1,16 @@
-"""Names of queues and keys that carry what came with copying. Any bytes are allowed in a name, so
-it is never changed: whoever takes it says what it has."""
+"""Detects stray characters that copying and pasting leaves in the names of queues and keys.
+
+A name may contain any bytes, so it is never changed. The caller tells the user what was found.
+"""
 
 from raftnet.input.addresses import INVISIBLE
 
-QUOTES = {"“": "”“", "„": "“”", "‘": "’", "«": "»", "»": "«"}  # and what ends each
+# Each typographic opening quote, with the quotes that can close it.
+QUOTES = {"“": "”“", "„": "“”", "‘": "’", "«": "»", "»": "«"}
 
 
 def describe_name(name: str) -> str:
-    """What surely nobody wants in this name; or nothing."""
+    """Return a phrase for the characters in the name that are surely unintended, or ""."""
     if len(name) > 1 and name[-1] in QUOTES.get(name[0], ""):
         return "typographic quotes, which the shell does not remove"
     if name.endswith("\r") and "\n" not in name:
@@ -18,5 +21,6 @@ def describe_name(name: str) -> str:
 
 
 def is_padded(name: str) -> bool:
-    """Whether blanks are around it, which may be wanted."""
-    return name.strip(" \t") not in ("", name)
+    """Return whether the name has spaces or tabs around other characters. This may be intended."""
+    stripped = name.strip(" \t")
+    return stripped not in ("", name)

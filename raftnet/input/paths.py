@@ -1,4 +1,4 @@
-"""Names of files and folders where no shell has read them: behind `=`, in quotes, in a file."""
+"""Reads paths that no shell has expanded, because they follow `=`, are quoted or are in a file."""
 
 import os
 import re
@@ -8,8 +8,11 @@ from raftnet.input.quoting import shown
 
 
 def read_path(text: str) -> str:
-    """With the home folder in the place of a ~ at its beginning. What is there under the very name
-    is meant: earlier versions made a folder called ~. Raises MalformedError for a variable."""
+    """Return the path with a leading ~ expanded to the home folder.
+
+    A path that exists exactly as written is returned unchanged, because earlier versions created a
+    folder called ~. Otherwise, raise MalformedError if the path starts with a variable.
+    """
     if os.path.lexists(text):
         return text
     variable = re.match(r"\$\w+|\$\{\w+\}|%\w+%", text)

@@ -1,8 +1,8 @@
-"""Times and sizes as people type them: `10s`, `1h30m`, `250ms`; `64M`, `1.5G`.
+"""Parses times and sizes as people type them: `10s`, `1h30m`, `250ms`; `64M`, `1.5G`.
 
-Rules: a number alone is seconds, or bytes. Sizes follow GNU's tools: K, M, G, T and KiB, ... are
-powers of 1024; kB, MB, GB, TB are powers of 1000. `1,5` is `1.5`. What may be one and a half as
-well as fifteen hundred (`1.500s`) is refused. All errors are a MalformedError that shows examples.
+A number without a unit is seconds, or bytes. Sizes follow GNU's tools: K, M, G, T and KiB, ... are
+powers of 1024; kB, MB, GB, TB are powers of 1000. `1,5` is `1.5`. An *ambiguous* number such as
+`1.500`, which may mean 1.5 or 1500, is refused. Each error is a MalformedError that shows examples.
 """
 
 import re
@@ -23,122 +23,147 @@ _TIME_WORDS = {
     "h": ("hr", "hrs", "hour", "hours"),
     "d": ("day", "days"),
 }
+# The milliseconds for each spelling of a unit of time, and the bytes for each unit of size.
 _TIMES_MS = _UNITS_MS | {
     word: _UNITS_MS[unit] for unit, words in _TIME_WORDS.items() for word in words
 }
 _SIZES = {"": 1, "b": 1, "byte": 1, "bytes": 1} | {
-    letter + more: base**power
+    letter + suffix: base**power
     for power, letter in enumerate("kmgt", 1)
-    for more, base in (("", 1 << 10), ("ib", 1 << 10), ("b", 1_000))
+    for suffix, base in (("", 1 << 10), ("ib", 1 << 10), ("b", 1_000))
 }
 TIME_UNITS = frozenset(_TIMES_MS)
 SIZE_UNITS = frozenset(_SIZES) - {""}
-# Patterns are compiled when they are first wanted: most programs never type anything.
-_SEPARATORS = " '’_\u00a0\u2009\u202f"  # between thousands, and never before decimals
+# These patterns are compiled on first use, because most programs never parse typed input.
+_SEPARATORS = " '’_\u00a0\u2009\u202f"  # they separate thousands, and never precede decimals
 _DECIMAL = r"(?:\d+(?:[.,]\d*)?|[.,]\d+)"
-_PART = rf"(?ai)\s*({_DECIMAL})\s*([a-z]+)"
+_TIME_PART = rf"(?ai)\s*({_DECIMAL})\s*([a-z]+)"  # 1h30m has two parts
 _SIZE = rf"(?ai)({_DECIMAL})\s*([a-z]*)"
+# A number whose separators can only be those of thousands.
 _THOUSANDS = (
     rf"(?a)\d{{1,3}}(?:([.,])\d{{3}}(?:\1\d{{3}})+|(?:[{_SEPARATORS}]\d{{3}})+)"
     r"(?!\d)"
 )
-_DOUBTFUL = r"(?a)([1-9]\d{0,2})[.,](\d{3})"
+_AMBIGUOUS = r"(?a)([1-9]\d{0,2})[.,](\d{3})"
+_DIGITS_MAX = 40  # a longer whole number is cut to this many digits
 
 
 def read_time(text: str, say: Callable[[str], None] | None = None) -> float:
-    """Seconds, from 0 on. `say`: where a number alone is doubtful (`1.000`), it is taken as it
-    always was, and this gets a line; without it, such a number is refused."""
-    word = _plain(text, TIME_FORMS)
+    """Parse a duration, and return its seconds, which may be 0. Raise MalformedError.
+
+    An ambiguous number without a unit, such as `1.000`, is refused unless `say` is given. Then it
+    is read as a decimal, for compatibility, and `say` is called with a warning.
+    """
+    word = _normalize(text, TIME_FORMS)
     try:
         seconds = float(word)
     except ValueError:
         seconds = _time_with_units(word)
     else:
-        if re.fullmatch(_DOUBTFUL, word):
+        if re.fullmatch(_AMBIGUOUS, word):
             if say is None:
-                raise _doubt(word)
+                raise _ambiguity_error(word)
             say(f"{word} is read as {seconds:g} s; if the point is a thousands separator, omit it")
     if not 0 <= seconds <= SECONDS_MAX:  # refuses nan too
-        raise _no_time(text)
+        raise _duration_error(text)
     return seconds
 
 
 def _time_with_units(word: str) -> float:
-    total_ms, last_ms, end = 0.0, 0, 0
-    while part := re.compile(_PART).match(word, end):  # a search would take quadratic time
+    """Return the seconds of a duration that `float` cannot parse, such as `1h30m` or `1,5`."""
+    total_ms = 0.0
+    previous_unit_ms = 0
+    position = 0
+    # Match at a position, because a search would take quadratic time.
+    while part := re.compile(_TIME_PART).match(word, position):
         number, unit = part.groups()
         unit_ms = _TIMES_MS.get(unit.lower(), 0)
-        # each unit is smaller than the one before; M might be meant as months
-        if not unit_ms or last_ms and unit_ms >= last_ms or unit == "M":
-            raise _no_time(word)
+        if not unit_ms or unit == "M":  # M might be meant as months
+            raise _duration_error(word)
+        if previous_unit_ms and unit_ms >= previous_unit_ms:  # the units must get smaller
+            raise _duration_error(word)
         total_ms += _decimal(number) * unit_ms
-        last_ms, end = unit_ms, part.end()
-    if not end and re.fullmatch(f"(?a){_DECIMAL}", word):
-        return _decimal(word)  # 1,5
-    if end != len(word) or not end:
-        raise _no_time(word)
+        previous_unit_ms = unit_ms
+        position = part.end()
+    if position == 0 and re.fullmatch(f"(?a){_DECIMAL}", word):
+        return _decimal(word)  # seconds with a decimal comma
+    if position == 0 or position != len(word):
+        raise _duration_error(word)
     return total_ms / 1_000
 
 
 def read_size(text: str) -> int:
-    """Bytes, from 0 on; a part of one is left out."""
-    found = re.fullmatch(_SIZE, _plain(text, SIZE_FORMS))
-    factor = _SIZES.get(found[2].lower()) if found is not None else None
-    if found is None or factor is None or not found[2] and not found[1].isdigit():
-        if found is not None and not found[2]:
-            _decimal(found[1])  # says that it is doubtful, where it is
-        raise MalformedError(
-            f"{shown(text)} is not a size: use a form such as {SIZE_FORMS}, or a number of bytes"
-        )
-    if found[1].isdigit():
-        return int(found[1][:40]) * factor
-    return int(_decimal(found[1]) * factor)
+    """Parse a size, and return its bytes, rounded down; 0 is valid. Raise MalformedError."""
+    match = re.fullmatch(_SIZE, _normalize(text, SIZE_FORMS))
+    if match is None:
+        raise _size_error(text)
+    number, unit = match.groups()
+    factor = _SIZES.get(unit.lower())
+    if factor is None:
+        raise _size_error(text)
+    if number.isdigit():
+        return int(number[:_DIGITS_MAX]) * factor
+    value = _decimal(number)  # an ambiguous number gets its own error, even without a unit
+    if not unit:
+        raise _size_error(text)
+    return int(value * factor)
 
 
 def read_whole(text: str) -> int | None:
-    """A whole number from 0 on; None where it is none. Raises MalformedError for `1.000`."""
-    word = _plain(text, "1000")
+    """Parse a whole number of 0 or more. Return None if the text is not one.
+
+    Raise MalformedError for an ambiguous number such as `1.000`, or for a text that is too long.
+    """
+    word = _normalize(text, forms="1000")
     if word.isascii() and word.isdigit():
-        return int(word[:40])
-    if re.fullmatch(_DOUBTFUL, word):
-        raise _doubt(word)
+        return int(word[:_DIGITS_MAX])
+    if re.fullmatch(_AMBIGUOUS, word):
+        raise _ambiguity_error(word)
     return None
 
 
 def _decimal(number: str) -> float:
-    """With a point or a comma before the decimals."""
-    if re.fullmatch(_DOUBTFUL, number):
-        raise _doubt(number)
+    """Parse a number with a decimal point or comma. Raise MalformedError if it is ambiguous."""
+    if re.fullmatch(_AMBIGUOUS, number):
+        raise _ambiguity_error(number)
     return float(number.replace(",", "."))
 
 
-def _plain(text: str, forms: str) -> str:
-    """With single blanks, and without what stands between thousands where it can be nothing else:
-    1,000,000 and 10 000."""
+def _normalize(text: str, forms: str) -> str:
+    """Return the text with single spaces, and without unambiguous thousands separators.
+
+    So `1,000,000` and `10 000` become plain digits. If the text is too long, raise a MalformedError
+    that shows `forms` as examples.
+    """
     word = text.strip()
     if len(word) > TEXT_MAX:
         raise MalformedError(
             f"{shown(word)} is too long: use at most {TEXT_MAX} characters, in a "
             f"form such as {forms}"
         )
-    found = re.match(_THOUSANDS, word)
-    if found is not None:
-        word = re.sub(r"\D", "", found[0]) + word[found.end() :]
+    match = re.match(_THOUSANDS, word)
+    if match is not None:
+        digits = re.sub(r"\D", "", match[0])
+        word = digits + word[match.end() :]
     return " ".join(word.split())
 
 
-def _doubt(word: str) -> MalformedError:
-    found = re.fullmatch(_DOUBTFUL, word)
-    assert found is not None, "only called for these"
-    whole, rest = found.groups()
-    decimals = rest.rstrip("0")
+def _ambiguity_error(word: str) -> MalformedError:
+    """Return the error for a number such as `1.500`. It offers both readings: 1.5 and 1500."""
+    match = re.fullmatch(_AMBIGUOUS, word)
+    assert match is not None, "only called for these"
+    before, after = match.groups()  # the digits around the separator
+    as_decimal = f"{before}.{after.rstrip('0')}".removesuffix(".")
+    return MalformedError(f"{word!r} is ambiguous: write either {as_decimal} or {before}{after}")
+
+
+def _duration_error(text: str) -> MalformedError:
     return MalformedError(
-        f"{word!r} is ambiguous: write either "
-        f"{whole}{'.' if decimals else ''}{decimals} or {whole}{rest}"
+        f"{shown(text)} is not a duration: use a form such as {TIME_FORMS}, or a number of seconds"
     )
 
 
-def _no_time(text: str) -> MalformedError:
+def _size_error(text: str) -> MalformedError:
     return MalformedError(
-        f"{shown(text)} is not a duration: use a form such as {TIME_FORMS}, or a number of seconds"
+        f"{shown(text)} is not a size: use a form such as {SIZE_FORMS}, or a number of bytes"
     )

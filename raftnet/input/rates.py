@@ -18,26 +18,37 @@ _TEXT_MAX = 40
 
 def read_rate(rate: object) -> int:
     """Return the messages per day for a text, or for a number per second. 0 means unlimited.
-    Raises MalformedError, also for a positive rate that would be rounded to 0."""
-    count, period_s = _split(rate) if isinstance(rate, str) else (rate, 1.0)
+
+    Raise MalformedError for an invalid rate, including a positive one below one message per day.
+    """
+    count = rate
+    period_s = 1.0
+    if isinstance(rate, str):
+        count, period_s = _count_and_period(rate)
     text = shown(rate)[:_TEXT_MAX]
+    # `not count >= 0` also refuses nan.
     if isinstance(count, bool) or not isinstance(count, (int, float)) or not count >= 0:
         raise MalformedError(
             f"{text} is not a rate: use a form such as {RATE_FORMS}, or a number per second"
         )
-    if count > RATE_MAX * period_s or 0 < count * DAY_S < 0.999 * period_s:
+    is_too_high = count > RATE_MAX * period_s
+    is_too_low = 0 < count * DAY_S < 0.999 * period_s  # below 1/d, with some tolerance
+    if is_too_high or is_too_low:
         raise MalformedError(
             f"the rate {text} is out of range: use 1/d to {RATE_MAX}/s, or 0 for no limit"
         )
     return round(count * DAY_S / period_s)
 
 
-def _split(text: str) -> tuple[float | None, float]:
-    """Return the count and the period in seconds. The count is None if the text is no rate."""
-    found = re.fullmatch(_RATE, text.strip()) if len(text) <= _TEXT_MAX else None
-    if found is None:
+def _count_and_period(text: str) -> tuple[float | None, float]:
+    """Return the count and the period in seconds. The count is None if the text is not a rate."""
+    if len(text) > _TEXT_MAX:
         return None, 1.0
+    match = re.fullmatch(_RATE, text.strip())
+    if match is None:
+        return None, 1.0
+    count, unit = match.groups(default="s")
     try:
-        return float(found[1]), read_time(f"1{found[2] or 's'}")
+        return float(count), read_time(f"1{unit}")
     except MalformedError:
         return None, 1.0
