@@ -1,4 +1,4 @@
-"""The start of a user's value, as an error quotes it."""
+"""Shortens a user's value so that an error message can quote it."""
 
 from raftnet.input.redaction import hide_tokens
 
@@ -7,9 +7,14 @@ _TOKEN_MAX = 200  # characters in which a token is recognised
 
 
 def shortened(text: str, most: int = _SHOWN_MAX) -> str:
-    """Return the start of a long text. Tokens are hidden first, because a cut token would not be
-    recognised later."""
-    return text if len(text) <= most else hide_tokens(text[: most + _TOKEN_MAX])[:most] + "..."
+    """Return the text, or if it is longer than `most` characters, its start and "...".
+
+    Tokens are hidden before the text is cut, because a cut token would not be recognised later.
+    """
+    if len(text) <= most:
+        return text
+    start = hide_tokens(text[: most + _TOKEN_MAX])
+    return start[:most] + "..."
 
 
 def shown(value: object) -> str:

@@ -1,4 +1,4 @@
-"""Removes tokens from texts that repeat what somebody typed."""
+"""Hides tokens in texts that quote a user's input, such as errors and log lines."""
 
 import re
 
@@ -13,6 +13,7 @@ _SECRET_KEY = re.compile(
 
 def hide_tokens(text: str) -> str:
     """Return the text with *** in place of each token and AWS secret access key."""
+    # A shortcut, because a pool logs a line for each job: each pattern needs an @ or a long word.
     if "@" not in text and max(map(len, text.split()), default=0) < 20:
-        return text  # no pattern can match, and a pool logs a line for each job
+        return text
     return _SECRET_KEY.sub(r"\1***", _TOKEN.sub("***", text))

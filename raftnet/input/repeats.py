@@ -7,13 +7,13 @@ working when an option is added.
 
 import argparse
 import sys
-from itertools import takewhile
 from typing import Any, NoReturn
 
 from raftnet.input.quoting import shortened, shown
 from raftnet.input.redaction import hide_tokens
 
-# These were added after a release, so they yield to other options: --se still means --servers.
+# These options were added after a release. An abbreviation selects one of them only if it matches
+# no other option, so --se still means --servers.
 _NEWER_OPTIONS = (
     "--secret",
     "--https",
@@ -33,8 +33,8 @@ _NEWER_OPTIONS = (
     "--history",
     "--history-size",
 )
-OPTIONS_MAX = 5_000  # argparse takes quadratic time for them
-MESSAGE_MAX = 500  # characters of an error of argparse, which quotes whole arguments
+OPTIONS_MAX = 5_000  # argparse takes quadratic time in the number of options
+MESSAGE_MAX = 500  # characters of an argparse error, which quotes whole arguments
 
 
 class RepeatWarningParser(argparse.ArgumentParser):
@@ -42,7 +42,8 @@ class RepeatWarningParser(argparse.ArgumentParser):
 
     def __init__(self, *arguments: Any, **options: Any) -> None:
         super().__init__(*arguments, **options)
-        self._given: dict[str, list[tuple[object, str]]] = {}  # by option: (value, typed text)
+        # The occurrences of each option so far, as (parsed value, typed text).
+        self._given: dict[str, list[tuple[object, str]]] = {}
         self._is_subcommand = False
 
     def parse_known_args(self, args: Any = None, namespace: Any = None) -> Any:
@@ -50,27 +51,39 @@ class RepeatWarningParser(argparse.ArgumentParser):
 
         A second pass into an existing namespace does not warn again.
         """
-        words = takewhile("--".__ne__, sys.argv[1:] if args is None else args)
-        count = sum(1 for word in words if word[:1] == "-" and word.lstrip("-")[:1].isalpha())
-        if count > OPTIONS_MAX:
+        words = args
+        if words is None:
+            words = sys.argv[1:]
+        option_count = 0
+        for word in words:
+            if word == "--":
+                break
+            if word[:1] == "-" and word.lstrip("-")[:1].isalpha():
+                option_count += 1
+        if option_count > OPTIONS_MAX:
             self.error(
-                f"{count} options are too many: pass at most {OPTIONS_MAX}, and put texts "
+                f"{option_count} options are too many: pass at most {OPTIONS_MAX}, and put texts "
                 "that start with - after --"
             )
         if self._is_subcommand or namespace is not None:
             return super().parse_known_args(args, namespace)
         self._given = {}
         parsed = super().parse_known_args(args, namespace)
-        for option, (*earlier, (used, used_text)) in self._given.items():
-            ignored = dict.fromkeys(shown(text) for value, text in earlier if value != used)
-            if ignored:
-                self.warn(
-                    hide_tokens(
-                        f"{option} was given more than once: using {shown(used_text)}"
-                        f", ignoring {shortened(', '.join(ignored), MESSAGE_MAX)}"
-                    )
-                )
+        self._warn_about_repeats()
         return parsed
+
+    def _warn_about_repeats(self) -> None:
+        """Warn about each option whose last value differs from an earlier one."""
+        for option, occurrences in self._given.items():
+            used_value, used_text = occurrences[-1]
+            ignored = [shown(text) for value, text in occurrences[:-1] if value != used_value]
+            if ignored:
+                ignored_text = ", ".join(dict.fromkeys(ignored))  # without duplicates
+                warning = (
+                    f"{option} was given more than once: using {shown(used_text)}"
+                    f", ignoring {shortened(ignored_text, MESSAGE_MAX)}"
+                )
+                self.warn(hide_tokens(warning))
 
     def warn(self, text: str) -> None:
         """Print a warning on stderr."""
@@ -81,21 +94,26 @@ class RepeatWarningParser(argparse.ArgumentParser):
         super().error(hide_tokens(shortened(message, 2 * MESSAGE_MAX)))  # with room for advice
 
     def _get_option_tuples(self, option_string: str) -> Any:
-        found = super()._get_option_tuples(option_string)
-        return [each for each in found if each[1] not in _NEWER_OPTIONS] or found
+        """Return the options that an abbreviation matches, preferring those that are not newer."""
+        matches = super()._get_option_tuples(option_string)
+        # The second item of a match is the option's full name.
+        older_matches = [match for match in matches if match[1] not in _NEWER_OPTIONS]
+        return older_matches or matches
 
     def _get_values(self, action: argparse.Action, arg_strings: list[str]) -> Any:
-        # argparse has no public hook that sees every occurrence of an option
+        """Convert an argument's words to its value, and record each occurrence of an option.
+
+        argparse has no public hook that sees every occurrence.
+        """
         value = super()._get_values(action, arg_strings)
         if isinstance(action, argparse._SubParsersAction):
-            command = action.choices[value[0]]  # an option may be both before and after it
-            command._given, command._is_subcommand = self._given, True
-        elif (
-            action.option_strings
-            and action.nargs != 0
-            and not isinstance(action, argparse._AppendAction)
-        ):
-            self._given.setdefault("/".join(action.option_strings), []).append(
-                (value, " ".join(arg_strings))
-            )
+            # Share the record, because an option may occur both before and after the command.
+            subparser = action.choices[value[0]]
+            subparser._given = self._given
+            subparser._is_subcommand = True
+            return value
+        is_option_with_value = action.option_strings and action.nargs != 0
+        if is_option_with_value and not isinstance(action, argparse._AppendAction):
+            option = "/".join(action.option_strings)
+            self._given.setdefault(option, []).append((value, " ".join(arg_strings)))
         return value

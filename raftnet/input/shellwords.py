@@ -4,27 +4,32 @@ import shlex
 
 
 def queue_option(name: bytes) -> str:
-    """Return the option that selects a queue, quoted for a shell; "" if no argument can hold the
-    name."""
+    """Return the option that selects a queue, quoted for a shell.
+
+    Return "" if the name has a NUL byte, which no command-line argument can contain.
+    """
     if b"\0" in name:
         return ""
     text = name.decode("utf-8", "surrogateescape")
     word = shell_word(text)
-    return f"--queue={word}" if text.startswith("-") else f"-q {word}"
+    if text.startswith("-"):  # as a separate word, the name would look like an option
+        return f"--queue={word}"
+    return f"-q {word}"
 
 
 def shell_word(text: str) -> str:
     """Quote a word for a shell, using only printable characters."""
     if text.isprintable() and "`" not in text:
         return shlex.quote(text)
-    return (
-        "$'"
-        + "".join(
-            chr(byte) if 32 <= byte < 127 and byte not in b"'\\`!" else f"\\{byte:03o}"
-            for byte in text.encode("utf-8", "surrogateescape")
-        )
-        + "'"
-    )
+    # Use the form $'...', in which any byte can be written in octal.
+    pieces = []
+    for byte in text.encode("utf-8", "surrogateescape"):
+        is_printable_ascii = 32 <= byte < 127
+        if is_printable_ascii and byte not in b"'\\`!":
+            pieces.append(chr(byte))
+        else:
+            pieces.append(f"\\{byte:03o}")
+    return "$'" + "".join(pieces) + "'"
 
 
 def name_words(names: list[bytes], options: str) -> str:

@@ -1,18 +1,19 @@
-"""Did you mean: the name of which a wrong word is a typo or an abbreviation.
+"""Suggests the name that a mistyped or abbreviated word stands for ("did you mean ...?").
 
-A wrong guess is worse than none, so a word that is merely similar gets no suggestion.
+A wrong guess is worse than none, so a word that is merely similar gets no suggestion. A *slip* is
+one wrong, missing or extra letter, or two adjacent letters that are swapped.
 """
 
 from collections.abc import Iterable, Sequence
 
-_PREFIX_MIN = 3  # letters of an abbreviation
-_LONG = 8  # letters of a name in which two slips are accepted
-_DISTINCT = 6  # letters of a name that is recognisable after a wrong first letter
+_PREFIX_MIN = 3  # the fewest letters of an abbreviation
+_LONG = 8  # from this length on, a name may be typed with two slips
+_DISTINCT = 6  # from this length on, a name is recognisable despite a wrong first letter
 _GUESSES_MAX = 3
 
 
 def did_you_mean(word: str, names: Iterable[str]) -> str:
-    """Return "; did you mean X?", or an empty string if the word is a slip for no name."""
+    """Return "; did you mean X?", or an empty string if the word resembles none of the names."""
     return suggestion(likely_names(word, names))
 
 
@@ -20,7 +21,8 @@ def suggestion(guesses: Sequence[str]) -> str:
     """Return "; did you mean X, Y or Z?", or an empty string if there are no guesses."""
     if not guesses:
         return ""
-    listed = " or ".join(filter(None, (", ".join(guesses[:-1]), guesses[-1])))
+    alternatives = [", ".join(guesses[:-1]), guesses[-1]]
+    listed = " or ".join(part for part in alternatives if part)
     return f"; did you mean {listed}?"
 
 
@@ -30,43 +32,60 @@ def plain_word(word: str) -> str:
 
 
 def likely_names(word: str, names: Iterable[str]) -> list[str]:
-    """Return the names that fit the word best, unless there are too many to be a guess."""
-    ranks = {name: rank for name in names if (rank := _rank(word, name)) is not None}
-    best = min(ranks.values(), default=None)
-    found = [name for name, rank in ranks.items() if rank == best]
-    return found if len(found) <= _GUESSES_MAX else []
+    """Return the names that fit the word best, or [] if there are too many to be a guess."""
+    ranks = {}
+    for name in names:
+        rank = _rank(word, name)
+        if rank is not None:
+            ranks[name] = rank
+    best_rank = min(ranks.values(), default=None)
+    best_names = [name for name, rank in ranks.items() if rank == best_rank]
+    if len(best_names) > _GUESSES_MAX:
+        return []
+    return best_names
 
 
 def _rank(word: str, name: str) -> int | None:
-    """Return how well the name fits (0 is best), or None if it does not."""
-    typed, meant = plain_word(word), plain_word(name)
+    """Return how well the name fits the typed word (0 is best), or None if it does not fit."""
+    typed = plain_word(word)
+    meant = plain_word(name)
     if typed == meant:
         return 0
     if len(typed) < 2:
         return None
     starts_alike = typed[0] == meant[:1]
-    if _is_within(typed, meant, 1):
+    if _is_within(typed, meant, slips=1):
         if sorted(typed) == sorted(meant):  # two letters are swapped
             return 1
-        if starts_alike or len(meant) >= _DISTINCT:  # `fork` is no typo of `work`
+        if starts_alike or len(meant) >= _DISTINCT:  # `fork` is not a typo of `work`
             return 2
-    if len(typed) >= _PREFIX_MIN and meant.startswith(typed):
+    if len(typed) >= _PREFIX_MIN and meant.startswith(typed):  # an abbreviation
         return 3
     if name.startswith("--") and word.startswith(f"{name}-"):  # --wait-time for --wait
         return 3
-    return 4 if starts_alike and len(meant) >= _LONG and _is_within(typed, meant, 2) else None
+    if starts_alike and len(meant) >= _LONG and _is_within(typed, meant, slips=2):
+        return 4
+    return None
 
 
 def _is_within(typed: str, meant: str, slips: int) -> bool:
-    """Return whether the words differ by at most this many wrong, missing, extra or swapped
+    """Return whether the words differ by at most `slips` wrong, missing, extra or swapped
     letters."""
     if abs(len(typed) - len(meant)) > slips:
         return False
-    while typed and typed[0] == meant[:1]:
-        typed, meant = typed[1:], meant[1:]
+    while typed and typed[0] == meant[:1]:  # skip the common prefix
+        typed = typed[1:]
+        meant = meant[1:]
     if typed == meant:
         return True
-    rests = [(typed[1:], meant[1:]), (typed, meant[1:]), (typed[1:], meant)]
-    if typed[:2] == meant[:2][::-1]:
-        rests.append((typed[2:], meant[2:]))
-    return slips > 0 and any(_is_within(*rest, slips - 1) for rest in rests)
+    if slips <= 0:
+        return False
+    # The first letters differ. Try each kind of slip, and compare the remainders after it.
+    remainders = [
+        (typed[1:], meant[1:]),  # a wrong letter
+        (typed, meant[1:]),  # a missing letter
+        (typed[1:], meant),  # an extra letter
+    ]
+    if typed[:2] == meant[:2][::-1]:  # swapped letters
+        remainders.append((typed[2:], meant[2:]))
+    return any(_is_within(*remainder, slips - 1) for remainder in remainders)

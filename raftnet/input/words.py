@@ -1,13 +1,13 @@
-"""The words of a command line as they are copied from web pages and chats, into those that were
-meant.
+"""Corrects the words of a command line that was copied from a web page or a chat.
 
     –q jobs             a long dash         -q jobs
-    -queue jobs         a dash too few      --queue jobs
-    --wait 10 s         a blank too many    --wait 10s
-    -s a:1, b:2         the same            -s a:1,b:2
+    -queue jobs         a missing dash      --queue jobs
+    --wait 10 s         an extra space      --wait 10s
+    -s a:1, b:2         an extra space      -s a:1,b:2
 
-Rules: only what the program has as an option is one. Where words may be texts (`takes_text`), a
-long dash may belong to one, and is refused. Words behind -- mean what they say.
+A word is corrected to an option only if the program has that option. If the command's arguments
+may be any text (`takes_text`), a long dash may be part of a text, so it is refused instead of
+corrected. Words after -- are never changed.
 """
 
 import argparse
@@ -20,97 +20,131 @@ from raftnet.input.quantities import SIZE_UNITS, TIME_UNITS
 from raftnet.input.quoting import shortened
 
 LONG_DASHES = "‐‑‒–—―−﹣－"
-TIME, SIZE = "TIME", "SIZE"  # metavars of options that take units
-ADDRESSES = ",..."  # how the metavars end of those that take several addresses
+# The metavars of the options that take a number with a unit.
+TIME = "TIME"
+SIZE = "SIZE"
+ADDRESSES = ",..."  # the end of the metavar of an option that takes several addresses
 _UNITS = {TIME: TIME_UNITS, SIZE: SIZE_UNITS}
-_NO_BREAK = "\u00a0"
+_NO_BREAK = "\u00a0"  # a no-break space, at which a shell does not split words
 
-Names = dict[str, str]  # of options and commands, and what an option takes
+Names = dict[str, str]  # maps each option to its metavar, and each command or flag to ""
 
 
 def names_of(parser: argparse.ArgumentParser) -> Names:
-    """All options and commands of a program."""
-    found: Names = {}
+    """Return all options and commands of a parser and its subparsers."""
+    names: Names = {}
     for action in parser._actions:  # argparse offers no public way to list them
-        found |= dict.fromkeys(action.option_strings, str(action.metavar or ""))
+        metavar = str(action.metavar or "")
+        names |= dict.fromkeys(action.option_strings, metavar)
         if isinstance(action, argparse._SubParsersAction):
-            for name, command in action.choices.items():
-                more = names_of(command) if isinstance(command, argparse.ArgumentParser) else {}
-                found |= {name: ""} | more
-    return found
+            for command, subparser in action.choices.items():
+                names[command] = ""
+                if isinstance(subparser, argparse.ArgumentParser):
+                    names |= names_of(subparser)
+    return names
 
 
 def meant_words(
     words: list[str], known: Callable[[], Names], takes_text: bool = False
 ) -> list[str]:
-    """The same list where nothing is to be done, as nearly always; only in doubt `known` is asked.
-    Raises MalformedError for an option that may be a text."""
-    end = words.index("--") if "--" in words else len(words)
+    """Return the words of a command line, with the mistakes that copying causes corrected.
+
+    `known` returns the program's options and commands. It is called only if a word looks doubtful,
+    which is rare; otherwise `words` itself is returned. With `takes_text`, raise MalformedError for
+    an option with a long dash, because it might be a text.
+    """
+    end = len(words)
+    if "--" in words:
+        end = words.index("--")
     typed = words[:end]
-    if not any(map(_is_doubtful, typed, [*typed[1:], ""])):
+    following_words = [*typed[1:], ""]
+    if not any(map(_is_doubtful, typed, following_words)):
         return words
+
     names = known()
-    found: list[list[str]] = []  # the pieces of each word
-    for place, word in enumerate(typed):
-        for each in _meant(word, names, takes_text, place == 0):
-            takes = names.get(found[-2][0], "") if len(found) > 1 else ""
-            value = "".join(found[-1][-3:]) if takes else ""  # only its end matters
-            if takes and (
-                takes.endswith(ADDRESSES)
-                and _goes_on(value, each)
-                or not takes_text
-                and _is_apart(takes, value, each)
-            ):
-                found[-1].append(each)
+    groups: list[list[str]] = []  # for each word of the result, the pieces to be joined
+    for index, typed_word in enumerate(typed):
+        for piece in _corrected(typed_word, names, takes_text, is_first=index == 0):
+            if _continues_value(groups, piece, names, takes_text):
+                groups[-1].append(piece)
             else:
-                found.append([each])
-    return [*map("".join, found), *words[end:]]
+                groups.append([piece])
+    return [*map("".join, groups), *words[end:]]
 
 
 def _is_doubtful(word: str, following: str) -> bool:
-    """Whether more must be known of it than most words need."""
+    """Return whether the word may need a correction. This quick test needs no parser.
+
+    `following` is the next word, or "".
+    """
     if not word.isascii():
         return word[0] in LONG_DASHES + INVISIBLE + "-" or _NO_BREAK in word
     if word[:1] == "-":
-        return len(word) > 2 and word[1].isalpha()
-    return (
-        word[-1:].isdigit()
-        and following.lower() in TIME_UNITS | SIZE_UNITS
-        or word[-1:] == ","
-        or following[:1] == ","
-    )
+        return len(word) > 2 and word[1].isalpha()  # perhaps a long option with one dash
+    if word[-1:].isdigit() and following.lower() in TIME_UNITS | SIZE_UNITS:
+        return True  # a number that is apart from its unit
+    return word[-1:] == "," or following[:1] == ","  # a list with a space in it
 
 
-def _meant(word: str, names: Names, takes_text: bool, is_first: bool) -> list[str]:
-    alone = word.strip(INVISIBLE)
-    bare = alone.lstrip("-" + LONG_DASHES)
-    if bare == alone:
-        first, *others = alone.split(_NO_BREAK)
-        return [first, *others] if is_first and first in names else [word]
-    name = re.split(f"[={_NO_BREAK}]", bare)[0]
-    option = "-" * min(len(name), 2) + name
+def _corrected(word: str, names: Names, takes_text: bool, is_first: bool) -> list[str]:
+    """Return the word with the right dashes, if it names an option; otherwise unchanged.
+
+    The result has several words if no-break spaces follow an option, or follow a command that is
+    the first word.
+    """
+    visible = word.strip(INVISIBLE)
+    without_dashes = visible.lstrip("-" + LONG_DASHES)
+    if without_dashes == visible:  # not an option
+        parts = visible.split(_NO_BREAK)
+        if is_first and parts[0] in names:
+            return parts
+        return [word]
+
+    name = re.split(f"[={_NO_BREAK}]", without_dashes)[0]
+    dashes = "-" * min(len(name), 2)  # one for a single letter, and two for a longer name
+    option = dashes + name
     if option not in names:
         return [word]
-    if takes_text and alone[0] in LONG_DASHES:
-        alone = shortened(alone)
+    if takes_text and visible[0] in LONG_DASHES:
+        quoted = shortened(visible)
         raise MalformedError(
-            f"{alone} starts with a long dash, probably copied from a web page; "
+            f"{quoted} starts with a long dash, probably copied from a web page; "
             f"type {option} (if it is meant as text, put it after --, as in: -- "
-            f"{alone})"
+            f"{quoted})"
         )
-    rest = bare[len(name) :]
-    return [option, *rest[1:].split(_NO_BREAK)] if rest[:1] == _NO_BREAK else [option + rest]
+    after_name = without_dashes[len(name) :]
+    if after_name.startswith(_NO_BREAK):
+        return [option, *after_name[1:].split(_NO_BREAK)]
+    return [option + after_name]
 
 
-def _is_apart(takes: str, value: str, word: str) -> bool:
-    """--wait 10 s"""
-    return word.lower() in _UNITS.get(takes, ()) and re.fullmatch(r"[\d.,]+", value) is not None
+def _continues_value(groups: list[list[str]], word: str, names: Names, takes_text: bool) -> bool:
+    """Return whether the word belongs to the option's value before it, despite the space.
+
+    `groups` has the pieces of each earlier word. The last two would be the option and its value.
+    """
+    if len(groups) < 2:
+        return False
+    option_pieces, value_pieces = groups[-2:]
+    metavar = names.get(option_pieces[0], "")
+    if not metavar:
+        return False
+    value = "".join(value_pieces[-3:])  # only its end matters
+    if metavar.endswith(ADDRESSES) and _continues_addresses(value, word):
+        return True
+    return not takes_text and _is_unit_of(value, word, metavar)
 
 
-def _goes_on(value: str, word: str) -> bool:
-    """-s a:1, b:2"""
-    return (
-        (value[-1:] == "," or word[:1] == ",")
-        and is_address(value.rstrip(",").rpartition(",")[2])
-        and (word == "," or is_address(word.strip(",").partition(",")[0]))
-    )
+def _is_unit_of(value: str, word: str, metavar: str) -> bool:
+    """Return whether `value` is a number and `word` its unit, as in `--wait 10 s`."""
+    is_unit = word.lower() in _UNITS.get(metavar, ())
+    return is_unit and re.fullmatch(r"[\d.,]+", value) is not None
+
+
+def _continues_addresses(value: str, word: str) -> bool:
+    """Return whether `word` continues the list of addresses in `value`, as in `-s a:1, b:2`."""
+    if not (value.endswith(",") or word.startswith(",")):
+        return False
+    previous_address = value.rstrip(",").rpartition(",")[2]
+    next_address = word.strip(",").partition(",")[0]
+    return is_address(previous_address) and (word == "," or is_address(next_address))
