@@ -1,6 +1,8 @@
 """Tokens, and the URL that carries one: raftnet://NAME.IDMAC@ADDRESS,.../PIN.
 
-No error and no `repr` in this file shows a token.
+A token is a name, a dot, an id of 16 hex digits, and a MAC of 32 hex digits that is derived from
+the cluster's secret. The *pin* is the fingerprint of the nodes' TLS certificate. No error and no
+`repr` in this file shows a token.
 """
 
 import re
@@ -11,7 +13,8 @@ from raftnet.errors import MalformedError
 from raftnet.input.addresses import AROUND, read_addresses
 from raftnet.wire.address import parse_address
 
-ROOT_NAME, ROOT_ID = "root", 0
+ROOT_NAME = "root"
+ROOT_ID = 0
 AWS_REGION = "local"  # AWS SDKs need a region; the web process accepts any
 _SCHEME = "raftnet://"
 _KEY_ID = re.compile(r"([a-z0-9][a-z0-9_-]{0,62})\.([0-9a-f]{16})")
@@ -46,7 +49,9 @@ def split_token(token: str) -> tuple[str, str]:
 def read_key_id(key_id: str) -> tuple[str, int] | None:
     """Return the token name and id in an AWS access key id, or None if it has another form."""
     match = _KEY_ID.fullmatch(key_id)
-    return (match[1], int(match[2], 16)) if match else None
+    if not match:
+        return None
+    return match[1], int(match[2], 16)
 
 
 def is_url(text: str) -> bool:
@@ -58,15 +63,16 @@ def is_url(text: str) -> bool:
 
 def read_url(text: str) -> tuple[list[str], Credential]:
     """Return the addresses and the credential of a URL. Raises MalformedError."""
-    if "://" in text and not text.strip(AROUND).lower().startswith(_SCHEME):
-        parse_address(text.strip(AROUND))  # its error names the scheme
-    token, at, rest = text.strip(AROUND)[len(_SCHEME) :].partition("@")
-    if not is_url(text) or not at:
+    url = text.strip(AROUND)
+    if "://" in text and not url.lower().startswith(_SCHEME):
+        parse_address(url)  # raises an error that names the scheme
+    token, at_sign, after_token = url[len(_SCHEME) :].partition("@")
+    if not is_url(text) or not at_sign:
         raise MalformedError(
             f"a URL must have the form {_SCHEME}TOKEN@HOST:PORT,.../PIN: {_ADVICE}"
         )
-    read_token(token)
-    addresses, _, pin = rest.rstrip("/").partition("/")
+    read_token(token)  # only to check its form
+    addresses, _, pin = after_token.rstrip("/").partition("/")
     if not _PIN.fullmatch(pin):
         raise MalformedError(
             f"a URL must end with a slash and a certificate pin of 32 hex digits: {_ADVICE}"

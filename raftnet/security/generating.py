@@ -48,8 +48,9 @@ def make_key_pair(extensions: str = "", days: int = _CENTURY_DAYS) -> tuple[byte
 
 
 def _openssl(folder: str, *arguments: str) -> bytes:
+    """Run `openssl` in the folder, and return its output. Raise RaftnetError if it fails."""
     try:
-        done = subprocess.run(
+        process = subprocess.run(
             ["openssl", *arguments],
             cwd=folder,
             stdin=subprocess.DEVNULL,
@@ -66,13 +67,14 @@ def _openssl(folder: str, *arguments: str) -> bytes:
         raise RaftnetError(
             f"`openssl {arguments[0]}` timed out: check your openssl installation"
         ) from error
-    if done.returncode or not done.stdout:
-        said = " ".join(done.stderr.decode(errors="replace").split())[:200]
+    if process.returncode or not process.stdout:
+        stderr = process.stderr.decode(errors="replace")
+        reason = " ".join(stderr.split())[:200]  # on one line
         raise RaftnetError(
-            f"`openssl {arguments[0]}` failed ({said}): install a current openssl, "
+            f"`openssl {arguments[0]}` failed ({reason}): install a current openssl, "
             "or create the file on another machine"
         )
-    return done.stdout.replace(b"\r\n", b"\n")  # as written on Windows
+    return process.stdout.replace(b"\r\n", b"\n")  # on Windows, openssl writes CRLF
 
 
 def write_private(path: str, data: bytes) -> None:
@@ -92,12 +94,13 @@ def write_private(path: str, data: bytes) -> None:
 def create_secret(path: str) -> None:
     """Write a new secret file. Raises RaftnetError, also if the file exists."""
     try:
-        block = (
+        secret_block = (
             f"-----BEGIN {SECRET_LABEL}-----\n"
             f"{base64.b64encode(os.urandom(SECRET_BYTES)).decode()}\n"
             f"-----END {SECRET_LABEL}-----\n"
         )
-        data = b"".join(make_key_pair()) + block.encode()
+        key, certificate = make_key_pair()
+        data = key + certificate + secret_block.encode()
         _try_handshake(data)
         write_private(path, data)
     except FileExistsError as error:
@@ -112,14 +115,21 @@ def create_secret(path: str) -> None:
 
 
 def _try_handshake(data: bytes) -> None:
-    """Raise RaftnetError unless Python's OpenSSL can use what the program `openssl` made."""
+    """Test the contents of a new secret file with a TLS handshake in memory.
+
+    Raise RaftnetError if Python's OpenSSL cannot use the key that the program `openssl` made.
+    """
     with tempfile.TemporaryDirectory() as folder:
         path = os.path.join(folder, "secret")
         write_private(path, data)
         try:
             secret = read_secret(path)
-            server, client = Certificates([secret]).accept(), Tls.client([secret.credential()])
-            server.handshake(client.handshake(server.handshake(client.handshake())))
+            server = Certificates([secret]).accept()
+            client = Tls.client([secret.credential()])
+            client_hello = client.handshake()
+            server_reply = server.handshake(client_hello)
+            client_finished = client.handshake(server_reply)
+            server.handshake(client_finished)
         except RaftnetError as error:
             raise RaftnetError(
                 "the installed `openssl` creates keys that Python cannot use: "

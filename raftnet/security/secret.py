@@ -15,10 +15,13 @@ from tempfile import mkstemp
 from raftnet.errors import MalformedError, os_error_text
 from raftnet.security.credentials import ROOT_ID, ROOT_NAME, Credential, read_token
 
-SECRET_LABEL, SECRET_BYTES = "RAFTNET SECRET", 32
+SECRET_LABEL = "RAFTNET SECRET"  # the label of the PEM block with the secret bytes
+SECRET_BYTES = 32
 _FILE_BYTES_MAX = 64 * 1024
-DESCRIPTORS = "/dev/fd/", "/dev/stdin", "/proc/self/"  # child processes have other ones
-_piped: dict[object, bytes] = {}  # by device and inode: a pipe can be read only once
+# The prefixes of paths that name this process's file descriptors. A child process has other ones.
+DESCRIPTORS = "/dev/fd/", "/dev/stdin", "/proc/self/"
+# The contents of the pipes that were read, by (device, inode). A pipe can be read only once.
+_piped: dict[object, bytes] = {}
 
 
 @dataclass(frozen=True)
@@ -26,15 +29,19 @@ class Secret:
     """The contents of a secret file. OpenSSL reads the private key from `plain_file`."""
 
     path: str
-    pin: str
-    key: bytes = field(repr=False)
+    pin: str  # the fingerprint of the certificate
+    key: bytes = field(repr=False)  # the secret bytes from which tokens derive
     warning: str = ""  # a line about the file's permissions, if all users may read it
-    pem: bytes = field(default=b"", repr=False)  # empty if the file itself has just these bytes
+    # The file's contents as plain PEM. Empty if they can be read from `path` in that form.
+    pem: bytes = field(default=b"", repr=False)
 
     @contextlib.contextmanager
     def plain_file(self) -> Iterator[str]:
-        """Provide a path that OpenSSL and child processes can read: that of the file, or of a
-        private copy. On Linux the copy is only in memory. Raises OSError."""
+        """Provide a path from which OpenSSL and child processes can read the secret file.
+
+        This is the file's own path if possible, and otherwise that of a private copy, which exists
+        while the block runs. On Linux the copy is only in memory. Raises OSError.
+        """
         if not self.pem:
             yield self.path
         elif hasattr(os, "memfd_create") and os.path.isdir("/proc/self/fd"):
@@ -63,12 +70,14 @@ class Secret:
             name, token_id = read_token(token)
         except MalformedError:
             return None
-        is_genuine = hmac.compare_digest(token, self.credential(name, token_id).token)
-        return (name, token_id) if is_genuine else None
+        expected_token = self.credential(name, token_id).token
+        if hmac.compare_digest(token, expected_token):
+            return name, token_id
+        return None
 
 
 def pin_of(certificate: bytes) -> str:
-    """Return the pin of a certificate in DER form."""
+    """Return the pin (fingerprint) of a certificate in DER form."""
     return hashlib.sha256(certificate).hexdigest()[:32]
 
 
@@ -77,35 +86,41 @@ def read_secret(path: str | os.PathLike[str]) -> Secret:
     path = os.fspath(path)
     try:
         status = os.stat(path)
-        pipe = (status.st_dev, status.st_ino) if stat.S_ISFIFO(status.st_mode) else None
-        if (data := _piped.get(pipe)) is None:
+        pipe_id = None
+        if stat.S_ISFIFO(status.st_mode):
+            pipe_id = (status.st_dev, status.st_ino)
+        data = _piped.get(pipe_id)
+        if data is None:
             with open(path, "rb") as file:
                 data = file.read(_FILE_BYTES_MAX)
     except (OSError, ValueError) as error:
-        why = os_error_text(error) if isinstance(error, OSError) else error
+        reason = str(error)
+        if isinstance(error, OSError):
+            reason = os_error_text(error)
         raise MalformedError(
-            f"cannot read the secret file {path!r}: {why}; pass the path of the "
+            f"cannot read the secret file {path!r}: {reason}; pass the path of the "
             "file created by `raftnet secret new`"
         ) from error
-    text = data if b"-----BEGIN" in data else data.translate(None, b"\0\xfe\xff")  # from UTF-16
-    pem = b"\n".join([*text.splitlines(), b""])
-    _, certificate, key = (
-        _read_block(path, pem, label) for label in ("EC PRIVATE KEY", "CERTIFICATE", SECRET_LABEL)
-    )
+
+    text = data
+    if b"-----BEGIN" not in data:  # perhaps UTF-16, so drop its zero bytes and byte-order mark
+        text = data.translate(None, delete=b"\0\xfe\xff")
+    pem = b"\n".join([*text.splitlines(), b""])  # each line ends with a line feed
+    _read_block(path, pem, "EC PRIVATE KEY")  # only checked here; OpenSSL reads it itself
+    certificate = _read_block(path, pem, "CERTIFICATE")
+    key = _read_block(path, pem, SECRET_LABEL)
     if len(key) != SECRET_BYTES:
         raise damaged(path, f"its {SECRET_LABEL} has {len(key)} bytes, not {SECRET_BYTES}")
-    if pipe:
-        _piped[pipe] = data
-    is_public = os.name == "posix" and status.st_mode & stat.S_IROTH
-    return Secret(
-        os.path.abspath(path),
-        pin_of(certificate),
-        key,
-        f"all users can read the secret file {path!r}: restrict it with chmod 600"
-        if is_public
-        else "",
-        pem if pem != data or pipe or path.startswith(DESCRIPTORS) else b"",
-    )
+    if pipe_id:
+        _piped[pipe_id] = data
+
+    warning = ""
+    if os.name == "posix" and status.st_mode & stat.S_IROTH:
+        warning = f"all users can read the secret file {path!r}: restrict it with chmod 600"
+    needs_copy = pem != data or pipe_id or path.startswith(DESCRIPTORS)
+    if not needs_copy:
+        pem = b""
+    return Secret(os.path.abspath(path), pin_of(certificate), key, warning, pem)
 
 
 def damaged(path: str, reason: str) -> MalformedError:
@@ -117,6 +132,7 @@ def damaged(path: str, reason: str) -> MalformedError:
 
 
 def _read_block(path: str, data: bytes, label: str) -> bytes:
+    """Return the decoded bytes of the PEM block with this label. `path` is only for errors."""
     match = re.search(f"-----BEGIN {label}-----([^-]+)-----END {label}-----".encode(), data)
     if match is None:
         raise damaged(path, f"it has no {label}")

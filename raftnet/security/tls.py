@@ -1,7 +1,8 @@
 """TLS 1.3 without I/O: the caller passes in the bytes that it received, and sends those returned.
 
-Nodes, both clients and the web process use it. The sockets of `ssl` and of asyncio cannot
-half-close, and asyncio's take 280 KiB each. Half-close by TCP alone.
+Nodes, both clients and the web process use this module. The TLS sockets of `ssl` and of asyncio
+cannot half-close, and asyncio's take 280 KiB each. With this module, the caller half-closes the TCP
+connection alone. A client trusts a server by its *pin*, the fingerprint of its certificate.
 """
 
 import contextlib
@@ -14,14 +15,14 @@ from raftnet.errors import FrameError, PinError
 from raftnet.security.credentials import Credential
 from raftnet.security.secret import Secret, damaged, pin_of
 
-FIRST_BYTE = 0x16  # of a handshake; a frame begins with 0
+FIRST_BYTE = 0x16  # the first byte of a TLS handshake; a frame without TLS begins with 0
 # The largest record. A MemoryBIO never shrinks, so it is never given more at once.
 RECORD_BYTES = 16 * 1024
 _NAME_SUFFIX = ".raftnet"
 
 
 class Tls:
-    """One end of a connection. Its methods raise FrameError, after which it is of no use."""
+    """One end of a TLS connection. After a method has raised FrameError, it is unusable."""
 
     __slots__ = (
         "_credentials",
@@ -38,16 +39,24 @@ class Tls:
         """Make the server's end. Clients use `client`."""
         self.is_established = False
         self.has_ended = False  # the other end has sent close_notify
-        self.credential: Credential | None = None  # of a client: the one whose pin matched
-        self._credentials = credentials
-        self._is_fresh = True
-        self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
-        name = credentials[0].pin + _NAME_SUFFIX if credentials else None
-        self._ssl = context.wrap_bio(self._incoming, self._outgoing, name is None, name)
+        self.credential: Credential | None = None  # a client's credential whose pin has matched
+        self._credentials = credentials  # empty at the server's end
+        self._is_fresh = True  # no byte has been received yet
+        self._incoming = ssl.MemoryBIO()
+        self._outgoing = ssl.MemoryBIO()
+        server_name = None
+        if credentials:  # a client asks for a certificate by this name; see Certificates
+            server_name = credentials[0].pin + _NAME_SUFFIX
+        self._ssl = context.wrap_bio(
+            self._incoming,
+            self._outgoing,
+            server_side=server_name is None,
+            server_hostname=server_name,
+        )
 
     @classmethod
     def client(cls, credentials: Sequence[Credential]) -> Self:
-        """Return a client's end, which asks for the first pin and accepts any of them."""
+        """Return a client's end. It asks for the first of the pins, but accepts any of them."""
         assert credentials
         return cls(_client_context(), credentials)
 
@@ -63,7 +72,7 @@ class Tls:
         client raises PinError if the server has another certificate or answers without TLS."""
         if data and self._is_fresh:
             self._is_fresh = False
-            if self._credentials and data[0] == 0:
+            if self._credentials and data[0] == 0:  # the start of a frame without TLS
                 raise PinError("the node has no secret and does not use TLS", is_plain=True)
         self._incoming.write(data)
         try:
@@ -74,14 +83,15 @@ class Tls:
             raise FrameError(f"the TLS handshake failed: {_reason(error)}") from None
         if self._credentials:
             pin = pin_of(self._ssl.getpeercert(binary_form=True) or b"")
-            self.credential = next((one for one in self._credentials if one.pin == pin), None)
+            matching = (credential for credential in self._credentials if credential.pin == pin)
+            self.credential = next(matching, None)
             if self.credential is None:
                 raise PinError(f"the node has a different secret (pin {pin})")
         self.is_established = True
         return self._outgoing.read()
 
     def encrypt(self, data: bytes | memoryview) -> bytes:
-        """Return the records for this data. They must all be sent, in order."""
+        """Return the TLS records for this data. They must all be sent, in order."""
         if len(data) > RECORD_BYTES:
             view = memoryview(data)
             return b"".join(
@@ -97,7 +107,10 @@ class Tls:
         return self._outgoing.read()
 
     def decrypt(self, data: bytes | memoryview) -> bytes:
-        """Return the contents of the records that are now complete; this may be nothing."""
+        """Take received bytes, and return the plain text of the records that they complete.
+
+        The result may be empty.
+        """
         if len(data) > RECORD_BYTES:
             view = memoryview(data)
             return b"".join(
@@ -108,15 +121,17 @@ class Tls:
             )
         if self.has_ended:
             return b""
-        incoming, plain = self._incoming, []
+        incoming = self._incoming
+        plain = []
         incoming.write(data)
         try:
             while incoming.pending:  # each read returns one record
-                if not (record := self._ssl.read(RECORD_BYTES)):
+                record = self._ssl.read(RECORD_BYTES)
+                if not record:
                     self.has_ended = True
                     break
                 plain.append(record)
-        except ssl.SSLWantReadError:
+        except ssl.SSLWantReadError:  # the last record is incomplete
             pass
         except ssl.SSLZeroReturnError:
             self.has_ended = True
@@ -132,7 +147,9 @@ class Tls:
 
 
 def _reason(error: ssl.SSLError) -> str:
-    return (getattr(error, "reason", None) or str(error)).lower().replace("_", " ")
+    """Return OpenSSL's reason for an error as plain words, such as "wrong version number"."""
+    reason = getattr(error, "reason", None) or str(error)
+    return reason.lower().replace("_", " ")
 
 
 def _new_context(protocol: int) -> ssl.SSLContext:
@@ -145,7 +162,9 @@ def _new_context(protocol: int) -> ssl.SSLContext:
 @functools.cache
 def _client_context() -> ssl.SSLContext:
     context = _new_context(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE  # the pin replaces both
+    # `Tls.handshake` checks the pin, which replaces both of these checks.
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE
     return context
 
 
@@ -173,12 +192,14 @@ class Certificates:
     def accept(self, hello: bytes = b"") -> Tls:
         """Return the server's end of a connection whose first record is `hello`.
 
-        The name is searched for, because with an `sni_callback` Python would print a traceback for
-        each name that is not ASCII."""
+        The certificate is chosen by searching `hello` for each server name. With an `sni_callback`,
+        Python would print a traceback for each name that is not ASCII.
+        """
         for context, secret in self._secrets.items():
             if (secret.pin + _NAME_SUFFIX).encode() in hello:
                 return Tls(context)
-        return Tls(next(iter(self._secrets)))
+        first_context = next(iter(self._secrets))
+        return Tls(first_context)
 
     def secret_of(self, tls: Tls) -> Secret:
         """Return the secret whose certificate was shown on this connection."""
