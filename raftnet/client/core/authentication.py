@@ -1,4 +1,8 @@
-"""The client's side of AUTH, and its errors, without I/O (protocol.md, Authentication)."""
+"""The client's side of AUTH, and its errors, without I/O (protocol.md, Authentication).
+
+A credential has a token and a *pin*, which identifies the certificate of the cluster's nodes. A
+PinError means that a node's secret, or its lack of one, does not match the client's credential.
+"""
 
 from typing import TYPE_CHECKING
 
@@ -60,11 +64,9 @@ def read_grant(address: str, frame: Frame) -> auth.Grant:
     if kind == Kind.ERROR:
         code, leader, text = requests.decode_error(body)
         if code == ErrorCode.NOT_LEADER:
-            raise (
-                ExpiredHereError(leader, text)
-                if auth.EXPIRED_HERE in text
-                else TokenTooNewError(leader)
-            )
+            if auth.EXPIRED_HERE in text:
+                raise ExpiredHereError(leader, text)
+            raise TokenTooNewError(leader)
         raise RefusedError(code, f"{address}: {text}", leader or None)
     if kind != Kind.AUTH_REPLY:
         raise FrameError(f"{address} replied to AUTH with an unexpected frame of kind {kind}")
@@ -82,7 +84,10 @@ def read_hello(endpoint: Endpoint, frame: Frame) -> requests.Hello:
 
 
 def has_time_to_redial(began: float, now: float, deadline: float) -> bool:
-    """Return whether another dial like the one from `began` to `now` would end in time."""
+    """Return whether there is time for a pause and another dial before the deadline.
+
+    The last dial lasted from `began` to `now`. The pause and the next dial may take twice as long.
+    """
     return now + 2 * (REDIAL_S + now - began) < deadline
 
 
@@ -95,7 +100,9 @@ def revocation(address: str, frame: Frame) -> RefusedError | None:
         code, _, text = requests.decode_error(body)
     except MalformedError:
         return None
-    return RefusedError(code, f"{address}: {text}") if code == ErrorCode.UNAUTHENTICATED else None
+    if code != ErrorCode.UNAUTHENTICATED:
+        return None
+    return RefusedError(code, f"{address}: {text}")
 
 
 def is_unauthenticated(error: BaseException | None) -> bool:

@@ -17,12 +17,17 @@ WAIT_SHARE = 0.9
 
 
 def no_turn_error(last_problem: str = "") -> NoAnswerError:
-    """Return the error for a call whose turn did not come in time."""
+    """Return the error for a call that timed out while it waited behind earlier calls.
+
+    `last_problem` describes the link's newest failure, or is "" if there was none.
+    """
     text = "the request timed out behind earlier calls of this client, and was not executed"
     if last_problem:
-        return NoAnswerError(f"{text}; last error: {last_problem}", True, problem=last_problem)
+        return NoAnswerError(
+            f"{text}; last error: {last_problem}", known=True, problem=last_problem
+        )
     return NoAnswerError(
         f"{text}: if the cluster is healthy, make fewer calls at once or increase timeout_s",
-        True,
+        known=True,
         problem="too many calls at once",
     )

@@ -1,12 +1,13 @@
 """The rules for finding the leader and for backing off, without I/O.
 
-A link reports what happened, and learns whether to leave its node and how many seconds to pause.
-Times are those of `clock` (clocks.py).
+A *link* is a client's connection to the leader, which reconnects by itself. To *dial* is to open a
+connection to a node. The link reports each event here, and learns whether to leave its node and how
+many seconds to pause. Times are those of `clock` (clocks.py).
 
-After a lost connection the link tries the next node at once. A follower is left for the leader that
-it names, or else asked again at growing intervals, since it will hear who is elected. A pause is a
-fraction of the outage so far. So it never makes an outage much longer, and thousands of clients
-retry rarely in a long one.
+After a lost connection the link tries the next node at once. If a follower names the leader, the
+link goes there. Otherwise it asks the follower again at growing intervals, since the follower will
+hear who is elected. A pause is a fraction of the outage so far. So it never makes an outage much
+longer, and thousands of clients retry rarely in a long one.
 """
 
 import math
@@ -38,21 +39,23 @@ from raftnet.wire.requests import NO_CLUSTER
 
 PAUSE_S_MIN = 0.002  # between two tries
 PAUSE_S_MAX = 0.5
-_PAUSE_PART = 4  # a pause is the length of the outage so far, divided by this
+_PAUSE_DIVISOR = 4  # a pause is the length of the outage so far, divided by this
 STAY_S = 0.25  # a node without a leader for this long may itself be cut off
-DIALS_MAX = 10  # in DIAL_SPAN_S
+DIALS_MAX = 10  # the most dials of one link within DIAL_SPAN_S
 DIAL_SPAN_S = 1.0
-_ADVISING = (
+# The node's text for these errors includes advice, so the code's general meaning is not appended.
+_CODES_WITH_ADVICE = (
     ErrorCode.UNAUTHENTICATED,
     ErrorCode.FORBIDDEN,
-    ErrorCode.MOVED,  # in their texts
+    ErrorCode.MOVED,
     ErrorCode.BAD_REQUEST,
 )
 _MEANING = {int(code): text for code, text in ERROR_MEANING.items()}
 
 
 class _OtherShardError(FrameError):
-    """The node is of another shard, which does not explain why this one fails."""
+    """The node belongs to another shard. That is no reason for the outage of the link's own shard,
+    so it does not replace an earlier problem in error texts."""
 
 
 class Step(NamedTuple):
@@ -63,31 +66,37 @@ class Step(NamedTuple):
 
 
 class FailureState:
-    """The failures since the last answer."""
+    """The failures since the last answer. They decide the back-off and the text of an error."""
 
     __slots__ = ("disk_full", "expiry", "leaderless", "mismatch", "problem", "since")
 
     def __init__(self) -> None:
-        self.since: float | None = None  # when the first one happened
-        self.problem = ""  # the newest, for the text of a NoAnswerError
-        self.disk_full = False
+        self.since: float | None = None  # when the first failure happened
+        self.problem = ""  # describes the newest failure, for the text of a NoAnswerError
+        self.disk_full = False  # whether the newest refusal was DISK_FULL
         self.leaderless = ""  # the address of a running node that has no leader
-        self.mismatch = ""  # about a node with another secret; it may be the leader
-        self.expiry = ""  # about a follower by whose clock the token has expired
+        self.mismatch = ""  # describes a node with another secret, which may be the leader
+        self.expiry = ""  # describes a follower by whose clock the token has expired
 
     def note(self, address: str, refusal: Refusal) -> None:
         """Record that the node at `address` refused a request."""
-        name = requests.describe_error(refusal.code)
-        self.problem = f"{address}: {name}" + (f": {refusal.text}" if refusal.text else "")
+        error_name = requests.describe_error(refusal.code)
+        problem = f"{address}: {error_name}"
+        if refusal.text:
+            problem += f": {refusal.text}"
+        self.problem = problem
         self.disk_full = refusal.code == ErrorCode.DISK_FULL
-        has_no_leader = refusal.code in RETRY_ELSEWHERE and not refusal.leader
-        self.leaderless = address if has_no_leader else ""
+        if refusal.code in RETRY_ELSEWHERE and not refusal.leader:
+            self.leaderless = address
+        else:
+            self.leaderless = ""
 
     def usual_pause_s(self, now: float) -> float:
-        """Return the back-off without jitter."""
+        """Return the back-off without jitter: a fraction of the outage so far, within limits."""
         if self.since is None:
             self.since = now
-        return min(PAUSE_S_MAX, max(PAUSE_S_MIN, (now - self.since) / _PAUSE_PART))
+        outage_s = now - self.since
+        return min(PAUSE_S_MAX, max(PAUSE_S_MIN, outage_s / _PAUSE_DIVISOR))
 
     def pause_s(self, now: float) -> float:
         """Return the back-off with jitter, so that clients do not all retry at once."""
@@ -96,44 +105,70 @@ class FailureState:
     def final(self, exchange: Exchange, refusal: Refusal) -> RaftnetError:
         """Return the error for a permanent refusal, which `note` has recorded."""
         text = self.problem
-        if refusal.code not in _ADVISING:
+        if refusal.code not in _CODES_WITH_ADVICE:
             text += f" ({_MEANING.get(refusal.code, 'refused')})"
         return permanent_error(exchange, refusal.code, text, refusal.leader or None)
 
     def out_of_time(self, exchange: Exchange) -> RaftnetError:
         """Return the error for an exchange whose time limit is over."""
-        last = f"; last error: {self.problem}" if self.problem else ""
-        if self.leaderless and not self.problem.startswith(f"{self.leaderless}: "):
-            last = f"; {self.leaderless} has no leader{last}"
-        last += f"; {self.mismatch}" if self.mismatch else ""
-        last += f"; {self.expiry}" if self.expiry not in last else ""
-        if self.disk_full and exchange.known:
-            return RefusedError(ErrorCode.DISK_FULL, f"the request was not executed{last}")
-        problem = self.mismatch or ("no leader" if self.leaderless else self.problem or NO_ANSWER)
-        if exchange.known:
-            # "not executed" means nothing for a read
-            surely = "" if exchange.resume is None else " and was not executed"
-            return NoAnswerError(f"the request timed out{surely}{last}", True, problem=problem)
+        details = self._details()
+        was_not_executed = exchange.known
+        if self.disk_full and was_not_executed:
+            return RefusedError(ErrorCode.DISK_FULL, f"the request was not executed{details}")
+
+        if self.mismatch:
+            problem = self.mismatch
+        elif self.leaderless:
+            problem = "no leader"
+        else:
+            problem = self.problem or NO_ANSWER
+
+        if was_not_executed:
+            outcome = ""
+            if exchange.resume is not None:  # "not executed" means nothing for a read
+                outcome = " and was not executed"
+            return NoAnswerError(
+                f"the request timed out{outcome}{details}", known=True, problem=problem
+            )
         return NoAnswerError(
-            f"the request timed out and may have been executed (outcome unknown){last}",
-            False,
-            exchange.resume,
-            problem,
+            f"the request timed out and may have been executed (outcome unknown){details}",
+            known=False,
+            resume=exchange.resume,
+            problem=problem,
         )
+
+    def _details(self) -> str:
+        """Return the recorded failures as a suffix for an error's text, or "" if there are none."""
+        details = ""
+        if self.leaderless and not self.problem.startswith(f"{self.leaderless}: "):
+            details += f"; {self.leaderless} has no leader"
+        if self.problem:
+            details += f"; last error: {self.problem}"
+        if self.mismatch:
+            details += f"; {self.mismatch}"
+        if self.expiry and self.expiry not in details:
+            details += f"; {self.expiry}"
+        return details
 
 
 def permanent_error(exchange: Exchange, code: int, text: str, leader: str | None) -> RaftnetError:
-    """Return the error for a refusal that a retry cannot fix."""
+    """Return the error for a refusal that a retry cannot fix.
+
+    That is a RefusedError if the request was certainly not executed. If an earlier attempt may have
+    been executed, it is a NoAnswerError.
+    """
     if exchange.known:
         return RefusedError(code, text, leader)
     if code in (ErrorCode.SESSION_EXPIRED, ErrorCode.ALREADY_ACKNOWLEDGED):
         # the cluster has kept no reply, so resuming is pointless
         return NoAnswerError(
             f"the request may have been executed, but its outcome is no longer available: {text}",
-            False,
+            known=False,
         )
     error = NoAnswerError(
-        f"the request may have been executed (outcome unknown): {text}", False, exchange.resume
+        f"the request may have been executed (outcome unknown): {text}",
+        known=False,
+        resume=exchange.resume,
     )
     error.__cause__ = RefusedError(code, text, leader)
     return error
@@ -145,19 +180,22 @@ class LeaderSearch:
     def __init__(self, nodes: Nodes) -> None:
         self.nodes = nodes
         self.shards = ShardSearch(nodes)
-        self.redirect = nodes.endpoint.redirect
+        self.redirect = nodes.endpoint.redirect  # whether the link may follow redirects
         self.trouble = FailureState()
         self.is_healthy = True  # nothing went wrong since the last answer
         self.target: str | None = None  # the address from the last redirect
         self._dials: deque[float] = deque(maxlen=DIALS_MAX)  # times of the latest dials
         self._steps = 0  # failures and redirects since the last pause
-        self._told = False  # `nobody` was called since the last answer
-        self._arrived = 0.0  # when the connection was made
-        self._failed_dials: dict[str, type[Exception]] = {}  # since a node last let us in
+        self._has_reported_unreachable = False  # to `nodes.nobody`, since the last answer
+        self._connected_at = 0.0  # when the connection was made
+        # By address: the type of the last dial's error. A successful dial clears it.
+        self._failed_dials: dict[str, type[Exception]] = {}
 
     def answered(self) -> None:
         """Reset the failure state after an answer."""
-        self.trouble, self._told, self.is_healthy = FailureState(), False, True
+        self.trouble = FailureState()
+        self._has_reported_unreachable = False
+        self.is_healthy = True
 
     def reset_backoff(self) -> None:
         """Make the next attempt count as the first. The last problem is kept for error texts."""
@@ -167,14 +205,19 @@ class LeaderSearch:
 
     def outage_s(self, now: float) -> float:
         """Return the time since the first failure after the last answer."""
-        return 0.0 if self.trouble.since is None else now - self.trouble.since
+        if self.trouble.since is None:
+            return 0.0
+        return now - self.trouble.since
 
     # --- dialling
 
     def next_address(self) -> str:
-        """Return the target of the last redirect, or else the least recently left node."""
+        """Return the address to dial next: the target of the last redirect, which is used only
+        once, or else the least recently left node."""
         target, self.target = self.target, None
-        return self.nodes.least_recently_left() if target is None else target
+        if target is None:
+            return self.nodes.least_recently_left()
+        return target
 
     def dial_delay_s(self, now: float) -> float:
         """Return how long to wait to stay within DIALS_MAX dials per DIAL_SPAN_S."""
@@ -188,71 +231,99 @@ class LeaderSearch:
         self._dials.append(now)
 
     def locked_out(self, address: str, error: Exception, dial_s: float) -> RefusedError | None:
-        """Take the error of a failed dial. Returns the error to give up with if every known node
-        has been tried in vain, and some node's secret does not match the client's. A link that
-        may not go to the leader also gives up if the token has expired on all of its nodes."""
-        failed, known = self._failed_dials, {*self.nodes.servers, *self.nodes.learned}
-        failed[address] = type(error)
+        """Record the error of a failed dial, and decide whether the client's credential is useless.
+
+        Returns the error to give up with, or None to keep trying. The link gives up if every known
+        node has been tried in vain, and some node's secret does not match the client's. A link that
+        may not follow redirects also gives up if the token has expired on all of its nodes.
+        `dial_s` is the time limit that the dial had.
+        """
+        failures = self._failed_dials
+        addresses = {*self.nodes.servers, *self.nodes.learned}
+        failures[address] = type(error)
         if isinstance(error, PinError):
             self.trouble.mismatch = str(mismatch(address, error))
         elif isinstance(error, ExpiredHereError):
             self.trouble.expiry = f"{address}: {error}"
-            if not self.redirect and all(failed.get(each) is ExpiredHereError for each in known):
-                failed.clear()
-                return error.refusal(address)
-        mismatched = {each for each, kind in failed.items() if issubclass(kind, PinError)}
-        if (
-            not mismatched
-            or not known <= failed.keys()
-            or any(issubclass(kind, TokenTooNewError) for kind in failed.values())
-        ):
-            return None
-        if 2 * len(mismatched & known) <= len(known):
-            may_be_slow = TimeoutError in failed.values() and not self.nodes.timeouts.is_long(
-                dial_s
+            is_expired_everywhere = all(
+                failures.get(node) is ExpiredHereError for node in addresses
             )
-            if may_be_slow or self.nodes.was_reached:  # then the others are only down for now
-                return None
-        failed.clear()
+            if is_expired_everywhere and not self.redirect:
+                failures.clear()
+                return error.refusal(address)
+        if not self._is_secret_wrong(addresses, dial_s):
+            return None
+        failures.clear()
         return RefusedError(ErrorCode.UNAUTHENTICATED, self.trouble.mismatch)
+
+    def _is_secret_wrong(self, addresses: set[str], dial_s: float) -> bool:
+        """Return whether the failed dials show that none of these nodes will accept the client."""
+        failures = self._failed_dials
+        mismatched = {address for address, kind in failures.items() if issubclass(kind, PinError)}
+        has_tried_all = addresses <= failures.keys()
+        if not mismatched or not has_tried_all:
+            return False
+        if any(issubclass(kind, TokenTooNewError) for kind in failures.values()):
+            return False  # that node has the right secret, and may learn the token soon
+        is_majority = 2 * len(mismatched & addresses) > len(addresses)
+        if is_majority:
+            return True
+        # The other nodes may have the right secret, and only be slow, or down for now.
+        may_be_slow = TimeoutError in failures.values() and not self.nodes.timeouts.is_long(dial_s)
+        return not may_be_slow and not self.nodes.was_reached
 
     def not_reached(
         self, address: str, error: Exception, dial_s: float, now: float, deadline: float
     ) -> float:
-        """Record a failed dial, which had `dial_s` or until `deadline`. Returns the pause."""
-        if isinstance(error, TokenTooNewError):
-            way = self.nodes.way_to(error.leader) if self.redirect else ""
-            if way and not self.nodes.is_avoided(way, now):
-                self.target = way
+        """Record a failed dial, and return the seconds to pause before the next one.
+
+        If no node is reachable any more, this is reported to `nodes.nobody`. `dial_s` is the time
+        limit that the dial had, and `deadline` that of the whole call.
+        """
+        if isinstance(error, TokenTooNewError):  # the node is up, and may have named the leader
+            if self.redirect:
+                leader_address = self.nodes.way_to(error.leader)
+                if leader_address and not self.nodes.is_avoided(leader_address, now):
+                    self.target = leader_address
             return self.failed(address, error, now, deadline, dialled=False)
-        nobody = self.nodes.not_reached(address, describe_os_error(error))
-        waited = now < deadline and self.nodes.timeouts.is_long(dial_s)
-        if nobody and (waited or not isinstance(error, TimeoutError)):
+
+        are_all_unreachable = self.nodes.not_reached(address, describe_os_error(error))
+        # A timeout shows that a node is unreachable only if the dial had plenty of time.
+        had_enough_time = now < deadline and self.nodes.timeouts.is_long(dial_s)
+        is_conclusive = had_enough_time or not isinstance(error, TimeoutError)
+        if are_all_unreachable and is_conclusive:
             self._report_unreachable(now, deadline)
         return self.failed(address, error, now, deadline)
 
     def _report_unreachable(self, now: float, deadline: float) -> None:
-        if self.nodes.nobody is not None and not self._told:
-            self._told, self.is_healthy = True, False
+        """Tell `nodes.nobody` that no node is reachable, once per outage."""
+        if self.nodes.nobody is not None and not self._has_reported_unreachable:
+            self._has_reported_unreachable = True
+            self.is_healthy = False
             self.nodes.nobody(
                 f"no node is reachable ({self.nodes.why_unreached()}); retrying for "
                 f"up to {max(0.0, deadline - now):.0f} s"
             )
 
     def stranger(self, met: Greeted) -> FrameError | None:
-        """Return an error if the node belongs to another cluster, else None. Raises RefusedError
-        instead if that node is one of the given servers, and not of the same store."""
-        theirs, nodes = met.cluster_id, self.nodes
-        if theirs == NO_CLUSTER:
+        """Check that the node on the new connection `met` belongs to the client's cluster.
+
+        Returns None if it does, or if it has no cluster yet. Otherwise returns an error, after
+        which the link tries another node. Raises RefusedError instead if the node is one of the
+        given servers, and is not another shard of the same store.
+        """
+        nodes = self.nodes
+        cluster_id = met.cluster_id
+        if cluster_id == NO_CLUSTER:
             return None
-        pinned = nodes.pin(theirs)
-        if theirs == pinned:
+        expected_id = nodes.pin(cluster_id)
+        if cluster_id == expected_id:
             return None
         if excuse := self.shards.excuse(met):
             return _OtherShardError(excuse)
         problem = (
-            f"{met.address} belongs to cluster {theirs.hex()}, but this client was "
-            f"connected to cluster {pinned.hex()}"
+            f"{met.address} belongs to cluster {cluster_id.hex()}, but this client was "
+            f"connected to cluster {expected_id.hex()}"
         )
         nodes.is_suspect = True
         if met.address not in nodes.servers:  # a former member's address
@@ -260,12 +331,12 @@ class LeaderSearch:
         raise RefusedError(ErrorCode.WRONG_CLUSTER, f"{problem}: check the list of servers")
 
     def arrived(self, met: Greeted, now: float) -> None:
-        """Record a new connection."""
+        """Record that the connection `met` was opened, with its round trip and the node's name."""
         nodes = self.nodes
         nodes.timeouts.sampled(met.address, met.round_trip_s, now)
         nodes.timeouts.greeted(met.round_trip_s)
         nodes.reached(met.address, met.name)
-        self._arrived = now
+        self._connected_at = now
         self._failed_dials.clear()
 
     # --- reacting to failures
@@ -283,12 +354,19 @@ class LeaderSearch:
         deadline: float = math.inf,
         dialled: bool = True,
     ) -> float:
-        """Record a failed dial, or (if not `dialled`) a connection that closed, sent damaged data
-        or timed out. Returns the pause, which is 0.0 until all nodes have been tried."""
+        """Record a failure of the node at `address`, and return the seconds to pause.
+
+        With `dialled`, a dial has failed. Without it, an open connection closed, sent damaged data
+        or timed out. `deadline` is that of the whole call. The pause is 0.0 until all nodes have
+        been tried.
+        """
         text = describe_os_error(error)
+        if address not in text:
+            text = f"{address}: {text}"
         in_time = now < deadline  # otherwise the call's own time limit ended
-        if in_time and not isinstance(error, _OtherShardError) or not self.trouble.problem:
-            self.trouble.problem = text if address in text else f"{address}: {text}"
+        explains_outage = in_time and not isinstance(error, _OtherShardError)
+        if explains_outage or not self.trouble.problem:
+            self.trouble.problem = text
         if in_time and address == self.trouble.leaderless:
             self.trouble.leaderless = ""
         nodes = self.nodes
@@ -302,36 +380,53 @@ class LeaderSearch:
         return self._step(now)
 
     def not_leader(self, address: str, leader: str, now: float) -> Step:
-        """Decide whether to go to the leader that a follower names, or to ask that node again."""
+        """Decide what to do after the node at `address` said that it is not the leader.
+
+        `leader` is the leader that the node named, or "". The link goes to that leader, tries
+        another node, or stays and asks this node again after a pause.
+        """
         nodes = self.nodes
         self.is_healthy = False
         if leader and self.redirect:
-            way = nodes.way_to(leader)
-            if way != address and nodes.is_avoided(way, now):
-                if nodes.has_unidentified_server(now):  # the leader, behind a mapped port?
+            leader_address = nodes.way_to(leader)
+            if leader_address != address:
+                if not nodes.is_avoided(leader_address, now):
                     nodes.left(address, now)
-                    return Step(True, self._step(now))
-            elif way != address:
-                nodes.left(address, now)
-                if nodes.redirected is not None:
-                    nodes.redirected(f"{address} is not the leader; redirecting to {way}")
-                self.target = way
-                return Step(True, self._step(now))  # two nodes may name each other
+                    if nodes.redirected is not None:
+                        nodes.redirected(
+                            f"{address} is not the leader; redirecting to {leader_address}"
+                        )
+                    self.target = leader_address
+                    # A redirect counts as a step, because two nodes may name each other.
+                    return Step(leaves=True, pause_s=self._step(now))
+                # The leader's address has just failed. But a server that has never greeted may be
+                # that leader, behind a mapped port.
+                if nodes.has_unidentified_server(now):
+                    nodes.left(address, now)
+                    return Step(leaves=True, pause_s=self._step(now))
+
         pause_s = self.pause_s(now)
-        if now - self._arrived > max(STAY_S, 2 * nodes.timeouts.round_trip_s(address)):
+        stay_s = max(STAY_S, 2 * nodes.timeouts.round_trip_s(address))
+        if now - self._connected_at > stay_s:
             nodes.left(address, now)
-            return Step(True, pause_s)
-        return Step(False, pause_s)
+            return Step(leaves=True, pause_s=pause_s)
+        return Step(leaves=False, pause_s=pause_s)
 
     def _step(self, now: float) -> float:
+        """Count a move to another node, and return the seconds to pause before it. The link pauses
+        only after it has made more moves than there are known nodes."""
         self.is_healthy = False
         if self.trouble.since is None:
             self.trouble.since = now
         self._steps += 1
-        nodes = self.nodes
-        return self.pause_s(now) if self._steps > len(nodes.servers) + len(nodes.learned) else 0.0
+        node_count = len(self.nodes.servers) + len(self.nodes.learned)
+        if self._steps > node_count:
+            return self.pause_s(now)
+        return 0.0
 
     def pause_s(self, now: float) -> float:
-        """Return the pause before the next attempt."""
-        self._steps, self.is_healthy = 0, False
+        """Return the seconds to pause before the next attempt, and begin a new round of the
+        nodes."""
+        self._steps = 0
+        self.is_healthy = False
         return self.trouble.pause_s(now)

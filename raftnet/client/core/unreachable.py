@@ -10,8 +10,11 @@ START_CLUSTER = f"start a local cluster with `{CLUSTER_COMMAND}`"
 
 
 class NoClusterWarning:
-    """The default for a client's `nobody`. It warns once, and only if the client has never reached
-    a node, because its advice does not fit a later outage."""
+    """The default for a client's `nobody` callback, which is called when no node is reachable.
+
+    It warns once, and only if the client has never reached a node, because its advice does not fit
+    a later outage.
+    """
 
     def __init__(self, nodes: Nodes) -> None:
         self._nodes = nodes
@@ -29,4 +32,5 @@ class NoClusterWarning:
 
 
 def stay_silent(problem: str) -> None:
-    """The `nobody` of a client whose program reports outages in its own way."""
+    """Do nothing. This is the `nobody` callback of a program that reports outages in its own
+    way."""
