@@ -6,7 +6,10 @@ import time
 _CLOCK = getattr(time, "CLOCK_BOOTTIME", None)
 
 # Monotonic, and includes suspension if the system has such a clock.
-clock = time.monotonic if _CLOCK is None else functools.partial(time.clock_gettime, _CLOCK)
+if _CLOCK is None:
+    clock = time.monotonic
+else:
+    clock = functools.partial(time.clock_gettime, _CLOCK)
 _WALL_CLOCK_AHEAD = time.time() - clock()
 
 

@@ -1,4 +1,10 @@
-"""Exchanges: what a link sends, and how it learns that the answer is complete."""
+"""Exchanges: the requests that a link sends, together with the state of their answers.
+
+A *link* is a client's connection to the leader. It writes an exchange's `output`, and passes each
+incoming frame to `receive` until the exchange is no longer `unanswered`. On a sharded store, every
+name belongs to a *slot*, and each slot to one shard. A shard answers MOVED for a slot that it does
+not own.
+"""
 
 from typing import Protocol
 
@@ -20,7 +26,7 @@ class Exchange(Protocol):
 
     @property
     def resume(self) -> str | None:
-        """The token with which the outcome can be asked for; None if nothing is changed."""
+        """The token with which the outcome can be asked for later; None for a read."""
 
     @property
     def overdue(self) -> bool:
@@ -37,13 +43,15 @@ class Exchange(Protocol):
         """Note that the frames sent so far may not have arrived."""
 
     def receive(self, kind: int, request_id: int, body: bytes) -> Refusal | None:
-        """Take one frame from the node."""
+        """Process one frame from the node. Returns a Refusal if the frame refuses the request."""
 
     def movable_slot(self, prefix: bytes) -> int | None:
-        """Return the request's slot if it may go to another shard. `prefix` is the token's."""
+        """Return the request's slot if the request may go to another shard, or else None. `prefix`
+        is the prefix of names to which the client's token is limited."""
 
     def leave(self, shard: int) -> Refusal | None:
-        """Act as if that shard had answered MOVED. Returns the error, if that answer is one."""
+        """Act as if that shard had answered MOVED. Returns the Refusal if MOVED is an error for
+        this exchange, or None if the exchange counts as answered."""
 
 
 class Read:
@@ -52,7 +60,7 @@ class Read:
     known = True
     resume = None
     overdue = False
-    about: slots.Subject = b""  # as in a Question
+    about: slots.Subject = b""  # a read without a name needs only the shard of this subject
 
     def __init__(
         self, kind: int, body: bytes, reply_kind: int, request_id: int, of_leader: bool = False
@@ -61,7 +69,7 @@ class Read:
         self._frame = frames.encode_frame(kind, request_id, body)
         self._reply_kind = reply_kind
         self._request_id = request_id
-        self._send = True
+        self._must_send = True
         self.answer: bytes | None = None  # the reply's body
         self.refused = 0  # the code of the newest refusal
 
@@ -72,17 +80,21 @@ class Read:
 
     def output(self, now: float) -> bytes:
         """Return the request if it must be sent, or sent again."""
-        if not self._send:
+        if not self._must_send:
             return b""
-        self._send = False
+        self._must_send = False
         return self._frame
 
     def connection_lost(self) -> None:
-        """Have the request sent again."""
-        self._send = True
+        """Make the next `output` return the request again."""
+        self._must_send = True
 
     def receive(self, kind: int, request_id: int, body: bytes) -> Refusal | None:
-        """Take one frame from the node. Raises MalformedError if it does not answer a read."""
+        """Process one frame from the node, and ignore it if it belongs to another request.
+
+        Returns a Refusal if the node refused the request. Raises MalformedError if the frame is
+        neither an error nor the expected kind of reply.
+        """
         if request_id != self._request_id:
             return None
         if kind == Kind.ERROR:
@@ -95,27 +107,34 @@ class Read:
         if refusal is None:
             self.answer = body
         else:
-            self._send, self.refused = True, refusal.code
+            self._must_send = True
+            self.refused = refusal.code
         return refusal
 
     def movable_slot(self, prefix: bytes) -> int | None:
-        """Return the slot that a READ is about."""
+        """Return the slot that a READ is about, or None for other requests and READs without
+        one."""
         if self._reply_kind != Kind.READ_REPLY:
             return None
-        subjects = (
-            [self.about] if self.about != b"" else slots.subjects_of(self._frame[_READ_COMMAND_AT:])
-        )
-        return next(map(slots.slot_of, subjects), None)
+        if self.about != b"":
+            return slots.slot_of(self.about)
+        subjects = slots.subjects_of(self._frame[_READ_COMMAND_AT:])
+        if not subjects:
+            return None
+        return slots.slot_of(subjects[0])
 
     def leave(self, shard: int) -> Refusal | None:
-        """Take the status MOVED as the answer."""
+        """Store a reply with the status MOVED as the answer, as if the shard had sent it."""
         self.answer = requests.encode_read_reply(0, Status.MOVED, REROUTED.text.encode())
         return None
 
     def _check(self, body: bytes) -> Refusal | None:
-        """Return a Refusal if this reply does not answer the request."""
-        if self._of_leader and (status := requests.decode_status(body)).role != "leader":
-            return Refusal(ErrorCode.NOT_LEADER, "", status.leader)
+        """Return NOT_LEADER if a follower sent a STATUS that the leader must answer, or else
+        None."""
+        if self._of_leader:
+            status = requests.decode_status(body)
+            if status.role != "leader":
+                return Refusal(ErrorCode.NOT_LEADER, "", status.leader)
         return None
 
 
@@ -138,7 +157,10 @@ class NextChange(Read):
         return not self._is_over
 
     def receive(self, kind: int, request_id: int, body: bytes) -> Refusal | None:
-        """Take one frame from the node."""
+        """Process one frame from the node. Returns a Refusal unless that refusal ends the watch.
+
+        The watch is over after a change of the key, or after the error WATCH_GONE or MOVED.
+        """
         if self._is_over or request_id != self._request_id:
             return None
         if kind == Kind.WATCH_EVENT:
@@ -146,19 +168,22 @@ class NextChange(Read):
             is_first = self._while_value is not None and self.answer is None
             if changes or is_first:
                 self.answer = body
-                is_unchanged = [change.value for change in changes or ()] == [self._while_value]
-                self._is_over = not is_unchanged
+                values = [change.value for change in changes or ()]
+                self._is_over = values != [self._while_value]
             return None
         refusal = super().receive(kind, request_id, body)
         self._is_over = self.refused in (ErrorCode.WATCH_GONE, ErrorCode.MOVED)
-        return None if self._is_over else refusal
+        if self._is_over:
+            return None
+        return refusal
 
     def movable_slot(self, prefix: bytes) -> int | None:
         """Return the slot of the key."""
-        return slots.slot_of(watches.decode_watch(self._frame[frames.HEADER_BYTES :]).name)
+        watch = watches.decode_watch(self._frame[frames.HEADER_BYTES :])
+        return slots.slot_of(watch.name)
 
     def leave(self, shard: int) -> Refusal | None:
-        """End without a change."""
+        """End the watch without a change, because its key belongs to another shard."""
         self._is_over = True
         return None
 
@@ -180,15 +205,19 @@ class EarlierRequest(Read):
     def __init__(
         self, session: bytes, sequence: int, late: bool, commands: list[bytes], request_id: int
     ) -> None:
-        # a session that has ended refuses a request that acknowledges anything
-        body = requests.encode_request(
-            session, sequence, sequence if late else sequence - 1, commands
-        )
+        if late:
+            # A session that has ended refuses a request that acknowledges anything.
+            acknowledged = sequence
+        else:
+            acknowledged = sequence - 1
+        body = requests.encode_request(session, sequence, acknowledged, commands)
         super().__init__(Kind.REQUEST, body, Kind.REPLY, request_id)
-        self._sequence, self._slot = sequence, slots.slot_of_session(session)
+        self._sequence = sequence
+        self._slot = slots.slot_of_session(session)
 
     def movable_slot(self, prefix: bytes) -> int | None:
-        """Return the slot of a slot session, whose owner has its replies."""
+        """Return the session's slot, or None if the session stays at one shard. The session of a
+        slot moves with that slot, so the slot's owner has its replies."""
         return self._slot
 
     def leave(self, shard: int) -> Refusal | None:
@@ -196,9 +225,10 @@ class EarlierRequest(Read):
         return REROUTED
 
     def _check(self, body: bytes) -> Refusal | None:
+        """Return the refusal in a REPLY, or None. Raises MalformedError for another sequence."""
         reply = requests.decode_reply(body)
         if reply.refusal is not None:
-            return Refusal(*reply.refusal, "")
+            return Refusal(*reply.refusal, leader="")
         if reply.first_sequence != self._sequence:
             raise MalformedError("REPLY: the sequence numbers do not match the request")
         return None

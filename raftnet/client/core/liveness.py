@@ -1,9 +1,10 @@
-"""The rule for when the node at the other end of a connection is silent, without I/O.
+"""The rule for when the node at the other end of a connection counts as silent, without I/O.
 
-A request may take long, but a live node answers a STATUS at once. So after a quiet period the link
-sends that probe, and gives the node up if still no byte arrives in time. While only probes are
-answered, the quiet period doubles. A node in use is also probed every REFRESH_S, because the reply
-names the members and shows the round trip. Times are those of `clock`, and are passed in.
+A request may take long, but a live node answers a STATUS at once. So after a *quiet period* without
+incoming bytes, the link sends a STATUS as a *probe*. If still no byte arrives in time, the node is
+*silent*, and the link leaves it. While only probes are answered, the quiet period doubles. A node
+in use is also probed every REFRESH_S, because the reply names the members and shows the round trip.
+Times are those of `clock`, and are passed in.
 """
 
 from raftnet.client.core.networkerrors import NO_ANSWER
@@ -29,27 +30,32 @@ class Liveness:
         self.refresh_at = now + REFRESH_S_FIRST
         self.is_probing = False  # a probe is in flight
         self.backoff = 1.0  # factor on the quiet period
-        self.received_until = 0.0  # the node has all sent before this; by session_clock
+        # The node has received every request that was sent before this time of `session_clock`.
+        self.received_until = 0.0
         self.heard_at = now  # silence is counted from this time
         self._nodes = nodes
         self._half_closes = half_closes
         self._address = ""
-        self._doubted_at: float | None = None  # since when only the probe's time is left
+        self._doubted_at: float | None = None  # when the wait for the probe's reply began
         self._probed_at: float | None = None  # None: the reply is no round-trip sample
-        self._probe_covers = 0.0
+        self._probe_covers = 0.0  # becomes `received_until` when the probe is answered
 
     def connected(self, address: str, now: float) -> None:
         """Start over with a new connection."""
-        self._address, self.is_probing, self.backoff = address, False, 1.0
-        self.heard_at, self._doubted_at = now, None
+        self._address = address
+        self.is_probing = False
+        self.backoff = 1.0
+        self.heard_at = now
+        self._doubted_at = None
 
     def heard(self, at: float) -> None:
         """Count silence from this time: bytes arrived then, or nothing was expected before."""
         if at > self.heard_at:
-            self.heard_at, self._doubted_at = at, None
+            self.heard_at = at
+            self._doubted_at = None
 
     def hurry(self) -> None:
-        """End the back-off, because a request was sent or answered."""
+        """Reset the quiet period to its usual length, because a request was sent or answered."""
         self.backoff = 1.0
 
     def needs_refresh(self, now: float) -> bool:
@@ -61,12 +67,14 @@ class Liveness:
         return not self.is_probing and not self._half_closes and now >= self._quiet_until()
 
     def check(self, now: float) -> float:
-        """Return when to check again. Raises TimeoutError if the node is silent."""
+        """Return the time at which to call this again. Raises TimeoutError if the node is silent:
+        the quiet period is over, and the probe was not answered in time either."""
         if self._half_closes:
             limit = self.heard_at + HALF_CLOSED_S
         else:
             if self._doubted_at is None:
-                if now < (quiet_until := self._quiet_until()) or not self.is_probing:
+                quiet_until = self._quiet_until()
+                if now < quiet_until or not self.is_probing:
                     return quiet_until
                 self._doubted_at = now  # not quiet_until: this process may have been paused
             limit = self._doubted_at + self._nodes.timeouts.answer_s(self._address)
@@ -75,6 +83,7 @@ class Liveness:
         return limit
 
     def _quiet_until(self) -> float:
+        """Return when the quiet period ends. The back-off extends it up to QUIET_S_MAX."""
         usual_s = self._nodes.timeouts.quiet_s(self._address)
         if self.backoff == 1.0:  # nearly always
             return self.heard_at + usual_s
@@ -87,13 +96,19 @@ class Liveness:
 
     @property
     def probe(self) -> bytes:
-        """The frames of a probe. Another greeting shows if the cluster has become a shard."""
+        """The frames of a probe. While the client takes its cluster for unsharded, they include
+        another greeting, whose reply shows whether the cluster has become a shard."""
         routes = self._nodes.routes
-        return PROBE if routes is None or routes.is_needed else _PROBE_WITH_HELLO
+        if routes is None or routes.is_needed:
+            return PROBE
+        return _PROBE_WITH_HELLO
 
     def probed(self, now: float, covers: float) -> None:
-        """Note that a probe was sent, after every request from before `covers` (session_clock)."""
-        self.is_probing, self._probed_at, self._probe_covers = True, now, covers
+        """Note that a probe was sent. It follows every request that was sent before the time
+        `covers`, which is by `session_clock`."""
+        self.is_probing = True
+        self._probed_at = now
+        self._probe_covers = covers
         self.refresh_at = now + REFRESH_S
 
     def drop_sample(self) -> None:
@@ -101,7 +116,11 @@ class Liveness:
         self._probed_at = None
 
     def replied(self, kind: int, body: bytes, now: float) -> None:
-        """Take a frame with PROBE_ID, which may also be an ERROR about no particular request."""
+        """Process a frame with PROBE_ID: the reply to a probe's greeting, or to its STATUS.
+
+        The STATUS ends the probe, and updates the round trip and the list of members. Any other
+        frame, such as an ERROR about no particular request, is ignored.
+        """
         routes = self._nodes.routes
         if (
             kind == Kind.HELLO_REPLY
@@ -111,9 +130,11 @@ class Liveness:
             routes.is_needed = True  # so the next call reads the map
         if kind != Kind.STATUS_REPLY or not self.is_probing:
             return
-        self.is_probing, self.received_until = False, self._probe_covers
+        self.is_probing = False
+        self.received_until = self._probe_covers
         self.backoff *= 2
         if self._probed_at is not None:
             self._nodes.timeouts.sampled(self._address, now - self._probed_at, now)
         if self._nodes.endpoint.redirect:
-            self._nodes.learn([member.address for member in requests.decode_status(body).members])
+            members = requests.decode_status(body).members
+            self._nodes.learn([member.address for member in members])

@@ -12,20 +12,26 @@ NO_ANSWER = "timed out"  # also the text of a socket's TimeoutError
 
 
 def is_foreign(error: BaseException) -> bool:
-    """Return whether the program raised the error, as job queues do to limit a job's time."""
+    """Return whether the program itself raised the error, and not the network. For example, job
+    queues raise a TimeoutError from a signal handler to limit a job's time."""
     if not error.args or _is_from_signal_handler(error):
         return True
+    # A network's timeout has an errno, or the text of a socket's timeout.
     return isinstance(error, TimeoutError) and error.errno is None and error.args != (NO_ANSWER,)
 
 
 def _is_from_signal_handler(error: BaseException) -> bool:
-    """A handler may raise anything, also an OSError with a network's errno."""
+    """Return whether the error's traceback passes through an installed signal handler.
+
+    The error's type cannot show this: a handler may raise anything, also an OSError with a
+    network's errno.
+    """
     handlers = map(signal.getsignal, signal.valid_signals())
-    codes = {_code_of(handler) for handler in handlers if callable(handler)}
-    place = error.__traceback__
-    while place is not None and place.tb_frame.f_code not in codes:
-        place = place.tb_next
-    return place is not None
+    handler_codes = {_code_of(handler) for handler in handlers if callable(handler)}
+    traceback = error.__traceback__
+    while traceback is not None and traceback.tb_frame.f_code not in handler_codes:
+        traceback = traceback.tb_next
+    return traceback is not None
 
 
 def _code_of(handler: object) -> object:

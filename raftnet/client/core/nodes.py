@@ -3,9 +3,10 @@
 Any number of threads use it, and a signal handler may interrupt each of them anywhere. So every
 change is one assignment or one dict operation, and none depends on an earlier one.
 
-A node's name is its own address. Behind mapped ports (containers) the client cannot reach that
-address, and uses one that it was given instead. Each greeting shows which name belongs to which
-address.
+The *servers* are the addresses that the client was given. Other members are *learned* from the
+nodes' replies. A node's *name* is its own address. Behind mapped ports (containers) the client
+cannot reach that address, and uses one that it was given instead. Each *greeting*, a node's first
+reply on a connection, shows which name belongs to which address.
 """
 
 import math
@@ -26,8 +27,11 @@ _LEARNED_MAX = 64  # members that are not among the given servers
 
 
 class Nodes:
-    """The nodes of one cluster. `nobody` receives a line when no node can be reached, and
-    `redirected` when a follower names the leader."""
+    """The nodes of one cluster.
+
+    Two optional callbacks receive a line of text: `nobody` when no node can be reached, and
+    `redirected` when a follower names the leader.
+    """
 
     def __init__(
         self,
@@ -36,37 +40,47 @@ class Nodes:
         redirected: Callable[[str], None] | None = None,
     ):
         self.endpoint = endpoint
-        self.servers = list(endpoint.servers if endpoint.redirect else endpoint.servers[:1])
+        if endpoint.redirect:
+            self.servers = list(endpoint.servers)
+        else:
+            self.servers = list(endpoint.servers[:1])
         for server in self.servers:
-            parse_address(server)
+            parse_address(server)  # raises MalformedError for an invalid address
         self.nobody = nobody
         self.redirected = redirected
         self.timeouts = Timeouts()
         self.awaited: Callable[[], str] | None = None  # see Client.awaited
         self.grant = ROOT_GRANT  # the rights of the newest connection
-        self.shard = 0  # its number, if the client's map lists it
+        self.shard = 0  # this cluster's shard number, or 0 if the client's map does not list it
         self.routes: Any = None  # the client's Routes, which its links update
         self.asked_at = -math.inf  # when another shard was asked about this one
         self.is_suspect = False  # a call found no leader, or another cluster
         self.learned: list[str] = []  # members that are not among the servers
         self.first_resolved: list[str] = []  # the IP addresses of the first server, with port
-        self._pinned: dict[str, bytes] = {}  # "cluster" -> the id that was seen first
+        # "cluster" -> the id that was seen first. This is a dict so that `pin` is atomic.
+        self._pinned: dict[str, bytes] = {}
         self._left: dict[str, float] = {}  # address -> when it last failed or was left
         self._avoided: dict[str, float] = {}  # address -> until when redirects to it are ignored
         self._names: dict[str, str] = {}  # address -> the name of the node there
         self._unreached: dict[str, str] = {}  # address -> why the last dial failed
 
     def only(self, address: str) -> "Nodes":
-        """Return the node with that name alone, with the same cluster id and round trips."""
+        """Return a Nodes that has only the node with this name. It shares the cluster id and the
+        measured round trips with the cluster or shard of that node."""
         nodes = Nodes(self.endpoint.only(self.way_to(address)))
-        own = self.routes.nodes_of(self.routes.number_at(address)) if self.routes else self
-        nodes.timeouts, nodes._pinned = own.timeouts, own._pinned
+        cluster = self
+        if self.routes:
+            cluster = self.routes.nodes_of(self.routes.number_at(address))
+        nodes.timeouts = cluster.timeouts
+        nodes._pinned = cluster._pinned
         return nodes
 
     def of_other_cluster(self, addresses: Iterable[str]) -> "Nodes":
         """Return the nodes of another cluster, with the same credentials and time limits. Its
         outages do not go to `nobody`, whose advice is about the given servers."""
-        nodes = Nodes(self.endpoint.at(addresses), self.redirected, self.redirected)
+        nodes = Nodes(
+            self.endpoint.at(addresses), nobody=self.redirected, redirected=self.redirected
+        )
         nodes.timeouts = self.timeouts.for_other_cluster()
         return nodes
 
@@ -81,18 +95,18 @@ class Nodes:
 
     def learn(self, members: list[str]) -> None:
         """Record the current members, given by their names."""
-        self.learned = [member for member in members if self.way_to(member) not in self.servers][
-            :_LEARNED_MAX
-        ]
+        others = [member for member in members if self.way_to(member) not in self.servers]
+        self.learned = others[:_LEARNED_MAX]
 
     def forget(self, addresses: Iterable[str]) -> None:
         """Stop dialling these addresses, which belong to other shards, unless none would remain."""
-        others = set(addresses)
-        servers, learned = (
-            [each for each in some if each not in others] for some in (self.servers, self.learned)
-        )
+        unwanted = set(addresses)
+        servers, learned = self.servers, self.learned
+        servers = [address for address in servers if address not in unwanted]
+        learned = [address for address in learned if address not in unwanted]
         if servers or learned:
-            self.learned, self.servers = learned, servers or learned
+            self.learned = learned
+            self.servers = servers or learned
 
     def learn_from(self, status: NodeStatus) -> None:
         """Record the members in a status, if the node belongs to this cluster."""
@@ -115,8 +129,8 @@ class Nodes:
         """Return the address to dial for a node: its name, or, if that is unreachable, the address
         at which it greeted."""
         if name in self._unreached:
-            for address, its in list(self._names.items()):
-                if its == name != address:
+            for address, greeted_name in list(self._names.items()):
+                if greeted_name == name and address != name:
                     return address
         return name
 
@@ -127,12 +141,15 @@ class Nodes:
             raise MalformedError(NO_SERVER)
         addresses = self.servers + self.learned
         if len(self.servers) > _ONE_CLUSTER and self._left and not self.was_reached:
-            addresses = [each for pair in zip(addresses, reversed(addresses)) for each in pair]
+            alternating = []
+            for from_start, from_end in zip(addresses, reversed(addresses)):
+                alternating += [from_start, from_end]
+            addresses = alternating
         return min(addresses, key=lambda address: self._left.get(address, 0.0))
 
     def has_untried(self, besides: str) -> bool:
-        """Return whether another of the given servers has never been dialled."""
-        return any(each != besides and each not in self._left for each in self.servers)
+        """Return whether one of the given servers, other than `besides`, has never been tried."""
+        return any(server != besides and server not in self._left for server in self.servers)
 
     def has_unidentified_server(self, now: float) -> bool:
         """Return whether a given server has never greeted, and so may be any node."""
@@ -168,11 +185,14 @@ class Nodes:
     @property
     def is_unreachable(self) -> bool:
         """Whether the last dial of every known node has failed."""
-        return all(each in self._unreached for each in self.servers + self.learned)
+        return all(address in self._unreached for address in self.servers + self.learned)
 
     def why_unreached(self) -> str:
         """Return a text with each address and the reason why it is unreachable."""
-        reasons: dict[str, list[str]] = {}
+        addresses_by_reason: dict[str, list[str]] = {}
         for address in self.servers + self.learned:
-            reasons.setdefault(self._unreached.get(address, "no reply"), []).append(address)
-        return "; ".join(f"{', '.join(addresses)}: {why}" for why, addresses in reasons.items())
+            reason = self._unreached.get(address, "no reply")
+            addresses_by_reason.setdefault(reason, []).append(address)
+        return "; ".join(
+            f"{', '.join(addresses)}: {reason}" for reason, addresses in addresses_by_reason.items()
+        )

@@ -5,8 +5,9 @@ So a dial has a head start, after which the next address is dialled as well. The
 sends a byte wins, and the other dials are closed. Until then a dial sends only the greeting, or the
 first record of a TLS handshake: requests and tokens go to the winner alone.
 
-A race belongs to its first address. If that address fails before any node has answered, the race
-ends with its error, and the caller continues as if no rival had been dialled.
+A *race* belongs to its first address, and the other addresses are its *rivals*. If the first
+address fails before any node has answered, the race ends with its error, and the caller continues
+as if no rival had been dialled.
 
 blocking/dialling.py and aio/dialling.py run a race. Times are those of `clock`, and are passed in.
 """
@@ -26,7 +27,7 @@ HEAD_START_S_MIN = 0.05
 RIVALS_MAX = 6  # further nodes in one race
 RUNNING_MAX = 8  # attempts at once; a host name may have many IP addresses
 REDIAL_S = 1.0  # the pause before a rival that has failed is dialled again
-_OUTAGE_PART = 4  # a head start is at least the length of the outage, divided by this
+_OUTAGE_DIVISOR = 4  # a head start is at least the length of the outage, divided by this
 
 AddressInfo = tuple[Any, ...]  # one result of socket.getaddrinfo
 
@@ -64,15 +65,16 @@ class Race:
         self._head_start_s = head_start_s
         self._waiting = [Attempt(address) for address in (first, *rivals)]
         self._running: list[Attempt] = []
-        self._next_at = -math.inf
+        self._next_at = -math.inf  # when the head start of the newest attempt ends
 
     # --- what to do
 
     def take_due(self, now: float) -> Attempt | None:
-        """Return the attempt to start now, if there is one. No other is due until it has begun."""
+        """Return the attempt to start now, or None. No further attempt is due until the caller
+        reports that this one has begun, ended or failed."""
         if now < self._next_start():
             return None
-        attempt = next(each for each in self._waiting if now >= each.not_before)
+        attempt = next(waiting for waiting in self._waiting if now >= waiting.not_before)
         self._waiting.remove(attempt)
         self._running.append(attempt)
         self._next_at = math.inf
@@ -84,9 +86,12 @@ class Race:
 
     def wake_at(self) -> float:
         """Return when an attempt will be due or overdue."""
-        return min([self._next_start(), *(attempt.deadline for attempt in self._running)])
+        deadlines = [attempt.deadline for attempt in self._running]
+        return min([self._next_start(), *deadlines])
 
     def _next_start(self) -> float:
+        """Return when the next attempt may start; math.inf if none waits or too many are
+        running."""
         if not self._waiting or len(self._running) >= RUNNING_MAX:
             return math.inf
         return max(self._next_at, min(attempt.not_before for attempt in self._waiting))
@@ -102,9 +107,12 @@ class Race:
         self._next_at = now + self._head_start_s
 
     def found(self, look_up: Attempt, infos: Sequence[AddressInfo]) -> None:
-        """Take the result of a look-up. Its first IP address is due at once. Those that were too
-        slow in earlier races go last."""
+        """Add an attempt for each IP address that a look-up has found. The first is due at once.
+
+        IP addresses that were too slow in earlier races go last.
+        """
         self._running.remove(look_up)
+        # The last item of an AddressInfo is the socket address.
         ordered = sorted(infos, key=lambda info: silences.overtaken_at.get(info[-1], -math.inf))
         self._waiting[:0] = [Attempt(look_up.address, info) for info in ordered]
         self._next_at = -math.inf
@@ -117,7 +125,11 @@ class Race:
         self._next_at = max(self._next_at, now + 2 * attempt.connecting_s)
 
     def failed(self, attempt: Attempt, error: Exception, now: float) -> None:
-        """Make the next attempt due at once. Raises the error if it ends the race."""
+        """Remove a failed attempt, and make the next one due at once.
+
+        If this was the node's last IP address, a rival is dialled again after REDIAL_S. For the
+        race's first address, the error is raised instead, which ends the race.
+        """
         self._running.remove(attempt)
         self._next_at = -math.inf
         address = attempt.address
@@ -128,12 +140,15 @@ class Race:
         self._waiting.append(Attempt(address, not_before=now + REDIAL_S))  # it may be restarting
 
     def won(self, winner: Attempt) -> None:
-        """Note the first dial that a node has answered."""
+        """Record the first dial that a node has answered, and the earlier dials that it
+        overtook."""
         self.address = winner.address
         self.has_winner = True
         self.greeting_s = greeting_s(self.dial_s, winner.connecting_s)
         earlier = self._running[: self._running.index(winner)]
-        self.overtaken = [each.address for each in earlier if each.address != winner.address]
+        self.overtaken = [
+            attempt.address for attempt in earlier if attempt.address != winner.address
+        ]
         for attempt in earlier:
             if attempt.info is not None:
                 silences.note(silences.overtaken_at, attempt.info[-1], winner.began)
@@ -153,30 +168,36 @@ class LeaderRace(Race):
         nodes = search.nodes
         is_redirect = search.target is not None
         first = search.next_address()
-        others = [each for each in dict.fromkeys(nodes.servers + nodes.learned) if each != first]
+        distinct_addresses = dict.fromkeys(nodes.servers + nodes.learned)
+        others = [address for address in distinct_addresses if address != first]
         rivals = []
         if not is_redirect:
-            rivals = [each for each in others if each != search.trouble.leaderless][:RIVALS_MAX]
+            rivals = [address for address in others if address != search.trouble.leaderless]
+            rivals = rivals[:RIVALS_MAX]
         head_start_s = max(
             HEAD_START_S_MIN,
             ROUND_TRIPS * nodes.timeouts.round_trip_s(first),
-            min(PAUSE_S_MAX, search.outage_s(now) / _OUTAGE_PART),
+            min(PAUSE_S_MAX, search.outage_s(now) / _OUTAGE_DIVISOR),
         )
         # If all nodes are in the race, ending it early gains nothing, and they may be far away.
         # But the link of a shard has the other shards to ask.
-        is_patient = nodes.only_one or rivals == others and not nodes.shard
-        super().__init__(first, nodes.timeouts.dial_s(first, is_patient), rivals, head_start_s)
+        is_patient = nodes.only_one or (rivals == others and not nodes.shard)
+        dial_s = nodes.timeouts.dial_s(first, is_patient)
+        super().__init__(first, dial_s, rivals, head_start_s)
 
     def found(self, look_up: Attempt, infos: Sequence[AddressInfo]) -> None:
-        """Also record the IP addresses of the first server. They tell which shard the program
-        means, even if a node of another shard wins."""
+        """Add the attempts for a look-up's result, and record the IP addresses of the first server.
+        They tell which shard the program means, even if a node of another shard wins."""
         super().found(look_up, infos)
         nodes = self._search.nodes
         if look_up.address == nodes.endpoint.address:
-            nodes.first_resolved = [format_address(*info[-1][:2]) for info in infos]
+            hosts_and_ports = [socket_address[:2] for *_, socket_address in infos]
+            nodes.first_resolved = [format_address(host, port) for host, port in hosts_and_ports]
 
     def failed(self, attempt: Attempt, error: Exception, now: float) -> None:
-        """Also record the rivals' failures, for the report that no node is reachable."""
+        """Remove a failed attempt, and record which rivals are unreachable, for the report that no
+        node is reachable. If the first address timed out, all running attempts count as timed out.
+        """
         nodes = self._search.nodes
         if attempt.address != self.first:
             nodes.not_reached(attempt.address, describe_os_error(error))
@@ -193,8 +214,9 @@ class LeaderRace(Race):
             self._search.nodes.left(self.first, now)
 
     def retry_first(self) -> bool:
-        """After the winner's greeting has failed: if it was a rival, send the link back to the
-        first address, alone, and return True. That node may be slow, but the right one."""
+        """Make the link dial the first address again, alone, if a rival won and then failed its
+        greeting. The first node may be slow, but the right one. Returns whether the winner was a
+        rival."""
         if self.address == self.first:
             return False
         self._search.target = self.first
