@@ -32,7 +32,8 @@ _SEND_AGAIN = Refusal(ErrorCode.BUSY, "the request is being sent again", "")
 def session_after(
     old: ClientSession, idle_s: float, shard: int, request_ids: Iterator[int]
 ) -> ClientSession:
-    """Return a new session for single calls, which closes `old` if the cluster still has it."""
+    """Return a new session for single calls, to replace `old`, which was unused for `idle_s`. If
+    the cluster still has `old`, the new session closes it."""
     session = new_session(shard, request_ids)
     if not old.acknowledged or idle_s >= SESSION_IDLE_S:
         return session
@@ -81,7 +82,8 @@ class ReplacingSession(ClientSession):
         return self._is_past_window and not self._is_waiting and not self.known
 
     def output(self, now: float) -> bytes:
-        """Return the frames to send now."""
+        """Return the frames to send now. The CLOSE for `old` precedes the first request, or is sent
+        alone if that request must wait for its answer."""
         if not self._is_close_due or self.acknowledged:
             return ClientSession.output(self, now)  # hot path: super() is slower
         if self._may_have_expired:
@@ -121,7 +123,8 @@ class ReplacingSession(ClientSession):
         self._is_waiting = True
 
     def receive(self, kind: int, request_id: int, body: bytes) -> Refusal | None:
-        """Take one frame from the node."""
+        """Process one frame from the node, and return its Refusal, if any. Sets `fallback` if the
+        cluster has no room for this session."""
         if self.acknowledged:
             return ClientSession.receive(self, kind, request_id, body)  # hot path
         if request_id == self._close_request_id:
@@ -134,6 +137,11 @@ class ReplacingSession(ClientSession):
         return refusal
 
     def _receive_for_close(self, kind: int, body: bytes) -> Refusal | None:
+        """Process the answer to the CLOSE of `old`.
+
+        Returns None, unless the first request was held back for this answer. Then it returns a
+        Refusal: either the node's own, or _SEND_AGAIN, which makes the link send that request.
+        """
         is_request_held_back = self._is_close_due and self._may_have_expired
         self._close_request_id = None
         refusal = None
@@ -144,7 +152,7 @@ class ReplacingSession(ClientSession):
             reply = requests.decode_reply(body)
             self._has_closed_old = reply.results == _CLOSE_RESULTS
             if reply.refusal is not None:
-                refusal = Refusal(*reply.refusal, "")
+                refusal = Refusal(*reply.refusal, leader="")
 
         if refusal is None or refusal.code == ErrorCode.ALREADY_ACKNOWLEDGED:
             self._is_close_due = False

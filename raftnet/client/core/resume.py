@@ -17,14 +17,15 @@ from raftnet.errors import MalformedError
 
 CHECKSUM_DIGITS = 8
 LATE_S = 300.0  # sessions expire after 600 s, and retries last for 60 s
-_CHECKSUM = (1 << 4 * CHECKSUM_DIGITS) - 1
+_CHECKSUM_BITS = 4 * CHECKSUM_DIGITS
+_CHECKSUM_MASK = (1 << _CHECKSUM_BITS) - 1
 _MINUTE_S = 60
 
 Resume = tuple[bytes, int] | tuple[bytes, int, int | None]  # session, sequence, number
 
 
 class Token(NamedTuple):
-    """The newest request of a thread."""
+    """The resume token of a thread's newest request. `str()` returns its text."""
 
     session: bytes
     sequence: int
@@ -35,14 +36,17 @@ class Token(NamedTuple):
         number = request_checksum(self.marked)
         digits = CHECKSUM_DIGITS
         if self.sent:
-            number |= (int(self.sent // _MINUTE_S) & _CHECKSUM) << 4 * CHECKSUM_DIGITS
+            # The time takes as many digits as the checksum.
+            minutes = int(self.sent // _MINUTE_S) & _CHECKSUM_MASK
+            number |= minutes << _CHECKSUM_BITS
             digits *= 2
         return f"{self.session.hex()}:{self.sequence}:{number:0{digits}x}"
 
 
 def is_of(number: int | None, marked: bytes) -> bool:
-    """Return whether a token that ends with `number` may belong to this request."""
-    return number is None or number & _CHECKSUM == request_checksum(marked)
+    """Return whether a token that ends with `number` may belong to the request `marked` (see
+    Token). A token without a number fits every request."""
+    return number is None or number & _CHECKSUM_MASK == request_checksum(marked)
 
 
 class Resumed:
@@ -53,7 +57,7 @@ class Resumed:
         self._sequence = sequence
         self._number = number
         self._process = this_process()
-        minutes = (number or 0) >> 4 * CHECKSUM_DIGITS
+        minutes = (number or 0) >> _CHECKSUM_BITS
         self.sent = float(minutes * _MINUTE_S)  # as in a Token
 
     @classmethod
@@ -63,7 +67,10 @@ class Resumed:
         return cls(bytes.fromhex(session), int(sequence), int(number, 16))
 
     def session(self, marked: bytes, request_ids: Iterator[int]) -> ClientSession:
-        """Return the session as before the request. Raises MalformedError for another request."""
+        """Return the session in its state before the earlier request, ready to send it again.
+
+        Raises MalformedError if `marked` (see Token) is of another request, or in a forked child.
+        """
         if self._process != this_process():
             raise MalformedError(
                 "only the parent process can resume that request: to resume it "

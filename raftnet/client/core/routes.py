@@ -1,7 +1,11 @@
 """Routes: a client's map of a sharded store, and the nodes of each shard.
 
+A *store* consists of several clusters, its *shards*. Every name belongs to a *slot*, and the *map*
+lists the shards and the owner of each slot. A *view* is one shard's copy of the map, with that
+shard's number and state. The client's *home* is the cluster of its first address.
+
 A client reads the map from the first node that greets it as a shard. Any number of threads use this
-object. Two of them may overwrite each other's news, which only causes another MOVED.
+object. Two of them may overwrite each other's updates, which only causes another MOVED.
 """
 
 import itertools
@@ -34,67 +38,103 @@ class Routes:
         self._turns = itertools.count()
 
     def attach(self) -> None:
-        """Let the home's links update this map. Begin with that of another client, if the home was
-        copied from its nodes, or made from its `store_endpoint`."""
+        """Register these routes with the home, so that its links update the map.
+
+        The map starts as that of another client, if the home was copied from that client's nodes,
+        or made from its `store_endpoint`.
+        """
         home = self.home
         if not home.endpoint.redirect:
             return
-        store, home.routes = home.routes.store if home.routes else home.endpoint.store, self
-        if store is not None:
-            if cluster_id := _first_cluster(home.servers, store[0], {}):
-                home.pin(cluster_id)
-            if home.cluster_id in _cluster_ids(store[0]):
-                self._use(*store)
+        if home.routes:
+            store = home.routes.store
+        else:
+            store = home.endpoint.store
+        home.routes = self
+        if store is None:
+            return
+        shard_map, age_s = store
+        if cluster_id := _first_cluster(home.servers, shard_map, greeted={}):
+            home.pin(cluster_id)
+        if home.cluster_id in _cluster_ids(shard_map):
+            self._use(shard_map, age_s)
 
     @property
     def store(self) -> tuple[ShardMap, float] | None:
-        """The map and the time since the store was sharded, for an Endpoint."""
-        return self.map and (self.map, clock() - self.sharded_at)
+        """The map and the seconds since the store was sharded, for an Endpoint; None without a
+        map."""
+        if self.map is None:
+            return None
+        return self.map, clock() - self.sharded_at
 
     # --- learning
 
     def learn(self, view: View) -> None:
-        """Merge a shard's map into this one."""
-        if view.number:
-            self._use(
-                view.map if self.map is None else self.map.learned(view),
-                (view.now_ms - view.since_ms) / 1000,
-            )
+        """Merge a shard's view into the map. The view of an unsharded cluster is ignored."""
+        if not view.number:
+            return
+        if self.map is None:
+            shard_map = view.map
+        else:
+            shard_map = self.map.learned(view)
+        self._use(shard_map, age_s=(view.now_ms - view.since_ms) / 1000)
 
     def _use(self, shard_map: ShardMap, age_s: float) -> None:
+        """Adopt a map, and update the owner of each slot and the addresses of the home. `age_s` is
+        the time since the store was sharded."""
         self.sharded_at = min(self.sharded_at, clock() - age_s)
         if shard_map == self.map:
             return
-        self.map, home = shard_map, self.home
+        self.map = shard_map
+        home = self.home
         if not home.endpoint.redirect:
             return
-        shards = {number: self.nodes_of(number) for number in range(1, len(shard_map.shards) + 1)}
-        self._owners = [shards[owner] for owner in (*shard_map.owners, shard_map.first)]
+
+        numbers = range(1, len(shard_map.shards) + 1)
+        nodes_by_number = {number: self.nodes_of(number) for number in numbers}
+        self._owners = [nodes_by_number[owner] for owner in (*shard_map.owners, shard_map.first)]
         self.is_needed = True
-        others = {address for shard in shard_map.shards for address in shard.addresses}
-        for number, (cluster_id, addresses, _) in enumerate(shard_map.shards, 1):
-            if cluster_id == home.cluster_id:
-                home.shard, others = number, others - set(addresses)
-                home.learn(list(dict.fromkeys([*home.learned, *addresses])))
+
+        # The home learns its own addresses, and stops dialling those of the other shards.
+        other_addresses: set[str] = set()
+        for shard in shard_map.shards:
+            other_addresses.update(shard.addresses)
+        for number, shard in enumerate(shard_map.shards, 1):
+            if shard.cluster_id == home.cluster_id:
+                home.shard = number
+                other_addresses -= set(shard.addresses)
+                distinct_members = dict.fromkeys([*home.learned, *shard.addresses])
+                home.learn(list(distinct_members))
         if home.shard:
-            home.forget(each for each in others if self.greeted.get(each) != home.cluster_id)
+            home.forget(
+                address
+                for address in other_addresses
+                if self.greeted.get(address) != home.cluster_id
+            )
 
     def learn_if_related(self, view: View) -> None:
         """Merge a map from an unverified node if it lists a cluster that this client knows. The
         store id does not suffice, because a copy that was restored from backups has it too."""
-        known = {self.home.cluster_id, *self._before_restore, *_cluster_ids(self.map)}
-        if not view.is_restored and not known.isdisjoint(_cluster_ids(view.map)):
+        known_ids = {self.home.cluster_id, *self._before_restore, *_cluster_ids(self.map)}
+        if not view.is_restored and not known_ids.isdisjoint(_cluster_ids(view.map)):
             self.learn(view)
 
     def meet(self, address: str, cluster_id: bytes, view: View) -> None:
-        """Take the map of a node that has greeted. The first one also decides the home. A restored
-        shard leads nowhere, because it may be a copy for a test."""
+        """Merge the view of a node that has greeted.
+
+        The first such node also decides which cluster is the home. The map of a shard that was
+        restored from a backup is not used, because that shard may be a copy for a test.
+        """
         home = self.home
         if home.cluster_id == NO_CLUSTER:
             servers = [*home.servers[:1], *home.first_resolved, *home.servers[1:]]
-            first = _first_cluster(servers, view.map, {address: cluster_id})
-            is_own = first in (b"", view.map.shards[view.number - 1].cluster_id)
-            home.pin(cluster_id if is_own else first)
+            first_id = _first_cluster(servers, view.map, {address: cluster_id})
+            # The id under which the map lists this node's shard. A restore changes the real id.
+            listed_id = view.map.shards[view.number - 1].cluster_id
+            if first_id in (b"", listed_id):
+                home.pin(cluster_id)
+            else:
+                home.pin(first_id)
         if cluster_id != home.cluster_id:
             self.learn_if_related(view)
         elif view.is_restored:
@@ -116,8 +156,9 @@ class Routes:
         if nodes is None:
             nodes = home.of_other_cluster(addresses)
             nodes.pin(cluster_id)
-            nodes.shard, nodes.routes = number, home.routes
-            nodes = self._others.setdefault(cluster_id, nodes)
+            nodes.shard = number
+            nodes.routes = home.routes
+            nodes = self._others.setdefault(cluster_id, nodes)  # another thread may have been first
         if tuple(nodes.servers) != addresses:
             nodes.servers = list(addresses)
         return nodes
@@ -128,66 +169,75 @@ class Routes:
 
     def owner_of(self, slot: int) -> Nodes:
         """Return the nodes of the shard that owns the slot, as far as this client knows."""
-        return self._owners[slot] if self._owners and slot <= FIRST_SHARD else self.home
+        if self._owners and slot <= FIRST_SHARD:
+            return self._owners[slot]
+        return self.home
 
     def direct(self, data: bytes, start: int) -> Nodes | None:
-        """Return the owner for the command at `start`, or None if the call needs a Router."""
+        """Return the nodes of the shard that owns the command at offset `start` of `data`.
+
+        Returns None if the call needs a Router: the command has no single slot, the map is not
+        known yet, or the owner is suspect.
+        """
         slot = single_slot(data, start)
         if slot is None or not self._owners:
             return None
         nodes = self._owners[slot]
-        return None if nodes.is_suspect else nodes
+        if nodes.is_suspect:
+            return None
+        return nodes
 
     def number_of(self, cluster_id: bytes) -> int:
         """Return the number of the shard with this cluster id, or 0."""
-        return next(
-            (
-                number
-                for number, shard in enumerate(self.map.shards if self.map else (), 1)
-                if shard.cluster_id == cluster_id
-            ),
-            0,
-        )
+        if self.map is not None:
+            for number, shard in enumerate(self.map.shards, 1):
+                if shard.cluster_id == cluster_id:
+                    return number
+        return 0
 
     def number_at(self, address: str) -> int:
         """Return the number of the shard that is listed with this address, or 0."""
-        return next(
-            (
-                number
-                for number, shard in enumerate(self.map.shards if self.map else (), 1)
-                if address in shard.addresses and not shard.is_removed
-            ),
-            0,
-        )
+        if self.map is not None:
+            for number, shard in enumerate(self.map.shards, 1):
+                if address in shard.addresses and not shard.is_removed:
+                    return number
+        return 0
 
     def next_informant(self, nodes: Nodes) -> str:
-        """Return the address of another shard's node, a different one each time; "" if none."""
+        """Return the address of a node that can be asked for the map while the shard `nodes` is
+        down. It belongs to another shard, and is a different one each time. Returns "" if there is
+        none."""
+        if self.map is None:
+            return ""
         addresses = _alternating(
             shard.addresses
-            for shard in (self.map.shards if self.map else ())
+            for shard in self.map.shards
             if not shard.is_removed and shard.cluster_id != nodes.cluster_id
         )
-        return addresses[next(self._turns) % len(addresses)] if addresses else ""
+        if not addresses:
+            return ""
+        return addresses[next(self._turns) % len(addresses)]
 
     def url_addresses(self, members: list[str]) -> list[str]:
         """Return a URL's addresses: the `members` of one cluster, and nodes of other shards."""
-        others = [
-            shard.addresses
-            for shard in (self.map.shards if self.map else ())
-            if not shard.is_removed and set(members).isdisjoint(shard.addresses)
-        ]
-        return url_order([members, *others])
+        other_shards = []
+        if self.map is not None:
+            for shard in self.map.shards:
+                if not shard.is_removed and set(members).isdisjoint(shard.addresses):
+                    other_shards.append(shard.addresses)
+        return url_order([members, *other_shards])
 
     def should_follow(self, error: BaseException) -> bool:
-        """Return whether the error is MOVED, and this client follows moves. For a slot session it
-        may be the cause of an unknown outcome."""
-        return (
-            self.home.endpoint.redirect
-            and isinstance(error, RaftnetError)
-            and any(
-                isinstance(each, RefusedError) and each.code == ErrorCode.MOVED
-                for each in (error, error.__cause__)
-            )
+        """Return whether the error is MOVED, and this client follows redirects.
+
+        In the session of a slot (slotsessions.py), MOVED may also be the `__cause__` of a
+        NoAnswerError.
+        """
+        if not self.home.endpoint.redirect or not isinstance(error, RaftnetError):
+            return False
+        return any(
+            isinstance(candidate, RefusedError) and candidate.code == ErrorCode.MOVED
+            for candidate in (error, error.__cause__)
         )
 
 
@@ -197,23 +247,31 @@ def url_order(shards: Sequence[Iterable[str]]) -> list[str]:
 
 
 def _cluster_ids(shard_map: ShardMap | None) -> set[bytes]:
-    return {
-        shard.cluster_id for shard in (shard_map.shards if shard_map else ()) if not shard.is_lost
-    }
+    """Return the cluster ids of the map's shards, except for the lost ones."""
+    if shard_map is None:
+        return set()
+    return {shard.cluster_id for shard in shard_map.shards if not shard.is_lost}
 
 
 def _first_cluster(servers: list[str], shard_map: ShardMap, greeted: dict[str, bytes]) -> bytes:
-    """Return the cluster id of the first server whose shard is known, or b""."""
-    known = {
-        address: shard.cluster_id
-        for shard in shard_map.shards
-        if not shard.is_removed
-        for address in shard.addresses
-    } | greeted
-    return next((known[address] for address in servers if address in known), b"")
+    """Return the cluster id of the first server whose shard is known, or b"". `greeted` has cluster
+    ids by address, which take precedence over the map."""
+    cluster_ids = {}  # by address
+    for shard in shard_map.shards:
+        if not shard.is_removed:
+            for address in shard.addresses:
+                cluster_ids[address] = shard.cluster_id
+    cluster_ids.update(greeted)
+    for address in servers:
+        if address in cluster_ids:
+            return cluster_ids[address]
+    return b""
 
 
 def _alternating(shards: Iterable[Iterable[str]]) -> list[str]:
     """Return the first address of each shard, then the second, and so on. A client that tries them
     in this order passes a shard that is down after one attempt."""
-    return [address for row in itertools.zip_longest(*shards) for address in row if address]
+    addresses = []
+    for one_of_each_shard in itertools.zip_longest(*shards):
+        addresses += [address for address in one_of_each_shard if address]
+    return addresses

@@ -1,8 +1,9 @@
 """ShardSearch: when a link reads the map of a store, and when a request leaves its shard. No I/O.
 
-A link reads the map from the first node that greets it as a shard. While its own shard does not
-answer, it asks the others. If the map then names another owner for a request that was certainly not
-executed, the link answers that request with MOVED, as the shard itself would.
+routes.py explains maps, views and slots. A link reads the map from the first node that greets it as
+a shard. While its own shard does not answer, it asks a node of another shard, an *informant*. If
+the map then names another owner for a request that was certainly not executed, the link answers
+that request with MOVED, as the shard itself would.
 """
 
 from typing import Any, Protocol
@@ -17,8 +18,10 @@ from raftnet.wire.shards import View
 from raftnet.wire.slots import FIRST_SHARD
 
 LOCAL_MAP = requests.encode_read(True, shards.encode_shards())  # needs no leader
-ASK_AFTER_S = 0.5  # of an outage
-ASK_EVERY_S_MIN, ASK_EVERY_S_MAX = 1.0, 4.0
+ASK_AFTER_S = 0.5  # an informant is asked once an outage has lasted this long
+# It is asked again after a quarter of the outage so far, within these limits.
+ASK_EVERY_S_MIN = 1.0
+ASK_EVERY_S_MAX = 4.0
 
 
 class Greeted(Protocol):
@@ -49,7 +52,9 @@ class ShardSearch:
     # --- the node that was dialled
 
     def wants_map(self, met: Greeted) -> bool:
-        """Return whether to send LOCAL_MAP on a new connection, before anything else."""
+        """Record the greeting of the new connection `met`, and return whether to send LOCAL_MAP on
+        it before anything else. That is needed if the node is a shard's, and the client has no map
+        yet or expected another cluster."""
         routes = self._nodes.routes
         if routes is None:
             return False
@@ -60,9 +65,12 @@ class ShardSearch:
         return routes.map is None or met.cluster_id != self._nodes.cluster_id
 
     def take_map(self, met: Greeted, body: bytes | None) -> FrameError | None:
-        """Take the reply to LOCAL_MAP; None if it was refused. Returns a reason to try another
-        node, if there is one."""
-        nodes, routes = self._nodes, self._nodes.routes
+        """Merge the reply to LOCAL_MAP into the client's map. `body` is None if the node refused.
+
+        Returns an error if the link should try another node, or else None.
+        """
+        nodes = self._nodes
+        routes = nodes.routes
         assert routes is not None
         try:
             view = read_view(body or b"")
@@ -77,8 +85,11 @@ class ShardSearch:
         return None
 
     def excuse(self, met: Greeted) -> str:
-        """Return why a node of another cluster is no mistake in the list of servers, or ""."""
-        nodes, routes = self._nodes, self._nodes.routes
+        """Return a harmless explanation for a node with another cluster id: it belongs to another
+        shard, or is still starting. Returns "" if there is none, so that the list of servers may be
+        wrong."""
+        nodes = self._nodes
+        routes = nodes.routes
         if routes is None:
             return ""
         number = routes.number_of(met.cluster_id)
@@ -92,7 +103,8 @@ class ShardSearch:
     # --- other shards
 
     def informant(self, outage_s: float, now: float) -> str:
-        """Return the address of a node to send LOCAL_MAP to now, or ""."""
+        """Return the address of another shard's node to ask for the map now, or "" if no such
+        request is due. `outage_s` is how long the link's own shard has not answered."""
         nodes = self._nodes
         every_s = min(max(outage_s / 4, ASK_EVERY_S_MIN), ASK_EVERY_S_MAX)
         if nodes.routes is None or outage_s < ASK_AFTER_S or now < nodes.asked_at + every_s:
@@ -101,29 +113,38 @@ class ShardSearch:
         return nodes.routes.next_informant(nodes)
 
     def informed(self, body: bytes) -> None:
-        """Take an informant's reply. Raises RefusedError or MalformedError."""
+        """Merge an informant's reply into the map. Raises RefusedError or MalformedError."""
         assert self._nodes.routes is not None
         self._nodes.routes.learn_if_related(read_view(body))
 
     # --- requests
 
     def leaving(self, exchanges: list[Any]) -> list[Any]:
-        """Return the exchanges to `leave`. Those from before the first map are all routed again,
-        so that their sessions name a shard and can be resumed with any list of servers."""
-        nodes, routes = self._nodes, self._nodes.routes
+        """Return the exchanges that must go to another shard, on which the link calls `leave`.
+
+        When the first map arrives, every exchange that can move is routed again, so that its
+        session names a shard and can be resumed with any list of servers.
+        """
+        nodes = self._nodes
+        routes = nodes.routes
         if routes is None or routes.map is None:
             return []
-        had_map, self._had_map = self._had_map, True
-        return [
-            each
-            for each in exchanges
-            if (slot := each.movable_slot(routes.home.grant.prefix)) is not None
-            and (not had_map or slot <= FIRST_SHARD and routes.owner_of(slot) is not nodes)
-        ]
+        is_first_map = not self._had_map
+        self._had_map = True
+        leaving = []
+        for exchange in exchanges:
+            slot = exchange.movable_slot(routes.home.grant.prefix)
+            if slot is None:
+                continue
+            # The numbers above FIRST_SHARD stand for requests that have no single owner.
+            if is_first_map or (slot <= FIRST_SHARD and routes.owner_of(slot) is not nodes):
+                leaving.append(exchange)
+        return leaving
 
     def why_gone(self) -> str:
         """Return why no answer can come from this shard any more, or ""."""
-        nodes, routes = self._nodes, self._nodes.routes
+        nodes = self._nodes
+        routes = nodes.routes
         if routes is None or not nodes.shard or routes.nodes_of(nodes.shard) is nodes:
             return ""
         return f"shard {nodes.shard} was given up, or restored from a backup"

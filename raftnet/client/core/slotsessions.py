@@ -1,7 +1,8 @@
 """SlotSessions: the idle sessions of streams, by slot (protocol.md, Homes of sessions).
 
-A stream has many requests in flight, so its session must move with its queue. There are no locks:
-list operations are atomic.
+Every queue belongs to a *slot*, which can move between shards. A stream of enqueues has many
+requests in flight, so it needs a *slot session*, which moves with the slot of its queue. There are
+no locks: list operations are atomic.
 """
 
 import math
@@ -26,14 +27,15 @@ class StreamSession(ReplacingSession):
 
     def __init__(self, slot: int, request_ids: Iterator[int]) -> None:
         self._slot = slot
-        self._written = -math.inf  # when new commands were last sent, by `session_clock`
+        self._written_at = -math.inf  # when new commands were last sent, by `session_clock`
         super().__init__(self._new_id(), request_ids, old=None)
 
     def output(self, now: float) -> bytes:
-        """Return the frames to send now."""
+        """Return the frames to send now. New commands that follow a pause get a new session id,
+        unless earlier commands are still in flight."""
         if self._waiting:
-            pause_s = now - self._written
-            self._written = now
+            pause_s = now - self._written_at
+            self._written_at = now
             if pause_s >= PAUSE_S and not self._frames:
                 old = None
                 if self.acknowledged and pause_s < SESSION_IDLE_S:
@@ -42,7 +44,11 @@ class StreamSession(ReplacingSession):
         return super().output(now)
 
     def receive(self, kind: int, request_id: int, body: bytes) -> Refusal | None:
-        """Take one frame from the node. Returns BUSY if the commands have to be sent again."""
+        """Process one frame from the node, and return its Refusal, if any.
+
+        If the cluster has no room for the session or no longer knows it, the commands move to
+        another session. The Refusal is then BUSY, so that the link sends them again.
+        """
         refusal = super().receive(kind, request_id, body)
         if refusal is None:
             return None
@@ -62,13 +68,14 @@ class StreamSession(ReplacingSession):
         return slot_session(self._slot, os.urandom(SESSION_BYTES - HOME_BYTES))
 
     def _continue_in(self, other: ClientSession, old: ClientSession | None = None) -> None:
-        """Take the id and the position of `other`, and send the unanswered commands from there."""
-        packed = [
-            encode_counted(command)
-            for frame in self._frames
-            for command in commands.split_commands(frame.body, REQUEST_HEAD_BYTES)
-        ]
-        unanswered, answers = packed + self._waiting, self._answers
+        """Take the id and the position of `other`, and submit the unanswered commands again from
+        there. The session `old`, if given, is closed ahead of them."""
+        unanswered = []
+        for frame in self._frames:
+            for command in commands.split_commands(frame.body, REQUEST_HEAD_BYTES):
+                unanswered.append(encode_counted(command))
+        unanswered += self._waiting
+        answers = self._answers  # these must survive the reset
         ReplacingSession.__init__(self, other.session, self._request_ids, old)
         self.next_sequence = other.next_sequence
         self.acknowledged = other.acknowledged
@@ -99,14 +106,18 @@ class SlotSessions:
             self._idle.setdefault(slot, []).append((session, used))
 
     def closing(self, idle_s: float) -> list[ClientSession]:
-        """Forget all sessions. Returns those that the cluster still has, with a CLOSE submitted."""
-        idle, self._idle, now = self._idle, {}, session_clock()
-        sessions = [
-            session.plain_copy()
-            for some in list(idle.values())
-            for session, used in some
-            if now - used < idle_s
-        ]
+        """Forget all sessions, and return those that the caller should close at the cluster.
+
+        These are the sessions that were used within `idle_s`. Each has a CLOSE submitted.
+        """
+        idle = self._idle
+        now = session_clock()
+        self._idle = {}
+        sessions = []
+        for idle_of_slot in list(idle.values()):
+            for stream_session, used in idle_of_slot:
+                if now - used < idle_s:
+                    sessions.append(stream_session.plain_copy())
         for session in sessions:
             session.submit(commands.encode_close())
         return sessions
