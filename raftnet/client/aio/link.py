@@ -1,10 +1,14 @@
 """AsyncLink: the connection to the leader that all calls of a client share. It reconnects itself.
 
-Rules: each call in flight holds a CallSlot, and the code that began the call gives the slot back.
+Each call in flight holds a CallSlot (slots.py), and the code that began the call gives the slot
+back. The slot's *exchange* (core/exchange.py) produces the frames to send, and takes the replies. A
+*streaming* call has many requests, and stays in flight after each answer.
+
 core/leadersearch.py decides which node to try and when, as for the blocking Link. One task searches
 for the leader; while connected, calls are sent and answered without any task of the library.
 
-One timer serves all calls: it fails the overdue ones and checks the node (core/liveness.py).
+One timer serves all calls: it fails the overdue ones, and checks that the node is alive, with a
+*probe* if necessary (core/liveness.py).
 """
 
 import asyncio
@@ -45,6 +49,7 @@ from raftnet.errors import (
 from raftnet.wire.frames import Kind
 
 _ERROR = int(Kind.ERROR)
+_REROUTE_EVERY_S = 1.0
 # Further waits for jobs take turns, so that the program's own watches have room too.
 JOB_WATCHES_MAX = GatewayConfig().watches_per_client_max * 9 // 10
 
@@ -67,10 +72,11 @@ class AsyncLink(LoopOwner, SlotPool):
         # the connection
         self._connection: AsyncConnection | None = None
         self._is_ready = False  # new calls can be sent at once
-        self._dialled = ""
+        self._dialled = ""  # the first address of the latest dial
         self._search_task: asyncio.Task[None] | None = None
         self._pause_s = 0.0  # before the next attempt
-        self._routed: tuple[object, float] = None, 0.0  # by which map, and until when
+        self._routed_map: object = None  # the map that `_reroute` applied last
+        self._reroute_at = 0.0  # when `_reroute` may apply the same map again
         self._write_now = True  # nothing was written since frames last arrived
         self._outgoing: list[bytes] = []  # sent after the ready tasks have run
         # the timer
@@ -89,17 +95,21 @@ class AsyncLink(LoopOwner, SlotPool):
         """Describe what the calls in flight are waiting for."""
         if not self.in_flight:
             return ""
-        if self._connection is None:
-            return f"a connection to {self._dialled}" if self._dialled else ""
-        return f"a reply from {self._connection.address}"
+        if self._connection is not None:
+            return f"a reply from {self._connection.address}"
+        if self._dialled:
+            return f"a connection to {self._dialled}"
+        return ""
 
     # --- calls
 
     async def wait_for_turn(self, turns: Turns, limit_s: float, weight: int = 1) -> float:
-        """Wait after `turns.take` has failed, and return how long that took. Raises NoAnswerError
-        if too little of the call's time limit would be left."""
+        """Wait for a turn after `turns.take` has failed, and return the seconds that this took.
+        Raises NoAnswerError if too little of the call's time limit `limit_s` would be left."""
         began = clock()
-        if not await turns.wait(weight, WAIT_SHARE * (limit_s + self.nodes.timeouts.extra_s)):
+        wait_s = WAIT_SHARE * (limit_s + self.nodes.timeouts.extra_s)
+        has_turn = await turns.wait(weight, wait_s)
+        if not has_turn:
             raise no_turn_error(self.search.trouble.problem)
         return clock() - began
 
@@ -112,9 +122,15 @@ class AsyncLink(LoopOwner, SlotPool):
         streaming: bool = False,
         now: float | None = None,
     ) -> "asyncio.Future[CallSlot]":
-        """Start a call. The future returns the slot that holds the answer, or raises RefusedError
-        or NoAnswerError. `now` saves reading the `session_clock` again."""
-        slot.exchange, slot.waits, slot.streaming = exchange, waits, streaming
+        """Start a call, and return a future for the slot that holds its answer.
+
+        The future raises RefusedError, or NoAnswerError after `limit_s`. `waits` means that the
+        request may wait at the node. With `streaming`, the call stays in flight after an answer.
+        `now` saves reading the `session_clock` again.
+        """
+        slot.exchange = exchange
+        slot.waits = waits
+        slot.streaming = streaming
         self.in_flight[slot.number] = slot
         future = self.expect(slot, limit_s)
         if self._is_ready:
@@ -124,12 +140,14 @@ class AsyncLink(LoopOwner, SlotPool):
         return future
 
     def expect(self, slot: CallSlot, limit_s: float) -> "asyncio.Future[CallSlot]":
-        """Return a future for the next answer to a call in flight."""
+        """Return a future for the next answer to a call in flight, which times out after
+        `limit_s`."""
         future = slot.future = self.loop.create_future()
         now = clock()
         slot.deadline = deadline = now + limit_s
         if deadline < self._due:  # noqa: PLR1730  # hot path: min() is slower
             self._due = deadline
+        # Move the timer if it would fire too late to check the node or to end this call.
         if now + self._quiet_s < self._timer_at or deadline < self._timer_at:
             self._schedule_check(now)
         return future
@@ -141,7 +159,8 @@ class AsyncLink(LoopOwner, SlotPool):
         limit_s: float,
         resumes: Callable[[NoAnswerError, Nodes], bool] | None,
     ) -> "asyncio.Future[CallSlot]":
-        """Start the slot's failed commands again if `resumes` says so, or else raise the error."""
+        """Send the slot's commands again after they failed with `error`, and return the new future.
+        Raises `error` instead if `resumes` is None or returns False."""
         if resumes is None or not resumes(error, self.nodes):
             raise error
         slot.session.restart_window()
@@ -185,12 +204,9 @@ class AsyncLink(LoopOwner, SlotPool):
         """Return whether the slot's requests are answered, or written to the socket."""
         if not slot.session.unanswered:
             return True
-        return (
-            self._is_ready
-            and self._connection is not None
-            and slot.number in self.in_flight
-            and not (slot.session.has_unsent or self._outgoing or self._connection.unsent_bytes)
-        )
+        if not self._is_ready or self._connection is None or slot.number not in self.in_flight:
+            return False
+        return not (slot.session.has_unsent or self._outgoing or self._connection.unsent_bytes)
 
     def flush(self) -> None:
         """Write the batched frames now."""
@@ -199,7 +215,7 @@ class AsyncLink(LoopOwner, SlotPool):
             self._connection.write(b"".join(outgoing))
 
     def end(self, slot: CallSlot, error: RaftnetError) -> None:
-        """Fail the slot's call with this error."""
+        """Fail the slot's call with this error. If nobody awaits the call, tell `on_abandoned`."""
         self.in_flight.pop(slot.number, None)
         if slot.future is None:
             if self.on_abandoned is not None:
@@ -213,8 +229,10 @@ class AsyncLink(LoopOwner, SlotPool):
             slot.future.set_exception(error)
 
     def _out_of_time(self, slot: CallSlot) -> None:
+        """Fail the slot's call with a timeout that names the latest problem."""
         trouble = slot.trouble or self.search.trouble
-        self.nodes.is_suspect |= not self._is_ready or self._liveness.is_probing
+        if not self._is_ready or self._liveness.is_probing:  # no leader is known to be alive
+            self.nodes.is_suspect = True
         if self._connection is None and self._dialled and not trouble.problem:
             trouble.problem = f"{self._dialled}: timed out"
         self.end(slot, trouble.out_of_time(slot.exchange))
@@ -222,13 +240,19 @@ class AsyncLink(LoopOwner, SlotPool):
     # --- incoming frames
 
     def _on_frames(self, frames: list[Frame]) -> None:
+        """Pass each incoming frame to the exchange of its call, and wake the answered calls.
+
+        The low bits of a request id are the number of the call's slot. Refusals are handled
+        together after the last frame.
+        """
         self._write_now = not self._outgoing
-        in_flight, search = self.in_flight, self.search
+        in_flight = self.in_flight
+        search = self.search
         refused: list[tuple[CallSlot, Refusal]] | None = None
-        is_answer = False
+        has_frame_for_call = False
         for kind, request_id, body in frames:
             slot = in_flight.get(request_id & SLOT_MASK)
-            if slot is None:
+            if slot is None:  # the frame is about the connection, or about a call that has ended
                 if request_id == PROBE_ID:
                     if revoked := revocation(self.address, (kind, request_id, body)):
                         self._drop()
@@ -236,14 +260,15 @@ class AsyncLink(LoopOwner, SlotPool):
                         return
                     self._probe_answered(kind, body)
                 continue
-            is_answer = True
+            has_frame_for_call = True
             try:
                 refusal = slot.exchange.receive(kind, request_id, body)
             except MalformedError as error:
                 self._on_lost(error)
                 return
             if refusal is not None:
-                refused = refused or []
+                if refused is None:
+                    refused = []
                 refused.append((slot, refusal))
                 continue
             if not search.is_healthy and kind != _ERROR:
@@ -252,12 +277,13 @@ class AsyncLink(LoopOwner, SlotPool):
                 self._answered(slot)
             elif kind != _ERROR and slot.session.has_unsent:  # the reply has made room
                 self.send(slot)
-        if is_answer:
+        if has_frame_for_call:
             self._liveness.hurry()
         if refused is not None:
             self._handle_refusals(refused)
 
     def _answered(self, slot: CallSlot) -> None:
+        """Wake the caller of an answered call, or tell `on_abandoned` if nobody awaits it."""
         future = slot.future
         if not slot.streaming:
             del self.in_flight[slot.number]
@@ -271,46 +297,56 @@ class AsyncLink(LoopOwner, SlotPool):
         """Retry refused requests on this node or another, or fail them if the refusal is final."""
         if self._connection is None:
             return
-        address, search, redirect = self._connection.address, self.search, None
+        address = self._connection.address
+        search = self.search
+        redirect = None  # the last refusal that calls for a new search for the leader
         for slot, refusal in refused:
             code = refusal.code
             if slot.future is None and slot.request is None:
                 self.discard(slot)  # cancelled, so it is not retried
                 continue
             if code in RETRY_HERE and not self._half_close:  # other calls are not affected
-                trouble = slot.trouble = slot.trouble or FailureState()
-                trouble.note(address, refusal)
-                now = clock()
-                pause_s = trouble.pause_s(now)
-                if self._has_time(slot, now + pause_s):
-                    self.loop.call_later(pause_s, self._retry, slot, slot.exchange)
+                self._retry_later(slot, address, refusal)
                 continue
             search.refused(address, refusal)
             if code not in RETRY_ELSEWHERE and code not in RETRY_HERE:
                 self.end(slot, search.trouble.final(slot.exchange, refusal))
             elif code == ErrorCode.NOT_LEADER and not search.redirect:
-                self.end(
-                    slot,
-                    permanent_error(
-                        slot.exchange, code, search.trouble.problem, refusal.leader or None
-                    ),
-                )
+                leader = refusal.leader or None
+                self.end(slot, permanent_error(slot.exchange, code, search.trouble.problem, leader))
             else:
                 redirect = refusal
         if redirect is not None:
-            leaves, self._pause_s = search.not_leader(address, redirect.leader, clock())
-            if leaves or self._half_close:
+            step = search.not_leader(address, redirect.leader, clock())
+            self._pause_s = step.pause_s
+            if step.leaves or self._half_close:
                 self._drop()
             self._start_search()
 
+    def _retry_later(self, slot: CallSlot, address: str, refusal: Refusal) -> None:
+        """Send a refused call to the same node again after its own back-off, if time remains."""
+        if slot.trouble is None:
+            slot.trouble = FailureState()
+        slot.trouble.note(address, refusal)
+        now = clock()
+        pause_s = slot.trouble.pause_s(now)
+        if self._has_time(slot, now + pause_s):
+            self.loop.call_later(pause_s, self._retry, slot, slot.exchange)
+
     def _has_time(self, slot: CallSlot, now: float) -> bool:
-        """Return whether to send: an answer can arrive in time, or the outcome is unknown."""
+        """Return whether the slot's request is still worth sending at the time `now`.
+
+        It is if an answer can arrive before the deadline, or if the outcome is unknown anyway.
+        Otherwise the call should time out as certainly not executed.
+        """
         assert self._connection is not None
         timeouts = self.nodes.timeouts
-        rest_s = max(LAST_TRY_S, 2 * timeouts.round_trip_s(self._connection.address))
-        return now + rest_s < slot.deadline + timeouts.extra_s or not slot.exchange.known
+        needed_s = max(LAST_TRY_S, 2 * timeouts.round_trip_s(self._connection.address))
+        can_be_answered = now + needed_s < slot.deadline + timeouts.extra_s
+        return can_be_answered or not slot.exchange.known
 
     def _retry(self, slot: CallSlot, exchange: Exchange) -> None:
+        """Send the exchange again, unless its call has ended meanwhile."""
         if self.in_flight.get(slot.number) is slot and slot.exchange is exchange:
             self.send(slot)
 
@@ -335,6 +371,8 @@ class AsyncLink(LoopOwner, SlotPool):
             self._search_task = self.start_task(self._find_leader())
 
     async def _find_leader(self) -> None:
+        """Pause and dial until the link has a connection, and then send all calls in flight on it.
+        The search ends early if no call is left."""
         try:
             while self.in_flight:
                 pause_s, self._pause_s = self._pause_s, 0.0
@@ -342,7 +380,7 @@ class AsyncLink(LoopOwner, SlotPool):
                     await asyncio.sleep(pause_s)
                 elif self._connection is None:
                     await self._ask_other_shard(self.search.outage_s(clock()))
-                    if self.in_flight:
+                    if self.in_flight:  # the calls may have moved to another shard
                         await self._connect()
                         self._reroute()
                 else:
@@ -357,6 +395,7 @@ class AsyncLink(LoopOwner, SlotPool):
             self._send_all(self._connection)
 
     def _send_all(self, connection: AsyncConnection) -> None:
+        """Mark the link as ready, and send every call in flight that still has time."""
         self._is_ready = True
         now = clock()
         for slot in list(self.in_flight.values()):
@@ -370,46 +409,53 @@ class AsyncLink(LoopOwner, SlotPool):
             connection.write_end()
 
     async def _ask_other_shard(self, outage_s: float) -> None:
+        """Read the map from another shard if that is due after an outage of `outage_s`, and then
+        reroute the calls whose names have moved (core/shardsearch.py)."""
         shards = self.search.shards
         if address := shards.informant(outage_s, clock()):
             limit_s = max(DIAL_S_MIN, 2 * ROUND_TRIPS * self.nodes.timeouts.round_trip_s(address))
             with contextlib.suppress(NoAnswerError, RefusedError, MalformedError):
-                shards.informed(
-                    await ask_node(
-                        self.nodes.endpoint.only(address),
-                        Kind.READ,
-                        LOCAL_MAP,
-                        Kind.READ_REPLY,
-                        limit_s,
-                    )
-                )
+                endpoint = self.nodes.endpoint.only(address)
+                reply = await ask_node(endpoint, Kind.READ, LOCAL_MAP, Kind.READ_REPLY, limit_s)
+                shards.informed(reply)
         self._reroute()
 
     def _reroute(self) -> None:
-        """End the calls that the map sends elsewhere. Thousands may be waiting, so the same map is
-        applied only once a second."""
-        routes, shards, now = self.nodes.routes, self.search.shards, clock()
-        if (
-            routes is None
-            or routes.map is None
-            or (routes.map is self._routed[0] and now < self._routed[1])
-        ):
+        """Answer with MOVED the calls that the map of shards assigns to another shard.
+
+        If this link's shard is gone for good, the calls with an unknown outcome fail too. Thousands
+        of calls may be waiting, so the same map is applied only once a second.
+        """
+        routes = self.nodes.routes
+        shards = self.search.shards
+        now = clock()
+        if routes is None or routes.map is None:
             return
-        self._routed = routes.map, now + 1.0
-        slots = {slot.exchange: slot for slot in self.in_flight.values()}
-        for exchange in shards.leaving(list(slots)):
+        if routes.map is self._routed_map and now < self._reroute_at:
+            return
+        self._routed_map = routes.map
+        self._reroute_at = now + _REROUTE_EVERY_S
+
+        slots_by_exchange = {slot.exchange: slot for slot in self.in_flight.values()}
+        for exchange in shards.leaving(list(slots_by_exchange)):
+            slot = slots_by_exchange[exchange]
             if refusal := exchange.leave(self.nodes.shard):
-                self.end(
-                    slots[exchange], permanent_error(exchange, refusal.code, refusal.text, None)
-                )
+                self.end(slot, permanent_error(exchange, refusal.code, refusal.text, leader=None))
             else:
-                self._answered(slots[exchange])
+                self._answered(slot)
+
         if problem := shards.why_gone():
             self.search.trouble.problem = problem
-            for slot in [slot for slot in self.in_flight.values() if not slot.exchange.known]:
+            maybe_executed = [slot for slot in self.in_flight.values() if not slot.exchange.known]
+            for slot in maybe_executed:
                 self._out_of_time(slot)
 
     async def _connect(self) -> None:
+        """Make one attempt to connect to the next node, racing the others (core/race.py).
+
+        On success, `_connection` is set. After a failure, `_pause_s` is the pause before the next
+        attempt. A failure that no retry can fix, such as a wrong secret, fails all calls.
+        """
         search = self.search
         race = LeaderRace(search, clock())
         await asyncio.sleep(search.dial_delay_s(clock()))
@@ -419,42 +465,51 @@ class AsyncLink(LoopOwner, SlotPool):
         connection = None
         try:
             connection = await dial(self.nodes.endpoint, math.inf, race)
-            stranger = None
+            wrong_node_error = None
             if search.shards.wants_map(connection):
                 read = Read(Kind.READ, LOCAL_MAP, Kind.READ_REPLY, PROBE_ID)
                 await ask_on(connection, read, max(dial_s, ROUND_TRIPS * connection.round_trip_s))
-                stranger = search.shards.take_map(connection, read.answer)
-            stranger = stranger or search.stranger(connection)
+                wrong_node_error = search.shards.take_map(connection, read.answer)
+            if wrong_node_error is None:
+                wrong_node_error = search.stranger(connection)
         except (OSError, FrameError, MalformedError) as error:
             race.retry_first()
             if refused := search.locked_out(race.address, error, dial_s):
                 self._refuse_all(refused)
                 return
-            latest = max([slot.deadline for slot in self.in_flight.values()], default=0.0)
-            self._pause_s = search.not_reached(race.address, error, dial_s, clock(), latest)
+            deadlines = [slot.deadline for slot in self.in_flight.values()]
+            last_deadline = max(deadlines, default=0.0)
+            self._pause_s = search.not_reached(race.address, error, dial_s, clock(), last_deadline)
             return
         except RefusedError as error:
             if connection is not None:
                 connection.close()
             if race.retry_first():
                 return
-            if connection is not None:
-                await self._ask_other_shard(math.inf)  # the shard may be elsewhere now
+            if connection is not None:  # the node is of another cluster
+                await self._ask_other_shard(outage_s=math.inf)  # the shard may be elsewhere now
             self._refuse_all(error)
             return
-        if stranger is not None:
+        if wrong_node_error is not None:
             connection.close()
-            self._pause_s = search.failed(race.address, stranger, clock())
+            self._pause_s = search.failed(race.address, wrong_node_error, clock())
             return
+        self._use_connection(connection)
+
+    def _use_connection(self, connection: AsyncConnection) -> None:
+        """Make a greeted connection the link's own, and start to receive its frames."""
         now = clock()
-        search.arrived(connection, now)
-        self._connection, self._write_now, self.nodes.grant = connection, True, connection.grant
-        self._liveness.connected(race.address, now)
+        self.search.arrived(connection, now)
+        self._connection = connection
+        self._write_now = True
+        self.nodes.grant = connection.grant
+        self._liveness.connected(connection.address, now)
         if self._liveness.needs_refresh(now):
             self._probe(now)
         connection.subscribe(self._on_frames, self._on_lost)
 
     def _refuse_all(self, error: RefusedError) -> None:
+        """Fail every call in flight with this permanent refusal."""
         for slot in list(self.in_flight.values()):
             self.end(slot, permanent_error(slot.exchange, error.code, str(error), error.leader))
 
@@ -474,7 +529,9 @@ class AsyncLink(LoopOwner, SlotPool):
         """Close the connection. Requests sent on it may or may not have been executed."""
         assert self._connection is not None
         self._connection.close()
-        self._connection, self._is_ready, self.has_moved_calls = None, False, False
+        self._connection = None
+        self._is_ready = False
+        self.has_moved_calls = False
         self._outgoing.clear()
         for slot in list(self.in_flight.values()):
             self.forget_sent(slot)
@@ -491,11 +548,13 @@ class AsyncLink(LoopOwner, SlotPool):
     @property
     def address(self) -> str:
         """The address of the connected node, or "" without a connection."""
-        return "" if self._connection is None else self._connection.address
+        if self._connection is None:
+            return ""
+        return self._connection.address
 
     def forget_sent(self, slot: CallSlot) -> None:
         """Mark the slot's requests to be sent again."""
-        if slot.waits:
+        if slot.waits:  # a session does not age while its request waits at a live node
             slot.session.heard(self._liveness.received_until)
         slot.exchange.connection_lost()
         slot.trouble = None
@@ -515,7 +574,8 @@ class AsyncLink(LoopOwner, SlotPool):
         if self._connection is not None:
             self.flush()
             self._connection.close()
-            self._connection, self._is_ready = None, False
+            self._connection = None
+            self._is_ready = False
         self._end_all()
 
     async def wait_closed(self) -> None:
@@ -524,6 +584,7 @@ class AsyncLink(LoopOwner, SlotPool):
             await asyncio.wait([self._search_task])
 
     def _end_all(self) -> None:
+        """Fail every call in flight, because the client was closed."""
         for slot in list(self.in_flight.values()):
             self.end(
                 slot,
@@ -533,8 +594,9 @@ class AsyncLink(LoopOwner, SlotPool):
     # --- the timer
 
     def _schedule_check(self, now: float) -> None:
-        """Set the timer after a call began to wait or the link connected."""
-        if self._timer is None:
+        """Set the timer after a call began to wait or the link connected. If the link was idle, the
+        node's silence counts from now."""
+        if self._timer is None:  # the link was idle
             if self._is_ready and self._liveness.is_stale(now):  # `begin` connects again
                 self.search.target = self.address
                 self._drop()
@@ -549,25 +611,31 @@ class AsyncLink(LoopOwner, SlotPool):
         self._timer = self.loop.call_later(max(0.0, at - now), self._on_timer)
 
     def _on_timer(self) -> None:
-        self._timer, self._timer_at, now = None, math.inf, clock()
+        """Fail the overdue calls, check that the node is alive, and set the timer again if
+        needed."""
+        now = clock()
+        self._timer = None
+        self._timer_at = math.inf
         if now >= self._due:
             self._end_overdue(now)
         if self._is_ready and self._liveness.needs_refresh(now):
             self._probe(now)
         # Calls may give up too early to find a node silent, so their requests are still watched.
-        if self.in_flight or self._is_ready and not self._write_now:
-            at = math.inf
+        is_reply_expected = self._is_ready and not self._write_now
+        if self.in_flight or is_reply_expected:
+            check_at = math.inf
             if self._is_ready:
                 try:
-                    at = self._check_node(now)
+                    check_at = self._check_node(now)
                 except TimeoutError as error:
                     self._on_lost(error)
-            self._set_timer(now, min(self._due, at, now + QUIET_S_MAX))
+            self._set_timer(now, min(self._due, check_at, now + QUIET_S_MAX))
         elif self.has_moved_calls and self._connection is not None:
             self._drop()  # or the node would count the moved calls as in flight for ever
 
     def _check_node(self, now: float) -> float:
-        """Return when to check again. Raises TimeoutError if the node is silent."""
+        """Probe the node if it has been quiet for too long, and return when to check again. Raises
+        TimeoutError if the node is silent."""
         assert self._connection is not None
         self._quiet_s = self.nodes.timeouts.quiet_s(self._connection.address)
         self._liveness.heard(self._connection.active_at(now))
@@ -588,10 +656,10 @@ class AsyncLink(LoopOwner, SlotPool):
         self._liveness.replied(kind, body, now)
 
     def _end_overdue(self, now: float) -> None:
+        """Fail the calls whose deadline has passed, and note when the next one is due."""
         extra_s = self.nodes.timeouts.extra_s
         for slot in list(self.in_flight.values()):
             if now >= slot.deadline + extra_s:
                 self._out_of_time(slot)
-        self._due = extra_s + min(
-            [slot.deadline for slot in self.in_flight.values()], default=math.inf
-        )
+        deadlines = [slot.deadline for slot in self.in_flight.values()]
+        self._due = extra_s + min(deadlines, default=math.inf)

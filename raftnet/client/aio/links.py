@@ -1,4 +1,8 @@
-"""Links: a client's link to each shard on one event loop, and its background work on them."""
+"""Links: a client's link to each shard on one event loop, and its background work on them.
+
+A *link* is the shared connection to one shard's leader (link.py). An *internal* command is one that
+the library sends on its own, for example to extend a lease or to return messages.
+"""
 
 import asyncio
 import contextlib
@@ -26,8 +30,11 @@ from raftnet.errors import RaftnetError, RefusedError
 
 
 class Links:
-    """`home` is the link to `nodes`, the cluster that the client was given. `give_up_s` limits the
-    library's internal commands, such as those that return messages."""
+    """The links of one client on one event loop.
+
+    `home` is the link to `nodes`, the cluster that the client was given. `give_up_s` is the default
+    time limit of internal commands.
+    """
 
     def __init__(self, client_state: ClientState, nodes: Nodes, give_up_s: float) -> None:
         self._client_state = client_state
@@ -42,7 +49,8 @@ class Links:
         """Return the link to that shard, creating it if necessary."""
         link = self.by_nodes.get(nodes)
         if link is None:
-            link = self.by_nodes[nodes] = AsyncLink(nodes)
+            link = AsyncLink(nodes)
+            self.by_nodes[nodes] = link
             link.is_closed = self._is_closed
             self.cancelled[link] = CancelledCalls(link, self.start, self.run_internal)
         return link
@@ -58,7 +66,8 @@ class Links:
 
     async def run_internal(self, command: Command, limit_s: float | None = None) -> Any:
         """Run a command at its shard and return its result. `end_calls` does not interrupt it."""
-        limit_s = self._give_up_s if limit_s is None else limit_s
+        if limit_s is None:
+            limit_s = self._give_up_s
         router = Router(CallerState(self._client_state), limit_s, limit_s)
         return await follow(
             router.send(command), lambda request: self._run(request, limit_s + request.wait_s)
@@ -85,12 +94,13 @@ class Links:
                 read: Any = Read(request.kind, request.body, request.reply_kind, slot.next_id())
                 read.about = request.about
                 await link.begin(slot, read, limit_s)
-                found = request.read(CallerState(self._client_state), read.answer)
+                result = request.read(CallerState(self._client_state), read.answer)
             else:
                 slot.session.submit(request.command)
                 await link.begin(slot, slot.session, limit_s)
-                found = result_of(request, slot.reply())
+                result = result_of(request, slot.reply())
         except BaseException as error:
+            # If the cluster has no room for a new session, the previous one can run the request.
             can_fall_back = isinstance(error, RefusedError) and fallback_of(slot.session)
             link.internal.discard(slot.number)
             link.discard(slot)
@@ -99,7 +109,7 @@ class Links:
             raise
         link.internal.discard(slot.number)
         link.give_back(slot)
-        return found
+        return result
 
     def run_in_background(self, operation: Command | Steps) -> asyncio.Task[None]:
         """Run commands in their own task, each for at most END_S, even if the caller is
@@ -114,15 +124,16 @@ class Links:
     # --- closing
 
     async def settle(self) -> None:
-        """End all parked calls now, and wait until their messages are returned."""
+        """End all parked calls (cancelled.py) now, and wait until their messages are returned and
+        all background tasks have ended."""
         await asyncio.sleep(0)  # let ending consumer loops return their messages
-        while self._tasks or any(each.parked for each in self.cancelled.values()):
-            for each in list(self.cancelled.values()):
-                each.end_parking()
+        while self._tasks or any(cancelled.parked for cancelled in self.cancelled.values()):
+            for cancelled in list(self.cancelled.values()):
+                cancelled.end_parking()
             if self._tasks:
                 await asyncio.wait(self._tasks, return_when=asyncio.FIRST_COMPLETED)
             else:
-                await asyncio.sleep(0.001)
+                await asyncio.sleep(0.001)  # a parked call's answer is on the way
 
     def close(self) -> None:
         """Cancel the remaining work, which reports any messages that may be lost."""

@@ -30,10 +30,11 @@ class LoopOwner:
     def check_owner(self) -> None:
         """Raise NoAnswerError if called from another event loop or process."""
         if self.process != this_process():
-            raise NoAnswerError(FORKED, False)
+            raise NoAnswerError(FORKED, known=False)
         if self.loop is not asyncio.get_running_loop():
             raise NoAnswerError(
-                "this operation belongs to another event loop: start it again in this loop", False
+                "this operation belongs to another event loop: start it again in this loop",
+                known=False,
             )
 
     def start_task(self, work: Coroutine[Any, Any, Result]) -> asyncio.Task[Result]:

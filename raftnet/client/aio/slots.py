@@ -1,4 +1,8 @@
-"""CallSlot: the state of one call on the shared connection. SlotPool reuses the slots."""
+"""CallSlot: the state of one call on the shared connection. SlotPool reuses the slots.
+
+These slots are unrelated to the slots into which a sharded store divides its names. Each has its
+own session, which the cluster uses to execute a retried command only once.
+"""
 
 import asyncio
 import itertools
@@ -60,9 +64,9 @@ class CallSlot:
         self.deadline = 0.0
         self.waits = False  # the request may wait at the node
         self.streaming = False  # the future is resolved at each answer
-        self.trouble: FailureState | None = None  # refusals of this call alone
+        self.trouble: FailureState | None = None  # the refusals that only this call got
         self.turns: Turns | None = None  # where its call has taken a turn
-        self.weight = 1  # of that turn
+        self.weight = 1  # how many calls that turn counts for
         self._reply: Reply | None = None
 
     @property
@@ -101,17 +105,21 @@ class SlotPool:
         self._free: list[CallSlot] = []  # most recently used last
 
     def take(self, writes: bool = False, turns: Turns | None = None, weight: int = 1) -> CallSlot:
-        """Return a free slot, or a new one. Only a call that `writes` may use its session. If the
-        call has taken one of these `turns`, that turn ends when the slot is given back."""
+        """Return a free slot, or a new one.
+
+        Only a call that `writes` may use the slot's session. If the call has taken a turn of this
+        `weight` from `turns`, that turn ends when the slot is given back.
+        """
         if self._free:
             slot = self._free.pop()
         else:
             slot = CallSlot(next(self._numbers), self.nodes)
-        slot.future = None  # that of its last call
+        slot.future = None  # drop the future of its last call
         slot.turns = turns
         slot.weight = weight
         if writes:
             now = session_clock()
+            # Replace a session that has paused (core/replacement.py), or was never answered.
             if now - slot.written >= PAUSE_S or not slot.session.acknowledged:
                 slot.session = session_after(
                     slot.session, now - slot.used, self.nodes.shard, slot.ids
@@ -148,10 +156,12 @@ class SlotPool:
 
     def used_sessions(self) -> list[CallSlot]:
         """Empty the pool, and return the free slots whose sessions the cluster still has."""
-        old, self._free = self._free, []
+        free_slots, self._free = self._free, []
         now = session_clock()
         return [
-            slot for slot in old if slot.session.acknowledged and now - slot.used < SESSION_IDLE_S
+            slot
+            for slot in free_slots
+            if slot.session.acknowledged and now - slot.used < SESSION_IDLE_S
         ]
 
     def leave_sessions(self) -> None:

@@ -1,4 +1,8 @@
-"""Turns: limits the calls that an AsyncClient has in flight on one link (core/bursts.py)."""
+"""Turns: limits the calls that an AsyncClient has in flight on one link (core/bursts.py).
+
+A call takes a *turn* before it is sent, and releases it when it ends. Its *weight* is the number of
+calls that it counts for, which is more than 1 for a large command.
+"""
 
 import asyncio
 from collections import deque
@@ -25,7 +29,7 @@ class Turns:
     """Lets calls start, in order, while the total weight of calls in flight is below `limit`."""
 
     def __init__(self, limit: int) -> None:
-        self._room = limit
+        self._room = limit  # the limit minus the weights in flight; may be negative
         self._line: deque[_Waiter] = deque()
         self._waiting_tasks = 0  # includes those that have their turn, but have not run yet
         self._is_closed = False
@@ -60,7 +64,7 @@ class Turns:
             timer.cancel()
 
     def release(self, weight: int) -> None:
-        """End a turn."""
+        """End a turn of this weight, and let waiting calls start."""
         self._room += weight
         if self._line:
             self._hand_out()
@@ -72,18 +76,20 @@ class Turns:
             _give_up(self._line.popleft().future)
 
     def _hand_out(self) -> None:
+        """Give turns to the waiting calls, in order, while there is room."""
         while self._line and self._room > 0:
             waiter = self._line.popleft()
-            if not waiter.future.done():
+            if not waiter.future.done():  # otherwise it has timed out or was cancelled
                 self._room -= waiter.weight
                 waiter.future.set_result(True)
 
     def _check_open(self) -> None:
         if self._is_closed:
-            raise NoAnswerError("the client was closed during the call", True)
+            raise NoAnswerError("the client was closed during the call", known=True)
 
 
 def _give_up(future: "asyncio.Future[bool]") -> None:
+    """End a call's wait without a turn, unless the wait has ended already."""
     if not future.done():
         future.set_result(False)
 
