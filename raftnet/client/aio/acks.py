@@ -1,7 +1,8 @@
-"""AsyncAcks: the I/O of an AckPipeline for an AsyncClient.
+"""AsyncAcks: the I/O of an AckPipeline (calls/acks.py) for an AsyncClient.
 
-Rules: a task holds the slot while replies are missing, so cancelling the loop affects nothing that
-was sent. Frames are written at once, because the next job may block the event loop.
+A consume() loop sends its acknowledgements without waiting for the replies. While replies are
+missing, a separate *reader* task holds the CallSlot (slots.py), so cancelling the loop affects
+nothing that was sent. Frames are written at once, because the next job may block the event loop.
 """
 
 import asyncio
@@ -20,7 +21,7 @@ from raftnet.client.core.clocks import clock
 from raftnet.errors import NoAnswerError, RaftnetError
 from raftnet.wire.requests import Reply
 
-_Reading = asyncio.Task[RaftnetError | None]  # its result is the error that ended the session
+_Reader = asyncio.Task[RaftnetError | None]  # its result is the error that ended the session
 
 
 class AsyncAcks(AckPipeline):
@@ -32,7 +33,7 @@ class AsyncAcks(AckPipeline):
         super().__init__(client, held, say, queue)
         self._links = client._for_this_loop
         self._link = self._links.home  # of the shard that has the slot
-        self._taken: tuple[CallSlot, _Reading] | None = None
+        self._taken: tuple[CallSlot, _Reader] | None = None  # only while replies are missing
         self._resumes: Resumes | None = None  # of the latest `confirm`
 
     def is_usable(self) -> bool:
@@ -47,38 +48,50 @@ class AsyncAcks(AckPipeline):
         """Send the new acknowledgements. Return whether all of them are written to the socket."""
         if self._unsent:
             self._send()
-        return self._taken is None or self._link.has_written(self._taken[0]) and not self._moved
+        if self._taken is None:
+            return True
+        slot, _ = self._taken
+        return self._link.has_written(slot) and not self._moved
 
     async def confirm(
         self, lease: Command[Any] | None = None, resumes: Resumes | None = None
     ) -> Any:
-        """Wait for all acknowledgements, and return the result of `lease`."""
+        """Wait for all acknowledgements. If a `lease` command is given, send it after them and
+        return its result; otherwise return None.
+
+        After a timeout, `resumes` decides whether to keep trying. If the caller is cancelled or
+        fails, the messages that the lease gets are returned to their queue.
+        """
         self._resumes = resumes
-        if not self and lease is None:
+        if not self and lease is None:  # `not self`: nothing is unconfirmed
             return None
         replies: list[Reply] = []
-        reading = self._send(lease, replies)
+        reader = self._send(lease, replies)
         try:
-            await asyncio.wait([reading])
-            if reading.cancelled():
-                raise NoAnswerError("the client was closed", False)
-            if error := reading.result():
+            await asyncio.wait([reader])
+            if reader.cancelled():
+                raise NoAnswerError("the client was closed", known=False)
+            if error := reader.result():
                 raise error
         except BaseException:
             self._resumes = None  # the task's next call must not wait without a limit
             if lease is not None and not self._link.loop.is_closed():
-                self._client._precede_next_call(
-                    self._links.start(self._give_back(reading, lease, replies))
-                )
+                giving_back = self._links.start(self._give_back(reader, lease, replies))
+                self._client._precede_next_call(giving_back)
             raise
-        if lease is not None and is_moved(replies[0]):
+        if lease is None:
+            return None
+        if is_moved(replies[0]):
             return await self._client._send(lease)
-        return None if lease is None else result_of(lease, replies[0])
+        return result_of(lease, replies[0])
 
     async def finish(self, limit_s: float = math.inf) -> None:
         """Wait for all acknowledgements, for `limit_s` or the client's time limit at most."""
+        timeout_s = None
+        if limit_s != math.inf:
+            timeout_s = limit_s
         try:
-            async with asyncio.timeout(None if limit_s == math.inf else limit_s):
+            async with asyncio.timeout(timeout_s):
                 await self.confirm()
         except TimeoutError:
             self._stop_waiting()
@@ -86,30 +99,36 @@ class AsyncAcks(AckPipeline):
             self._give_up(error)
 
     async def _settle(self) -> None:
+        """Wait for all acknowledgements before the task's next call, which fails if they do."""
         try:
             await self.confirm()
         except RaftnetError as error:
             fail_next_call(error)
 
-    async def _give_back(
-        self, reading: _Reading, lease: Command[Any], replies: list[Reply]
-    ) -> None:
-        """Return the messages of a lease whose caller was cancelled."""
-        await asyncio.wait([reading])
+    async def _give_back(self, reader: _Reader, lease: Command[Any], replies: list[Reply]) -> None:
+        """Put the messages of a lease back into their queue, because its caller was cancelled."""
+        await asyncio.wait([reader])
         if replies:
             await self._links.run_quietly(returns.give_back_reply(lease, replies[0]))
 
     def _send(
         self, lease: Command[Any] | None = None, replies: list[Reply] | None = None
-    ) -> _Reading:
-        if self._taken is not None and self._taken[1].done():  # cancelled before it began
-            self._free(self._taken[0], is_intact=False)
+    ) -> _Reader:
+        """Send the new acknowledgements, followed by `lease` if it is given, and return the task
+        that reads the replies. That task appends the lease's reply to `replies`."""
+        if self._taken is not None:
+            slot, reader = self._taken
+            if reader.done():  # it was cancelled before it began, and so has not freed the slot
+                self._free(slot, is_intact=False)
         if self._taken is None:
             self._link = self._links.at(self._shard())
             slot = self._link.take(writes=True)
             self._link.internal.add(slot.number)
-            self._taken = slot, self._links.start(self._read_all(slot))
-        (slot, reading), link, limit_s = self._taken, self._link, self._client._timeout_s
+            reader = self._links.start(self._read_all(slot))
+            self._taken = slot, reader
+
+        link = self._link
+        limit_s = self._client._timeout_s
         if slot.session.next_sequence == 1:  # after the link's own MOVED, sequences start again
             self._read(slot.session)
         self._submit(slot.session, lease, replies)
@@ -119,9 +138,12 @@ class AsyncAcks(AckPipeline):
         elif slot.session.unanswered and not _has_failed(slot):
             link.begin(slot, slot.session, limit_s)
         link.flush()
-        return reading
+        return reader
 
     async def _read_all(self, slot: CallSlot) -> RaftnetError | None:
+        """Process replies until none is missing, and then free the slot. Acknowledgements that got
+        MOVED are sent to their new shard. Returns the RaftnetError that ended the session, or None.
+        """
         session = slot.session
         try:
             while True:
@@ -146,6 +168,8 @@ class AsyncAcks(AckPipeline):
         return None
 
     def _free(self, slot: CallSlot, is_intact: bool) -> None:
+        """Return the slot to the link. Unless its session `is_intact`, the session is abandoned,
+        and the unconfirmed acknowledgements are sent again later in a new one."""
         self._taken = None
         self._link.internal.discard(slot.number)
         if is_intact:
@@ -153,11 +177,13 @@ class AsyncAcks(AckPipeline):
         else:
             self._link.discard(slot)
             self._forget_session()
-        if not self:
+        if not self:  # nothing is unconfirmed
             self._unregister()
 
 
 def _has_failed(slot: CallSlot) -> bool:
     """Return whether the slot's call has ended with an error that its task has yet to handle."""
     future = slot.future
-    return future is not None and (future.cancelled() or future.exception() is not None)
+    if future is None:
+        return False
+    return future.cancelled() or future.exception() is not None

@@ -1,12 +1,15 @@
 """CancelledCalls: keeps cancelled calls from losing messages.
 
-A cancelled dequeue or lease stays in flight and is parked for PARK_S. The next call for the same
-messages adopts it, so a loop with a timeout around each dequeue keeps its place and sends nothing.
-If no such call comes, the wait is ended and any messages go back to their queue.
+A cancelled dequeue or lease stays in flight and is *parked* for PARK_S. The next call for the same
+messages *adopts* it, so a loop with a timeout around each dequeue keeps its place and sends
+nothing. If no such call comes, the wait is ended and any messages go back to their queue.
 
 To end a wait, its request is sent again on a second connection, which is then half-closed. The node
 cancels the request or returns the stored reply (protocol.md, Connections). No reply is lost, other
 calls continue, and nodes of every version support this.
+
+Each call is held in a CallSlot (slots.py). A cancelled call's slot has no `future`. It keeps its
+`request` only if that request takes messages.
 """
 
 import asyncio
@@ -52,7 +55,11 @@ class CancelledCalls:
     # --- cancelling a call
 
     def abandon(self, slot: CallSlot, future: "asyncio.Future[CallSlot]") -> None:
-        """Take over the slot of a command whose caller was cancelled."""
+        """Take over the slot of a command whose caller was cancelled while it awaited `future`.
+
+        A dequeue or lease that may have taken messages is parked. The slot of any other command is
+        freed, now or when its answer arrives.
+        """
         if self._link.loop.is_closed():  # nothing can be sent any more
             return
         if future.done() and not future.cancelled():
@@ -61,12 +68,13 @@ class CancelledCalls:
                 return
             slot = future.result()  # the answer had already arrived
         slot.future = None
-        request, session = slot.request, slot.session
+        request = slot.request
+        session = slot.session
         assert request is not None
         if not returns.takes(request.command):
-            slot.request = None  # it may still be executed, as documented
+            slot.request = None  # it takes no messages; it may still be executed, as documented
         if not session.unanswered:
-            self._on_abandoned(slot, None)
+            self._on_abandoned(slot, error=None)
         elif session.known:  # it was never sent, or always refused
             self._link.discard(slot)
         elif slot.request is not None:
@@ -84,8 +92,11 @@ class CancelledCalls:
     def adopt(
         self, request: Command, limit_s: float
     ) -> "tuple[CallSlot, asyncio.Future[CallSlot]] | None":
-        """Return a parked slot whose request suits this one, and a future for its answer. Returns
-        None if there is no such slot."""
+        """Find a parked call that can stand in for `request`, and return its slot and a future for
+        its answer. Returns None if there is no such call.
+
+        The parked call must have its answer already, or be a wait that ends within `limit_s`.
+        """
         if request.marked is None or not returns.takes(request.command):
             return None
         now = clock()
@@ -95,7 +106,8 @@ class CancelledCalls:
             if not returns.can_adopt(request, earlier):
                 continue
             if not slot.session.unanswered:
-                future = slot.future = self._link.loop.create_future()
+                future = self._link.loop.create_future()
+                slot.future = future
                 future.set_result(slot)
             elif slot.waits and slot.deadline <= now + limit_s:
                 future = self._link.expect(slot, slot.deadline - now)
@@ -108,28 +120,31 @@ class CancelledCalls:
     # --- answers to abandoned calls
 
     def _on_abandoned(self, slot: CallSlot, error: RaftnetError | None) -> None:
+        """Handle the end of a call that nobody awaits. `error` is None if it was answered.
+
+        Messages in the answer go to another waiting call, or stay parked. In all other cases the
+        slot is freed.
+        """
         if error is not None:
             self.parked.pop(slot.number, None)
             if slot.request is not None and not slot.session.known:
                 self._report_unknown([slot], str(error))
             self._link.discard(slot)
-        elif not _payload(slot) or slot.request is None:
+        elif not _messages_in(slot) or slot.request is None:
             self.parked.pop(slot.number, None)
             self._link.give_back(slot)
         elif not self._hand_over(slot):
             self._park(slot)
 
     def _hand_over(self, slot: CallSlot) -> bool:
-        """Pass the messages to a call that waits for the same, and park that call's request."""
+        """Pass the slot's messages to a call that waits for the same kind of messages, and park
+        that call's own request instead. Returns whether there was such a call."""
         assert slot.request is not None
         for other in self._link.in_flight.values():
-            future, request = other.future, other.request
-            if (
-                future is None
-                or future.done()
-                or request is None
-                or not returns.can_adopt(request, slot.request)
-            ):
+            future = other.future
+            if future is None or future.done():
+                continue
+            if other.request is None or not returns.can_adopt(other.request, slot.request):
                 continue
             self.parked.pop(slot.number, None)
             future.set_result(slot)
@@ -141,7 +156,11 @@ class CancelledCalls:
     # --- parked calls that nobody adopted
 
     def _on_timer(self) -> None:
-        self._timer, now = None, clock()
+        """End the parked calls whose time is over: return the messages of the answered ones to
+        their queues, and end the waits of the others. Then set the timer for the remaining calls.
+        """
+        now = clock()
+        self._timer = None
         soon = now + self.park_s / 4  # include calls parked at about the same time
         waiting = []
         for slot, until in list(self.parked.values()):
@@ -162,30 +181,37 @@ class CancelledCalls:
             self._timer = self._link.loop.call_later(max(0.0, until - now), self._on_timer)
 
     async def _end_waits(self, slots: list[CallSlot]) -> None:
-        """Make the node cancel these waiting requests, or return their results."""
+        """Make the node cancel these waiting requests, or return their results, by sending them
+        again on a half-closed second connection."""
         link = self._link
-        other = AsyncLink(link.nodes, half_close=True)
-        other.search.target = link.address or None
+        second_link = AsyncLink(link.nodes, half_close=True)
+        second_link.search.target = link.address or None
         link.has_moved_calls = True
         futures = []
         for slot in slots:
             link.in_flight.pop(slot.number, None)
             link.forget_sent(slot)
-            futures.append(other.begin(slot, slot.session, RESEND_S, waits=True))
+            futures.append(second_link.begin(slot, slot.session, RESEND_S, waits=True))
         try:
-            errors = await asyncio.gather(*futures, return_exceptions=True)
+            outcomes = await asyncio.gather(*futures, return_exceptions=True)
         except asyncio.CancelledError:
-            self._report_unknown([slot for slot in slots if slot.session.unanswered], "timed out")
+            unanswered = [slot for slot in slots if slot.session.unanswered]
+            self._report_unknown(unanswered, "timed out")
             raise
         finally:
-            other.close()
-        for slot, error in zip(slots, errors, strict=True):
+            second_link.close()
+        for slot, outcome in zip(slots, outcomes, strict=True):
             slot.future = None
-            self._on_abandoned(slot, error if isinstance(error, RaftnetError) else None)
+            if isinstance(outcome, RaftnetError):
+                self._on_abandoned(slot, outcome)
+            else:
+                self._on_abandoned(slot, error=None)
 
     async def _put_back(self, slot: CallSlot) -> None:
-        """Return the messages in the slot's reply to their queue."""
-        request, payload = slot.request, _payload(slot)
+        """Return the messages in the slot's reply to their queue, and report dequeued messages that
+        could not be returned."""
+        request = slot.request
+        payload = _messages_in(slot)
         assert request is not None
         self._link.give_back(slot)
         try:
@@ -204,13 +230,15 @@ class CancelledCalls:
     # --- reporting lost messages
 
     def _report_unknown(self, slots: list[CallSlot], why: str) -> None:
-        taken = [
+        """Report that the dequeues among these calls have an unknown outcome, and so may have lost
+        messages."""
+        dequeues = [
             slot.request
             for slot in slots
             if slot.request is not None and slot.request.command[OPERATION_AT] == Operation.DEQUEUE
         ]
-        if taken:
-            self._report(taken, f"may have removed messages; if so, they are lost: {why}")
+        if dequeues:
+            self._report(dequeues, f"may have removed messages; if so, they are lost: {why}")
 
     def _report(
         self, requests: list[Command], text: str, messages: Iterable[tuple[int, bytes]] = ()
@@ -230,21 +258,22 @@ class CancelledCalls:
         """Fail the program's calls in flight. Dequeues and leases among them are parked."""
         self._link.lanes.close_for_program()
         for slot in list(self._link.in_flight.values()):
-            future, exchange = slot.future, slot.exchange
+            future = slot.future
+            exchange = slot.exchange
             if future is None or future.done() or slot.number in self._link.internal:
                 continue
             if exchange.known:
-                error = NoAnswerError("the client was closed during the call", True)
+                error = NoAnswerError("the client was closed during the call", known=True)
             elif slot.request is not None and returns.takes(slot.request.command):
-                error = NoAnswerError("the client was closed during the call", True)
+                error = NoAnswerError("the client was closed during the call", known=True)
                 slot.future = None
-                self._park(slot)
+                self._park(slot)  # so any messages that it takes go back to their queue
             else:
                 error = NoAnswerError(
                     "the client was closed during the call; the request may have "
                     "been executed (outcome unknown)",
-                    False,
-                    exchange.resume,
+                    known=False,
+                    resume=exchange.resume,
                 )
             future.set_exception(error)
             if slot.streaming:
@@ -258,15 +287,17 @@ class CancelledCalls:
         self._on_timer()
 
     def stop_timer(self) -> None:
-        """Leave the parked calls as they are."""
+        """Cancel the timer, so that the parked calls stay as they are."""
         if self._timer is not None:
             self._timer.cancel()
 
 
-def _payload(slot: CallSlot) -> bytes:
+def _messages_in(slot: CallSlot) -> bytes:
     """Return the encoded messages in the slot's reply, or b"" if it has none."""
     results = slot.reply().results
     if not results:
         return b""
     status, payload = results[0]
-    return payload if status == Status.OK else b""
+    if status != Status.OK:
+        return b""
+    return payload

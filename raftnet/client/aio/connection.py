@@ -1,6 +1,8 @@
 """One asyncio connection to one node: dial, greet, send, receive.
 
-Rules: as in blocking/connection.py. Frames are buffered until `frames` or `subscribe` is called.
+To *dial* is to open the socket. The *greeting* is the first exchange on it, in which the node names
+itself and its cluster. The rules are those of blocking/connection.py. Frames are buffered until
+`frames` or `subscribe` is called.
 """
 
 import asyncio
@@ -51,13 +53,14 @@ class AsyncConnection(asyncio.BufferedProtocol):
         self._first_answer = won.answer
         self._heard_at = 0.0
         self._written_bytes = 0
-        self._stalled_at = math.inf  # bytes sent when more were waiting; see active_at
+        # The bytes sent until the last `active_at`, if more were waiting then; otherwise math.inf.
+        self._sent_when_stalled = math.inf
         self._buffer = memoryview(bytearray(_READ_BYTES))
         self._reader = FrameReader()
         self._transport: asyncio.Transport | None = None
         self._on_frames: Callable[[list[Frame]], None] = self._keep
         self._on_end: Callable[[Exception], None] | None = None
-        self._kept: list[Frame] = []
+        self._kept: list[Frame] = []  # frames that arrived while there was no subscriber
         self._waiter: asyncio.Future[None] | None = None
         self._error: Exception | None = None  # why the connection ended
 
@@ -95,7 +98,8 @@ class AsyncConnection(asyncio.BufferedProtocol):
     # --- receiving
 
     def _decrypt(self, tls: "Tls", data: bytes) -> bytes:
-        """Return the plaintext of these bytes, or continue the handshake with them."""
+        """Return the plaintext of these bytes. Returns b"" if they belong to the handshake, which
+        they then continue, or if the connection has failed."""
         if self._error is None:
             try:
                 if tls.is_established:
@@ -111,6 +115,7 @@ class AsyncConnection(asyncio.BufferedProtocol):
         self._wake()
 
     def _ended(self, error: Exception) -> None:
+        """Record why the connection ended, and tell the subscriber. Only the first error counts."""
         if self._error is None:
             self._error = error
             self._wake()
@@ -129,15 +134,18 @@ class AsyncConnection(asyncio.BufferedProtocol):
     async def frames(self) -> list[Frame]:
         """Wait for at least one frame. Raises OSError or FrameError if the connection has ended."""
         while not self._kept:
-            await self._changed()
+            await self._wait_for_change()
         kept, self._kept = self._kept, []
         return kept
 
     async def _next_frame(self) -> Frame:
+        """Wait for one frame, and leave any further ones in the buffer."""
         first, *self._kept = await self.frames()
         return first
 
-    async def _changed(self) -> None:
+    async def _wait_for_change(self) -> None:
+        """Wait until frames arrive, the handshake advances or the connection ends. If it has ended
+        already, raise its error."""
         if self._error is not None:
             raise self._error
         self._waiter = asyncio.get_running_loop().create_future()
@@ -146,11 +154,15 @@ class AsyncConnection(asyncio.BufferedProtocol):
     # --- dialling
 
     async def _greet(self, endpoint: Endpoint, sent_at: float, step_s: float) -> None:
-        """Finish the greeting or the TLS handshake that the dial began at `sent_at`."""
+        """Finish the greeting that the dial began at `sent_at`, and record the node's identity.
+
+        With TLS, the dial began the handshake instead, and AUTH and the greeting follow it. The
+        handshake and the greeting have `step_s` each.
+        """
         if self._tls is not None:
             async with _within(step_s):
                 while not self._tls.is_established:
-                    await self._changed()
+                    await self._wait_for_change()
             sent_at = clock()
             self.write(authentication.auth_frame(self._tls) + endpoint.greeting())
         async with _within(step_s):
@@ -159,14 +171,17 @@ class AsyncConnection(asyncio.BufferedProtocol):
             frame = await self._next_frame()
         self.round_trip_s = clock() - sent_at
         node = authentication.read_hello(endpoint, frame)
-        self.cluster_id, self.name = node.cluster_id, node.address
-        self.sharding = sharding_of(frame[2])
+        self.cluster_id = node.cluster_id
+        self.name = node.address
+        _kind, _request_id, body = frame
+        self.sharding = sharding_of(body)
 
     def subscribe(
         self, take: Callable[[list[Frame]], None], on_end: Callable[[Exception], None]
     ) -> None:
         """Pass all frames to `take` from now on, and the error that ends them to `on_end`."""
-        self._on_frames, self._on_end = take, on_end
+        self._on_frames = take
+        self._on_end = on_end
         kept, self._kept = self._kept, []
         if kept:
             take(kept)
@@ -194,13 +209,20 @@ class AsyncConnection(asyncio.BufferedProtocol):
             self._transport.write_eof()
 
     def active_at(self, now: float) -> float:
-        """Return when the node last showed life: it sent bytes, or took some that were waiting at
-        the previous call. Bytes that leave at once show nothing, as the system buffers them."""
+        """Return when the node last showed a sign of life.
+
+        A sign of life is that the node sent bytes, or accepted some that were waiting in the write
+        buffer at the previous call. Bytes that leave at once show nothing, as the system buffers
+        them.
+        """
         unsent = self.unsent_bytes
         sent = self._written_bytes - unsent
-        if sent > self._stalled_at:
+        if sent > self._sent_when_stalled:
             self._heard_at = now
-        self._stalled_at = sent if unsent else math.inf
+        if unsent:
+            self._sent_when_stalled = sent
+        else:
+            self._sent_when_stalled = math.inf
         return self._heard_at
 
     @property
@@ -220,9 +242,12 @@ class AsyncConnection(asyncio.BufferedProtocol):
 
 
 async def dial(endpoint: Endpoint, limit_s: float, race: Race | None = None) -> AsyncConnection:
-    """Connect to the endpoint's first node, or to the winner of the race, and greet it. Times and
-    errors are as in Connection."""
-    race = race or Race(endpoint.address, math.inf)
+    """Connect to the endpoint's first node, or to the winner of `race`, and greet it.
+
+    All of that may take `limit_s`. The errors are those of Connection in blocking/connection.py.
+    """
+    if race is None:
+        race = Race(endpoint.address, dial_s=math.inf)
     async with _within(limit_s):
         won = await run_race(race, endpoint)
         connection = AsyncConnection(race.address, won)
@@ -231,14 +256,18 @@ async def dial(endpoint: Endpoint, limit_s: float, race: Race | None = None) -> 
             await connection._greet(endpoint.only(race.address), won.sent_at, race.greeting_s)
         except BaseException:
             connection.close()
-            if connection._transport is None:
+            if connection._transport is None:  # no transport owns the socket yet
                 won.socket.close()
             raise
     return connection
 
 
 async def _dial_patiently(endpoint: Endpoint, deadline: float) -> AsyncConnection:
-    """Dial like `dial_patiently` in blocking/connection.py."""
+    """Dial the endpoint's first node, and dial again while it does not know the token yet.
+
+    Raises RefusedError if its secret does not match or the token has expired. This is the
+    counterpart of `dial_patiently` in blocking/connection.py.
+    """
     while True:
         began = clock()
         try:
@@ -255,7 +284,9 @@ async def _dial_patiently(endpoint: Endpoint, deadline: float) -> AsyncConnectio
 
 def _within(seconds: float) -> contextlib.AbstractAsyncContextManager:
     """Return an asyncio timeout; math.inf means no limit."""
-    return asyncio.timeout(None if seconds == math.inf else max(0.0, seconds))
+    if seconds == math.inf:
+        return asyncio.timeout(None)
+    return asyncio.timeout(max(0.0, seconds))
 
 
 class IdleConnections:
@@ -304,8 +335,12 @@ async def ask_node(
 ) -> bytes:
     """Ask the endpoint's first node once, and return the reply's body. The connection is taken
     from `idle` and put back, if that is given. Raises NoAnswerError or RefusedError."""
-    address, read = endpoint.address, Read(kind, body, reply_kind, 1)
-    connection, deadline = None if idle is None else idle.take(address), clock() + limit_s
+    address = endpoint.address
+    read = Read(kind, body, reply_kind, request_id=1)
+    connection = None
+    if idle is not None:
+        connection = idle.take(address)
+    deadline = clock() + limit_s
     try:
         async with _within(limit_s):
             if connection is not None:
@@ -320,9 +355,9 @@ async def ask_node(
                 await _exchange(connection, read)
         if idle is not None:
             idle.keep(connection)
-            connection = None
+            connection = None  # so that it is not closed below
     except (OSError, FrameError, MalformedError) as error:
-        raise NoAnswerError(f"{address}: {describe_os_error(error)}", True) from error
+        raise NoAnswerError(f"{address}: {describe_os_error(error)}", known=True) from error
     finally:
         if connection is not None:
             connection.close()
@@ -345,7 +380,8 @@ async def ask_on(connection: AsyncConnection, read: Read, limit_s: float) -> Non
 
 
 async def _exchange(connection: AsyncConnection, read: Read) -> None:
-    """Send the request and wait for its answer."""
+    """Send the read and wait for its answer. Raises RefusedError if the node refuses it, or has
+    revoked the token."""
     connection.write(read.output(clock()))
     while read.answer is None:
         for frame in await connection.frames():

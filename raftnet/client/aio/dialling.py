@@ -18,7 +18,8 @@ from raftnet.wire.address import parse_address
 
 
 async def run_race(race: Race, endpoint: Endpoint) -> Dial:
-    """Return the winner's dial. Raises the first address's OSError or MalformedError."""
+    """Run the race, and return the winner's dial. Raises the OSError or MalformedError of the
+    race's first address, if that fails before any node has answered."""
     attempts = _Attempts(race, endpoint)
     try:
         while True:
@@ -46,17 +47,21 @@ class _Attempts:
         self._changed = asyncio.Event()  # an attempt has begun or ended
 
     def end_overdue(self, now: float) -> None:
+        """Cancel the attempts whose time is over, and report them to the race as timed out."""
         for attempt in self._race.overdue(now):
             _discard(self._tasks.pop(attempt))
             self._race.failed(attempt, TimeoutError(NO_ANSWER), now)
 
     def start_due(self) -> None:
+        """Start a task for the next attempt, if one is due."""
         if attempt := self._race.take_due(clock()):
             task = asyncio.Task(self._run(attempt))  # never eager, whatever the task factory
             task.add_done_callback(lambda _: self._changed.set())
             self._tasks[attempt] = task
 
     async def _run(self, attempt: Attempt) -> Dial | None:
+        """Return the attempt's dial once the node has answered, or None if the attempt is a
+        look-up."""
         if attempt.info is not None:
             return await self._dial(attempt, attempt.info)
         await self._look_up(attempt)
@@ -67,8 +72,9 @@ class _Attempts:
         self._changed.set()
 
     async def _look_up(self, attempt: Attempt) -> None:
+        """Find the IP addresses of the attempt's node, and pass them to the race."""
         infos = numeric_infos(attempt.address)
-        if not infos:
+        if not infos:  # the host is a name, so ask the name server
             self._began(attempt)
             infos = await self._loop.getaddrinfo(
                 *parse_address(attempt.address), type=socket.SOCK_STREAM
@@ -76,6 +82,8 @@ class _Attempts:
         self._race.found(attempt, infos)
 
     async def _dial(self, attempt: Attempt, info: AddressInfo) -> Dial:
+        """Connect to one IP address, send the opening bytes, and wait for the node's first
+        answer."""
         dial = Dial(self._endpoint, info)
         try:
             self._began(attempt)
@@ -90,7 +98,8 @@ class _Attempts:
         return dial
 
     async def wait(self, seconds: float) -> Dial | None:
-        """Wait until an attempt makes progress, and return the winner if there is one."""
+        """Wait for at most `seconds` until an attempt begins or ends. Returns the winner's dial, or
+        None if there is no winner yet."""
         self._changed.clear()
         timer = None
         if seconds < math.inf:
@@ -100,7 +109,8 @@ class _Attempts:
         finally:
             if timer is not None:
                 timer.cancel()
-        for attempt in [each for each, task in self._tasks.items() if task.done()]:
+        ended = [attempt for attempt, task in self._tasks.items() if task.done()]
+        for attempt in ended:
             try:
                 dial = self._tasks.pop(attempt).result()
             except (OSError, MalformedError) as error:
@@ -118,14 +128,16 @@ class _Attempts:
             await asyncio.wait(self._tasks.values())
 
     def close(self) -> None:
+        """Cancel the remaining attempts and close their sockets, without waiting."""
         if not self._loop.is_closed():  # else the tasks end when they are garbage collected
             for task in self._tasks.values():
                 _discard(task)
 
 
 def _discard(task: asyncio.Task[Dial | None]) -> None:
-    """Cancel an attempt, or close its socket if it has been answered too."""
-    if task.cancel() or task.cancelled() or task.exception():
+    """Cancel an attempt's task. If the task has already got an answer, close its socket."""
+    was_running = task.cancel()
+    if was_running or task.cancelled() or task.exception():
         return
     if dial := task.result():
         dial.socket.close()
