@@ -5,10 +5,11 @@ because the reply is never acknowledged and the cluster keeps it until the sessi
 leader answers only the latest sender, so each sender repeats it every REPEAT_S until it is
 answered.
 
-On a sharded store, the session moves with the command's slot. A process that has not noticed the
-sharding yet still uses the plain session, at shard 1. So for a while the others first put a command
-into that session which only gets MOVED: then either the earlier reply is found, or no process can
-execute the command there any more. If shard 1 is down, the names of other shards do without that.
+On a sharded store, the command runs in a *slot session*, which moves between shards together with
+the command's slot. A process that has not noticed the sharding yet still uses the *plain session*,
+at shard 1. So for TRANSITION_S, the other processes first send a command in the plain session that
+can only get MOVED. Then either the earlier reply is found, or no process can execute the command
+there any more. If shard 1 is down, commands for the names of other shards skip this step.
 
 Rules: a repeated command must be decoded like the first one, so IdempotentClient always uses the
 oldest form of a command, whichever forms the nodes support.
@@ -60,6 +61,7 @@ REPEAT_S = 2.0
 LOOK_S = 60.0  # how long a process may assume that its cluster is still unsharded
 TRANSITION_S = 600.0 + 2 * LOOK_S  # after that, no plain session has a reply any more
 FIRST_SHARD_S = 2.0  # shard 1 counts as down after this time, longer than a usual failover
+# An acknowledgement that changes nothing, because every shard answers it with MOVED.
 _ONLY_MOVED = Command(queuecommands.encode_ack([(0, MOVED_DELIVERY)]), lambda *_: None)
 
 
@@ -75,19 +77,28 @@ class _NamedSession(ClientSession):
     @property
     def resume(self) -> str | None:  # type: ignore[override]
         """The resume token, or None if this process has not sent the command."""
-        return None if super().known else super().resume
+        if super().known:
+            return None
+        return super().resume
 
 
 class FirstShard:
-    """Looks for earlier replies at shard 1, for names that other shards own. Once a request has
-    waited for it in vain, no other waits until it has answered again."""
+    """Looks for earlier replies at shard 1, for names that other shards own.
+
+    Once a request has waited for shard 1 in vain, no other request waits for it until it has
+    answered again.
+    """
 
     def __init__(self) -> None:
         self._is_down = False
         self._asking: set[asyncio.Task[Reply]] = set()
 
     async def reply(self, send: Callable[[], Coroutine[Any, Any, Reply]]) -> Reply | None:
-        """Return the reply that `send` gets, or None if shard 1 is down. Raises RefusedError."""
+        """Return the reply that `send` gets from shard 1, or None if that is down.
+
+        While shard 1 is down, one request at a time runs in the background, to notice when it is
+        back. Raises RefusedError.
+        """
         if self._is_down and self._asking:
             return None
         task = asyncio.create_task(send())
@@ -96,15 +107,20 @@ class FirstShard:
         if not self._is_down:
             await asyncio.wait([task], timeout=FIRST_SHARD_S)
             self._is_down = not task.done() or _is_unanswered(task)
-        return None if self._is_down else task.result()
+        if self._is_down:
+            return None
+        return task.result()
 
     def _ended(self, task: asyncio.Task[Reply]) -> None:
+        """Forget a finished request. If shard 1 has answered it, that shard is up again."""
         self._asking.discard(task)
         if not _is_unanswered(task):
             self._is_down = False
 
 
 def _is_unanswered(task: asyncio.Task[Reply]) -> bool:
+    """Return whether a finished request was cancelled, timed out, or was not let into the
+    cluster."""
     if task.cancelled():
         return True
     error = task.exception()
@@ -118,52 +134,64 @@ async def send_idempotent(
     only_asks: bool,
     first_shard: FirstShard | None = None,
 ) -> Reply:
-    """Send the session's only command over the client's link and return the reply. With
-    `only_asks`, an unknown session does not execute it: RefusedError SESSION_EXPIRED.
+    """Send the only command of the named `session`, and return the reply.
+
+    With `only_asks`, the command is not executed if the cluster does not know the session, and
+    RefusedError SESSION_EXPIRED is raised. `first_shard`, if given, limits the wait for shard 1
+    when another shard owns the command.
 
     Raises RefusedError if the command was not executed, and NoAnswerError if the outcome is
-    unknown. That error's `resume` is None if this call sent nothing."""
-    routes, subjects = client._routes, subjects_of(command.command[OPERATION_AT:])
+    unknown. That error's `resume` is None if this call sent nothing.
+    """
+    routes = client._routes
+    subjects = subjects_of(command.command[OPERATION_AT:])
     if routes.map is None and clock() >= routes.unsharded_until:
         await _read_map(client)
     if routes.map is None:
         reply = await _send(client, routes.home, session, command, only_asks)
         if not is_moved(reply):
             return reply
-        await _read_map(client)
-    slot = slot_of(subjects[0]) if subjects else SLOTS
-    if slot >= SLOTS:
+        await _read_map(client)  # the cluster has just become a shard
+
+    slot = FIRST_SHARD
+    if subjects:
+        slot = slot_of(subjects[0])
+    if slot >= SLOTS:  # the command has no real slot, so it stays in the plain session
         return await _send(client, routes.owner_of(FIRST_SHARD), session, command, only_asks)
+
+    # Soon after the sharding, the plain session at shard 1 may have an earlier reply.
     if routes.map and clock() < routes.sharded_at + TRANSITION_S and 1 not in routes.map.lost:
-        send = functools.partial(
+        ask_shard_1 = functools.partial(
             _send, client, routes.nodes_of(1), session, _ONLY_MOVED, only_asks, command.wait_s
         )
+        earlier: Reply | None
         try:
-            earlier = await (
-                send()
-                if first_shard is None or routes.map.owner_of(slot) == 1
-                else first_shard.reply(send)
-            )
+            if first_shard is None or routes.map.owner_of(slot) == 1:
+                earlier = await ask_shard_1()
+            else:
+                earlier = await first_shard.reply(ask_shard_1)
             if earlier is not None and not is_moved(earlier):
                 return earlier
         except RefusedError as error:
             if error.code != ErrorCode.SESSION_EXPIRED:
                 raise
-    return await _send_to_owner(
-        client, slot_session(slot, session[HOME_BYTES:]), command, only_asks, subjects
-    )
+
+    session_of_slot = slot_session(slot, session[HOME_BYTES:])
+    return await _send_to_owner(client, session_of_slot, command, only_asks, subjects)
 
 
 async def _read_map(client: AsyncClient) -> None:
-    routes, asked = client._routes, clock()
+    """Read the map of shards. If there is none, the cluster counts as unsharded for LOOK_S."""
+    routes = client._routes
+    asked_at = clock()
     try:
         await client._route(client._router().find_map())
     except NoAnswerError as error:  # another process may have sent the command
-        raise NoAnswerError(str(error), False, problem=error.problem) from None
+        raise NoAnswerError(str(error), known=False, problem=error.problem) from None
     except RefusedError as error:
         if not is_too_old(error):
             raise
-    routes.unsharded_until = asked + LOOK_S
+    routes.unsharded_until = asked_at + LOOK_S
 
 
 async def _send_to_owner(
@@ -173,6 +201,8 @@ async def _send_to_owner(
     only_asks: bool,
     subjects: list[Subject],
 ) -> Reply:
+    """Send the command to the shard that owns its first subject (a name or slot), and follow MOVED
+    to any new owner."""
     router = client._router()
     nodes = await client._route(router.owner(slot_of(subjects[0])))
     while True:
@@ -186,9 +216,9 @@ async def _send_to_owner(
         except NoAnswerError as error:
             raise NoAnswerError(
                 f"the request timed out (outcome unknown): {error.problem}",
-                False,
-                f"{session.hex()}:1",
-                error.problem,
+                known=False,
+                resume=f"{session.hex()}:1",
+                problem=error.problem,
             ) from None
 
 
@@ -200,20 +230,28 @@ async def _send(
     only_asks: bool,
     earlier_wait_s: float = 0.0,
 ) -> Reply:
-    """Send the command to one shard. An earlier command of the session may still be waiting."""
-    link, wait_s = client._for_this_loop.at(nodes), max(command.wait_s, earlier_wait_s)
+    """Send the command to one shard, repeat it every REPEAT_S, and return the reply.
+
+    An earlier command of the session may still be waiting at the node, for at most
+    `earlier_wait_s`.
+    """
+    link = client._for_this_loop.at(nodes)
+    wait_s = max(command.wait_s, earlier_wait_s)
     slot = link.take()
-    own = slot.session  # restored below, or the next call would open a new session
-    slot.session = _NamedSession(session, 1, slot.ids, late=only_asks)
+    own_session = slot.session  # restored below, or the next call would open a new session
+    slot.session = _NamedSession(session, next_sequence=1, request_ids=slot.ids, late=only_asks)
     slot.session.submit(command.command)
-    future = link.begin(slot, slot.session, wait_s + client.timeout_s, wait_s > 0)
+    future = link.begin(slot, slot.session, wait_s + client.timeout_s, waits=wait_s > 0)
     try:
-        while not (await asyncio.wait([future], timeout=REPEAT_S))[0]:
+        while True:
+            done, _ = await asyncio.wait([future], timeout=REPEAT_S)
+            if done:
+                break
             link.repeat(slot)
-        await future
+        await future  # raises the call's error, if any
         return slot.reply()
     finally:
-        slot.session = own
+        slot.session = own_session
         link.give_back(slot)
 
 
@@ -237,12 +275,14 @@ class IdempotentClient(AsyncClient):
         # No super().__init__: this client owns nothing that must be closed.
         self._client = client
         self._perform_once = perform
-        self._commands = itertools.count()
-        self.servers, self._nodes = client.servers, client._nodes
+        self._commands = itertools.count()  # counts the commands that were sent
+        self.servers = client.servers
+        self._nodes = client._nodes
         self._timeout_s = client.timeout_s
         self._links = None
         self._client_state = _OldestForms(client._nodes)
-        self._routes = self._client_state.routes = client._routes
+        self._routes = client._routes
+        self._client_state.routes = client._routes
         self._client_state.client = client._client_state.client  # acknowledges the messages
         self._own = CallerState(self._client_state)
 
@@ -256,13 +296,15 @@ class IdempotentClient(AsyncClient):
 
     @property
     def _for_this_loop(self) -> Links:
+        """Raise MalformedError: a call that needs a link of its own takes several requests."""
         raise _refusal("this operation")
 
     async def _ask(self, question: Question[Any]) -> Any:
         return await self._client._ask(question)
 
     async def _send(self, request: Command[Any]) -> Any:
-        if next(self._commands):
+        """Run the client's only command through `perform`. Raises RaftnetError for a second one."""
+        if next(self._commands) > 0:
             raise RaftnetError(
                 "bug in raftnet: two commands were sent with one idempotency key; "
                 "only the first was executed"
@@ -270,15 +312,18 @@ class IdempotentClient(AsyncClient):
         return await self._perform_once(request)
 
 
-def _refusal(what: str) -> MalformedError:
+def _refusal(operation: str) -> MalformedError:
     return MalformedError(
-        f"{what} takes several requests, but an idempotency key covers only one: omit the key"
+        f"{operation} takes several requests, but an idempotency key covers only one: omit the key"
     )
 
 
-def _refused(what: str) -> Any:
+def _refused(operation: str) -> Any:
+    """Return a property that raises MalformedError, to replace a method that takes several
+    requests. `operation` names the method in the error."""
+
     def refuse(_: object) -> NoReturn:
-        raise _refusal(what)
+        raise _refusal(operation)
 
     return property(refuse)
 
@@ -291,12 +336,14 @@ class IdempotentQueue(AsyncQueue):
         self, wait_s: Time = 0.0, lease_s: Time | None = None
     ) -> Message | AsyncLeasedMessage | None:
         """Take one message, like Queue.dequeue."""
-        found = (
-            await self.dequeue_many(1, wait_s)
-            if lease_s is None
-            else await self.lease(lease_s, 1, wait_s)
-        )
-        return found[0] if found else None
+        messages: list[Message] | list[AsyncLeasedMessage]
+        if lease_s is None:
+            messages = await self.dequeue_many(1, wait_s)
+        else:
+            messages = await self.lease(lease_s, 1, wait_s)
+        if not messages:
+            return None
+        return messages[0]
 
     async def dequeue_many(self, count: int, wait_s: Time = 0.0) -> list[Message]:
         """Take up to `count` messages, like Queue.dequeue_many."""
@@ -313,7 +360,8 @@ class IdempotentQueue(AsyncQueue):
         *,
         batch_groups: bool = False,
     ) -> list[AsyncLeasedMessage]:
-        """Lease messages, like Queue.lease. A repeat omits those whose lease has ended since."""
+        """Lease messages, like Queue.lease. A repeated request omits the messages whose lease has
+        ended since. Raises MalformedError for `batch_groups`."""
         if batch_groups:
             raise MalformedError("batch_groups cannot be used with an idempotency key: omit it")
         return await self._perform(
@@ -335,4 +383,5 @@ class IdempotentQueue(AsyncQueue):
 
 
 def _one_wait(wait_s: Time) -> float:
+    """Return `wait_s` in seconds, limited to the longest wait of a single command."""
     return min(to_seconds(wait_s, "wait_s"), dequeues.WAIT_PIECE_S)

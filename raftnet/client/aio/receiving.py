@@ -1,4 +1,8 @@
-"""Leases with late receipts, for the web process. Not part of the public library."""
+"""The commands RECEIVE and SETTLE, for the web process. Not part of the public library.
+
+They are the leases that the SQS API uses, whose receipts may still be used after the lease has
+ended (*late* receipts).
+"""
 
 from raftnet.client.aio.client import AsyncClient
 from raftnet.client.calls import receives
@@ -16,7 +20,8 @@ async def receive(
     consumer: str | None,
     options: int,
 ) -> list[Received]:
-    """Like AsyncQueue.lease, with the options of a RECEIVE."""
+    """Lease messages like AsyncQueue.lease, but with a RECEIVE. `options` are that command's
+    flags."""
     return await client._perform(
         receives.receive(client._caller, queue, lease_s, count, wait_s, consumer, options)
     )

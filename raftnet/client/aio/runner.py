@@ -1,7 +1,14 @@
 """AsyncRunner: runs the operations of calls/ for an AsyncClient.
 
-All calls to a shard share one AsyncLink, and each holds a CallSlot until it is answered. A
-cancelled call leaves its slot to CancelledCalls.
+An *operation* is a Command (a write, sent in a session), a Question (a read), or a generator that
+yields them and receives their results. All calls to a shard share one AsyncLink, and each holds a
+CallSlot until it is answered. A cancelled call leaves its slot to CancelledCalls, where the next
+call for the same messages may *adopt* it.
+
+A request goes to the client's *home*, the cluster that it was given, unless the store is sharded.
+Then it goes straight to the owner of its names, or through a Router (calls/routing.py) if that
+owner is unknown or answers MOVED. A command is *resumed* if it continues the session of an earlier
+request whose outcome is unknown (core/resume.py).
 """
 
 import asyncio
@@ -47,7 +54,8 @@ from raftnet.wire.frames import Kind
 from raftnet.wire.slots import slot_of
 from raftnet.wire.watches import decode_watch
 
-_READ, _WATCH = int(Kind.READ), int(Kind.WATCH)
+_READ = int(Kind.READ)
+_WATCH = int(Kind.WATCH)
 # Takes a node's address and its pending reply. It returns the reply, or raises NoAnswerError early.
 Guard = Callable[[str, Awaitable[bytes]], Awaitable[bytes]]
 
@@ -69,17 +77,23 @@ class AsyncRunner(ClientBase):
         super().__init__(nodes, timeout_s, resume)
         self._links: Links | None = None
         self._idle_connections: IdleConnections | None = None  # for questions to one node
-        self._guard: Guard | None = None  # likewise
+        self._guard: Guard | None = None  # awaits the replies to those questions
         self._taskless_state = _TaskState(self._client_state)  # used outside any task
         # By the task's id(). Every call looks here, and a WeakKeyDictionary is much slower.
         self._task_states: dict[int, _TaskState] = {}
 
     async def _close(self, limit_s: float) -> None:
+        """Fail the calls in flight, finish the background work, and close sessions and connections.
+
+        Returning messages and closing the sessions may take `limit_s`, or the client's time limit
+        if that is shorter.
+        """
         if self._idle_connections is not None:
             self._idle_connections.close()
         if self._links is None:
             return
-        links, self._links = self._for_this_loop, None
+        links = self._for_this_loop
+        self._links = None
         for cancelled in links.cancelled.values():
             cancelled.end_calls()
         with contextlib.suppress(TimeoutError):
@@ -87,14 +101,10 @@ class AsyncRunner(ClientBase):
                 await self._finish_pipelines()
                 async with asyncio.timeout(min(limit_s, self._timeout_s)):
                     await links.settle()
-                    await asyncio.gather(
-                        *[
-                            future
-                            for link in list(links.by_nodes.values())
-                            for future in _end_sessions(link, limit_s)
-                        ],
-                        return_exceptions=True,
-                    )
+                    closing = []
+                    for link in list(links.by_nodes.values()):
+                        closing += _end_sessions(link, limit_s)
+                    await asyncio.gather(*closing, return_exceptions=True)
             finally:
                 links.close()
                 await links.wait_closed()
@@ -103,7 +113,9 @@ class AsyncRunner(ClientBase):
         """Wait for the acknowledgements of consume() loops; only briefly after a cancellation."""
         if self._pipelines:
             task = asyncio.current_task()
-            limit_s = END_S if task is not None and task.cancelling() else math.inf
+            limit_s = math.inf
+            if task is not None and task.cancelling():
+                limit_s = END_S
             await asyncio.gather(*[acks.finish(limit_s) for acks in self._pipelines])
 
     # --- the current event loop and task
@@ -121,21 +133,25 @@ class AsyncRunner(ClientBase):
         return links
 
     def _move_to_this_loop(self, old: Links | None) -> Links:
+        """Create links for the running event loop and process, in place of `old`. Raises
+        MalformedError if another open event loop still uses the client."""
         if old is not None and old.home.belongs_to_other_loop:
             raise MalformedError(
                 "this AsyncClient is in use by another event loop: create one "
                 "client per loop, or close the other loop first"
             )
-        links = self._links = Links(self._client_state, self._nodes, self._timeout_s)
+        links = Links(self._client_state, self._nodes, self._timeout_s)
+        self._links = links
         self._nodes.awaited = links.home.awaited
         self._pipelines.clear()  # they belong to the old loop
         return links
 
     @property
     def _caller(self) -> _TaskState:  # type: ignore[override]
+        """The state of the current task, or a shared state outside any task."""
         try:
             task = asyncio.current_task()
-        except RuntimeError:
+        except RuntimeError:  # no event loop is running
             return self._taskless_state
         if task is None:
             return self._taskless_state
@@ -143,17 +159,22 @@ class AsyncRunner(ClientBase):
 
     def _add_task_state(self, task: "asyncio.Task[Any]") -> _TaskState:
         """Create the state of a task, which is dropped together with the task."""
-        state = self._task_states[id(task)] = _TaskState(self._client_state)
-        states, key = self._task_states, id(task)
+        states = self._task_states
+        key = id(task)
+        state = states[key] = _TaskState(self._client_state)
         state.task = weakref.ref(task, lambda _: states.pop(key))
         return state
 
     async def _settle(self, data: bytes = b"", start: int = OPERATION_AT) -> None:
-        """Wait for this task's unfinished work, which must precede its next call. That call's
-        command may be given, at `start`."""
+        """Wait for this task's unfinished work, which must precede its next call.
+
+        `data[start:]` is that call's command, if it is given. Acknowledgements for another shard
+        than the command's are then not awaited.
+        """
         for settle in list(self._caller.unsettled):
-            if not (self._routes.is_needed and self._is_apart(settle, data[start:])):
-                await settle()
+            if self._routes.is_needed and self._is_apart(settle, data[start:]):
+                continue
+            await settle()
 
     def _precede_next_call(self, task: "asyncio.Task[None]") -> None:
         """Make the current task's next call wait for a background task."""
@@ -177,7 +198,8 @@ class AsyncRunner(ClientBase):
         return follow(operation, self._perform)
 
     async def _iterate(self, operation: ItemSteps) -> AsyncIterator[Any]:
-        """Yield the operation's items as they arrive."""
+        """Run an operation that produces items, and yield them as they arrive. The result or error
+        of each of its requests is passed back into the operation."""
         try:
             request = next(operation)
             while True:
@@ -187,42 +209,45 @@ class AsyncRunner(ClientBase):
                     request = next(operation)
                     continue
                 try:
-                    found = await self._perform(request)  # type: ignore[arg-type]
+                    result = await self._perform(request)  # type: ignore[arg-type]
                 except RaftnetError as error:
                     request = operation.throw(error)
                 else:
-                    request = operation.send(found)
+                    request = operation.send(result)
         except StopIteration:
             return
 
     async def _send(self, request: Command) -> Any:
-        """Run a command in the session of a slot and return its result."""
-        links, caller, client_state = self._for_this_loop, self._caller, self._client_state
+        """Run a command at its shard, in the session of a slot, and return its result."""
+        links = self._for_this_loop
+        caller = self._caller
+        client_state = self._client_state
         command, _, wait_s, marked, nodes, resumes = request
-        if nodes is not None:
+        if nodes is not None:  # the request names its shard
             link = links.at(nodes)
         else:
             link = links.home
             if caller.unsettled:
                 await self._settle(command)
-            if self._routes.is_needed:
+            if self._routes.is_needed:  # the store is sharded
                 owner = self._routes.direct(command, OPERATION_AT)
                 if owner is None or client_state.resumed:
                     return await self._route_command(request)
                 link = links.by_nodes.get(owner) or links.at(owner)
-        if marked is None:
+        if marked is None:  # the bytes by which a resume token recognizes the command
             marked = command
         limit_s = wait_s + self._timeout_s
-        cancelled, resumed, sent = links.cancelled[link], None, time.time()
-        adopted = None
+        cancelled = links.cancelled[link]
+        sent_at = time.time()
+        adopted = resumed = None
         if cancelled.parked and not client_state.resumed:
             adopted = cancelled.adopt(request, limit_s)
-        if adopted is not None:
+        if adopted is not None:  # a cancelled call has already sent this request
             slot, future = adopted
             session = slot.session
-            caller.newest = session.session, session.next_sequence - 1, marked, sent
+            caller.newest = session.session, session.next_sequence - 1, marked, sent_at
         else:
-            turns = link.lanes.writes
+            turns = link.lanes.writes  # each kind of call has its own limit (turns.py)
             if wait_s > 0:
                 turns = link.lanes.waits
             elif command[OPERATION_AT] in SETTLING:
@@ -231,13 +256,14 @@ class AsyncRunner(ClientBase):
             if not turns.take(weight):
                 caller.newest = None  # if it is cancelled now, there is nothing to resume
                 limit_s -= await link.wait_for_turn(turns, min(limit_s, self._timeout_s), weight)
-                sent = time.time()
-            slot = link.take(True, turns, weight)
+                sent_at = time.time()
+            slot = link.take(writes=True, turns=turns, weight=weight)
             if client_state.resumed:
                 resumed = self._resume(link, slot, marked)
-                sent = sent if resumed is None else resumed.sent
+                if resumed is not None:
+                    sent_at = resumed.sent
             session = slot.session
-            caller.newest = session.session, session.next_sequence, marked, sent
+            caller.newest = session.session, session.next_sequence, marked, sent_at
             session.submit(command)
             future = link.begin(slot, session, limit_s, wait_s > 0, now=slot.written)
         slot.request = request
@@ -248,47 +274,46 @@ class AsyncRunner(ClientBase):
                     break
                 except NoAnswerError as error:
                     future = link.resume(slot, error, max(wait_s, 0.0) + self._timeout_s, resumes)
-            found = result_of(request, slot.reply())
+            result = result_of(request, slot.reply())
         except MalformedError as error:
-            # the session is not used again: the next request would acknowledge that reply
-            link.discard(slot)
+            link.discard(slot)  # if the session were used again, it would acknowledge that reply
             if resumed is None:
                 raise
             raise client_state.keep_resumed(resumed, error) from error
         except RaftnetError as error:
             if slot.future is future:  # or else `close` has taken over the slot
                 link.free_after_error(slot)
-            if fallback_of(session) is not None:
+            if fallback_of(session) is not None:  # no room for a new session: use the old one
                 return await self._send(request)
-            if (
-                nodes is None
-                and isinstance(error, RefusedError)
-                and (self._routes.should_follow(error))
-            ):
-                rest = shortened(request, slot.deadline - self._timeout_s)
-                return await self._route_command(rest, error, resumed is not None)
-            raise
+            has_moved = nodes is None and self._routes.should_follow(error)
+            if not has_moved or not isinstance(error, RefusedError):
+                raise
+            remaining = shortened(request, began=slot.deadline - self._timeout_s)
+            return await self._route_command(remaining, error, was_resumed=resumed is not None)
         except BaseException:
             cancelled.abandon(slot, future)
             raise
         if wait_s > 0:  # the session was in use until now
             slot.used = session_clock()
         link.give_back(slot)
-        return found
+        return result
 
     async def _route_command(
         self, request: Command, refusal: RefusedError | None = None, was_resumed: bool = False
     ) -> Any:
-        """Send a command to the shard that has its names."""
+        """Send a command through a Router to the shard that owns its names, and return its result.
+
+        A command for several shards is split, and its parts run concurrently. `refusal` is the
+        MOVED that an earlier attempt got, and `was_resumed` says whether that attempt resumed a
+        request.
+        """
         router = self._router(request.wait_s)
-        if not was_resumed and (parts := router.split(request)):
-            return router.join(
-                request,
-                parts,
-                await asyncio.gather(
-                    *[self._route_command(part.command) for part in parts], return_exceptions=True
-                ),
-            )
+        if not was_resumed:
+            parts = router.split(request)
+            if parts:
+                calls = [self._route_command(part.command) for part in parts]
+                results = await asyncio.gather(*calls, return_exceptions=True)
+                return router.join(request, parts, results)
         return await self._route(router.command(request, refusal, was_resumed))
 
     async def _route(self, steps: Operation) -> Any:
@@ -303,7 +328,11 @@ class AsyncRunner(ClientBase):
         return await follow(steps, perform)
 
     def _resume(self, link: AsyncLink, slot: CallSlot, marked: bytes) -> Resumed | None:
-        """Give the slot the session of the resumed request, unless another call took it."""
+        """Give the slot the session of the request that the client was told to resume.
+
+        Returns that request, or None if another call has taken it. Raises MalformedError if it is
+        not the command `marked`.
+        """
         try:
             taken = self._client_state.take_resumed(marked, slot.ids)
         except MalformedError:
@@ -315,59 +344,74 @@ class AsyncRunner(ClientBase):
         return resumed
 
     async def _ask(self, question: Question) -> Any:
-        """Ask the leader, or the node that the question names, and return the result."""
+        """Run a Question and return its result. It is a watch, a pause, a read from the leader of a
+        shard, or a read from the node at its `address`."""
         kind, body, reply_kind, read, address, of_leader, wait_s, shard, about, _ = question
-        caller, limit_s = self._caller, wait_s + self._timeout_s
+        caller = self._caller
+        limit_s = wait_s + self._timeout_s
         if kind == _WATCH:
             nodes = self._routes.owner_of(slot_of(decode_watch(body).name))
             link = self._for_this_loop.at(nodes)
             event = await _next_change(link, body, question.while_value, wait_s)
-            return None if event is None else read(caller, event)
+            if event is None:
+                return None
+            return read(caller, event)
         if kind == PAUSE:
             return await asyncio.sleep(wait_s)
-        if address is None:
-            links = self._for_this_loop
-            if shard is not None:
-                link = links.at(shard)
-            else:
-                link = links.home
-                if caller.unsettled:
-                    await self._settle(body if kind == _READ else b"", READ_AT)
-                if self._routes.is_needed and kind == _READ:
-                    owner = self._routes.direct(body, READ_AT)
-                    if owner is None:
-                        return await self._route(self._router(wait_s).question(question))
-                    link = links.by_nodes.get(owner) or links.at(owner)
-            turns = link.lanes.reads
-            if not turns.take(1):
-                limit_s -= await link.wait_for_turn(turns, limit_s)
-            slot = link.take(turns=turns)
-            exchange = Read(kind, body, reply_kind, slot.next_id(), of_leader)
-            if shard is not None:
-                exchange.about = about
-            try:
-                await link.begin(slot, exchange, limit_s, now=0.0)  # a read has no age
-            finally:
-                link.give_back(slot)
-            try:
-                return read(caller, exchange.answer)  # type: ignore[arg-type]
-            except RefusedError as error:
-                if shard is None and self._routes.should_follow(error):
-                    router = self._router(slot.deadline - self._timeout_s - clock())
-                    return await self._route(router.question(question, error))
-                raise
-        nodes = self._nodes
-        way = nodes.way_to(address)
+        if address is not None:
+            reply = await self._ask_by_name(address, question, limit_s)
+            return read(caller, reply)
+
+        links = self._for_this_loop
+        if shard is not None:
+            link = links.at(shard)
+        else:
+            link = links.home
+            if caller.unsettled:
+                if kind == _READ:
+                    await self._settle(body, READ_AT)
+                else:
+                    await self._settle()
+            if self._routes.is_needed and kind == _READ:
+                owner = self._routes.direct(body, READ_AT)
+                if owner is None:
+                    return await self._route(self._router(wait_s).question(question))
+                link = links.by_nodes.get(owner) or links.at(owner)
+
+        turns = link.lanes.reads
+        if not turns.take(1):
+            limit_s -= await link.wait_for_turn(turns, limit_s)
+        slot = link.take(turns=turns)
+        exchange = Read(kind, body, reply_kind, slot.next_id(), of_leader)
+        if shard is not None:
+            exchange.about = about
         try:
-            reply = await self._ask_node(way, question, limit_s)
+            await link.begin(slot, exchange, limit_s, now=0.0)  # a read has no age
+        finally:
+            link.give_back(slot)
+        try:
+            return read(caller, exchange.answer)  # type: ignore[arg-type]
+        except RefusedError as error:
+            if shard is None and self._routes.should_follow(error):  # the name has moved
+                router = self._router(slot.deadline - self._timeout_s - clock())
+                return await self._route(router.question(question, error))
+            raise
+
+    async def _ask_by_name(self, name: str, question: Question, limit_s: float) -> bytes:
+        """Ask the node with this name, and return the body of its reply. If the name cannot be
+        reached, as behind a mapped port, try the address at which that node has greeted."""
+        nodes = self._nodes
+        address = nodes.way_to(name)
+        try:
+            return await self._ask_node(address, question, limit_s)
         except NoAnswerError as error:
-            nodes.not_reached(way, str(error))
-            if nodes.way_to(address) == way:
+            nodes.not_reached(address, str(error))
+            if nodes.way_to(name) == address:
                 raise
-            reply = await self._ask_node(nodes.way_to(address), question, limit_s)
-        return read(caller, reply)
+            return await self._ask_node(nodes.way_to(name), question, limit_s)
 
     def _ask_node(self, address: str, question: Question, limit_s: float) -> Awaitable[bytes]:
+        """Return an awaitable for one node's reply. It passes through the guard, if one is set."""
         reply = ask_node(
             self._nodes.endpoint.only(address),
             question.kind,
@@ -384,10 +428,16 @@ class AsyncRunner(ClientBase):
 async def _next_change(
     link: AsyncLink, watch: bytes, while_value: bytes | None, wait_s: float
 ) -> bytes | None:
-    """Run a NextChange for `wait_s` at most, and return its answer."""
+    """Watch a key for at most `wait_s`, and return the body of the event with its next change.
+
+    Returns None if no event came. core/exchange.py explains `while_value`, at NextChange.
+    """
     answer = None
+    timeout_s = None
+    if wait_s != math.inf:
+        timeout_s = wait_s
     with contextlib.suppress(TimeoutError):
-        async with asyncio.timeout(None if wait_s == math.inf else wait_s), link.watch_turns:
+        async with asyncio.timeout(timeout_s), link.watch_turns:
             slot = link.take()
             exchange = NextChange(watch, slot.next_id(), while_value)
             try:
@@ -401,8 +451,10 @@ async def _next_change(
 
 
 def _end_sessions(link: AsyncLink, limit_s: float) -> "list[asyncio.Future[CallSlot]]":
-    """Begin to close the used sessions at the leader, if the link is connected. A session that is
-    not closed expires by itself."""
+    """Send a CLOSE for each session that the link has used, and return the futures of the answers.
+
+    Nothing is sent if the link is not connected. A session that is not closed expires by itself.
+    """
     if not link.is_connected:
         return []
     futures = []

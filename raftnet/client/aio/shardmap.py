@@ -1,4 +1,8 @@
-"""An AsyncClient's knowledge of its store, for the web process. Not part of the public library."""
+"""An AsyncClient's knowledge of its store, for the web process. Not part of the public library.
+
+A *store* is a set of shards, and a *view* is one shard's copy of their map (core/routes.py). The
+*root* of a name is the part that decides which shard owns it (wire/slots.py).
+"""
 
 from raftnet.client.aio.client import AsyncClient
 from raftnet.client.aio.runner import Guard
@@ -22,7 +26,8 @@ def meet(client: AsyncClient, address: str, cluster_id: bytes, view: View) -> No
 
 
 def set_guard(client: AsyncClient, guard: Guard) -> None:
-    """Let `guard` await the reply to each request to a named node, except a STATUS."""
+    """Make each request to a named node, except a STATUS, await its reply through `guard`. The
+    guard can fail the request early."""
     client._guard = guard
 
 
@@ -32,12 +37,14 @@ def home_of(client: AsyncClient) -> int:
 
 
 def shard_of(client: AsyncClient, subject: Subject | None) -> int:
-    """Like Client.shard_of; 0 for None."""
-    return 0 if subject is None else client.shard_of(subject)
+    """Return the number of the shard that owns a name or slot, or 0 if `subject` is None."""
+    if subject is None:
+        return 0
+    return client.shard_of(subject)
 
 
 async def local_view(client: AsyncClient, address: str) -> View:
-    """Return the view in one node's own state."""
+    """Return the view of the node at `address`, from its own state. This needs no leader."""
     return await client._perform(
         Question(Kind.READ, LOCAL_MAP, Kind.READ_REPLY, lambda _, body: read_view(body), address)
     )
@@ -46,10 +53,17 @@ async def local_view(client: AsyncClient, address: str) -> View:
 async def queues_page(
     client: AsyncClient, after: bytes, limit: int, prefix: bytes, beside: bytes = b""
 ) -> tuple[queues.Names, bytes]:
-    """Like Client.queues_page, for a caller that wants only names with this prefix. If the prefix
-    includes a whole root, only that root's shard is asked. With `beside`, only that queue's
-    shard is asked."""
-    about = beside or (b"" if subject_of_prefix(prefix) == EVERY_SLOT else prefix)
+    """Return one page of queue names like Client.queues_page, from as few shards as possible.
+
+    With `beside`, only the shard of that queue is asked. Otherwise, if `prefix` includes a whole
+    root, only that root's shard is asked. The caller must want only names with that prefix.
+    """
+    if beside:
+        about = beside
+    elif subject_of_prefix(prefix) == EVERY_SLOT:
+        about = b""  # ask all shards
+    else:
+        about = prefix
     return await follow(
         queues.page(client._caller, after, limit, None),
         lambda question: client._perform(question._replace(about=about)),
@@ -60,15 +74,13 @@ async def statistics(client: AsyncClient, shard: int) -> Statistics:
     """Return the statistics of a shard's leader. Shard 0 is the client's own cluster."""
     if not shard:
         return await client.statistics()
-    return await client.statistics(
-        await client._perform(
-            Question(
-                Kind.STATUS,
-                b"",
-                Kind.STATUS_REPLY,
-                lambda _, body: decode_status(body).address,
-                of_leader=True,
-                nodes=client._routes.nodes_of(shard),
-            )
-        )
+    question = Question(
+        Kind.STATUS,
+        b"",
+        Kind.STATUS_REPLY,
+        lambda _, body: decode_status(body).address,
+        of_leader=True,
+        nodes=client._routes.nodes_of(shard),
     )
+    leader_address = await client._perform(question)
+    return await client.statistics(leader_address)

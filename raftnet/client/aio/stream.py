@@ -1,8 +1,8 @@
 """A pipelined stream of messages into one queue, like client/blocking/stream.py.
 
-Rules: a stream holds one slot while it lasts. The task that iterates over it may call the client
-between two ids, and so may the iterator of the messages: the messages so far are then enqueued
-first.
+A stream holds one CallSlot while it lasts, and a session that moves between shards with its queue
+(core/slotsessions.py). The task that iterates over it may call the client between two ids, and so
+may the iterator of the messages: the messages so far are then enqueued first.
 """
 
 import asyncio
@@ -22,7 +22,11 @@ _YIELD_EVERY = 1_000  # messages after which other tasks may run
 
 
 class AsyncStream:
-    """The work behind AsyncQueue.enqueue_stream. `encode` makes the command for one message."""
+    """The implementation of AsyncQueue.enqueue_stream.
+
+    `encode` makes the command for one message. With `refusals`, a refused message yields its
+    RefusedError in place of an id; otherwise that error is raised.
+    """
 
     def __init__(
         self, client: AsyncRunner, queue: bytes, encode: Callable[[bytes], bytes], refusals: bool
@@ -30,26 +34,28 @@ class AsyncStream:
         self._client = client
         self._encode = encode
         self._refusals = refusals
-        self._home = slot_of(queue)  # the queue's slot in the store
-        self._used = 0.0
+        self._queue_slot = slot_of(queue)  # the queue's slot in the store
+        self._used_at = 0.0  # when the session was last used, by `session_clock`
 
     async def ids(self, messages: MessagesAndNone) -> AsyncIterator[int | RefusedError]:
-        """Yield the id of each message, in order."""
-        client, encode = self._client, self._encode
+        """Enqueue the messages, and yield the id of each, in order. A None among the messages waits
+        until all earlier ones are answered."""
+        client = self._client
+        encode = self._encode
         unsettled = client._caller.unsettled
         self._links = client._for_this_loop
-        nodes = await client._route(client._router().owner(self._home))
+        nodes = await client._route(client._router().owner(self._queue_slot))
         link = self._links.at(nodes)
         turns = link.lanes.waits
         if not turns.take(1):
             await link.wait_for_turn(turns, client.timeout_s)
         self._connect(nodes)
         session = self._session = self._link.slot_sessions.take(
-            self._home, self._slot.ids, SESSION_IDLE_S
+            self._queue_slot, self._slot.ids, SESSION_IDLE_S
         )
         unsettled.append(self.settle)
         try:
-            async for message in _each(messages):
+            async for message in _as_async(messages):
                 if message is not None:
                     session.submit(encode(message_data(message)))
                     if not session.full:
@@ -59,15 +65,15 @@ class AsyncStream:
                         await self._progress()
                 else:
                     await self.settle()
-                for found in self._take_ids():
-                    yield found
+                for message_id in self._take_ids():
+                    yield message_id
             while session.unanswered:
                 await self._progress()
-                for found in self._take_ids():
-                    yield found
-            for found in self._take_ids():  # answered while another call waited
-                yield found
-            self._link.slot_sessions.give_back(self._home, session, self._used)
+                for message_id in self._take_ids():
+                    yield message_id
+            for message_id in self._take_ids():  # answered while another call waited
+                yield message_id
+            self._link.slot_sessions.give_back(self._queue_slot, session, self._used_at)
         finally:
             # The requests in flight continue, and their answers are ignored.
             turns.release(1)
@@ -75,10 +81,12 @@ class AsyncStream:
             self._link.give_back(self._slot)
 
     def _connect(self, nodes: Nodes) -> None:
+        """Take a CallSlot on the link to this shard."""
         self._link = self._links.at(nodes)
         self._slot = self._link.take()
 
     def _take_ids(self) -> Iterator[int | RefusedError]:
+        """Yield the ids that have arrived since the last call."""
         for reply in self._session.take_answers():
             yield from reply_ids(reply, self._refusals)
 
@@ -89,7 +97,8 @@ class AsyncStream:
 
     def _push(self) -> None:
         """Send the messages that the session allows to be in flight."""
-        link, slot = self._link, self._slot
+        link = self._link
+        slot = self._slot
         link.check_owner()
         if slot.future is not None and slot.future.done():
             slot.future.result()  # raises an error that came while nobody waited
@@ -101,8 +110,14 @@ class AsyncStream:
             link.begin(slot, self._session, limit_s, streaming=True)
 
     async def _progress(self, waits: bool = True) -> None:
-        """Send, and wait for the next answer. After MOVED, the same frames go to the new owner."""
-        client, session, self._used = self._client, self._session, session_clock()
+        """Send the pending messages, and if `waits`, wait for the next answer.
+
+        After MOVED, the stream switches to the queue's new shard, where the next call sends the
+        same frames.
+        """
+        client = self._client
+        session = self._session
+        self._used_at = session_clock()
         try:
             self._push()
             assert self._slot.future is not None
@@ -113,19 +128,21 @@ class AsyncStream:
                 raise
             session.connection_lost()
             nodes = await client._route(
-                client._router().follow_session(self._home, self._link.nodes, session)
+                client._router().follow_session(self._queue_slot, self._link.nodes, session)
             )
             self._link.give_back(self._slot)
             self._connect(nodes)
             session.reconnect(self._slot.ids)
 
 
-async def _each(messages: MessagesAndNone) -> AsyncIterator[str | bytes | None]:
+async def _as_async(messages: MessagesAndNone) -> AsyncIterator[str | bytes | None]:
+    """Yield the items of a plain or asynchronous iterable. With a plain one, other tasks get to run
+    after every _YIELD_EVERY items."""
     if isinstance(messages, AsyncIterable):
         async for message in messages:
             yield message
         return
     for count, message in enumerate(messages, 1):
         yield message
-        if not count % _YIELD_EVERY:
+        if count % _YIELD_EVERY == 0:
             await asyncio.sleep(0)
