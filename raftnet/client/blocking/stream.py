@@ -1,10 +1,12 @@
 """A stream of messages into one queue, pipelined: many are in flight at once.
 
-Rules: a stream has its own channel, and a session that moves with its queue's slot. Each
-message is a separate command, so its sequence does not depend on how commands are packed into
-requests. The stream's thread may call the client between two ids, and so may the iterator of the
-messages: the messages so far are then enqueued first. The lock is held whenever the session is
-used, never while the caller's code runs.
+A stream has its own *channel*, a connection from the pool (pool.py). Its session moves between
+shards together with its queue's slot (core/slotsessions.py). Each message is a separate command, so
+its sequence does not depend on how commands are packed into requests.
+
+The stream's thread may call the client between two ids, and so may the iterator of the messages:
+the messages so far are then enqueued first. The lock is held whenever the session is used, never
+while the caller's code runs.
 """
 
 import threading
@@ -38,8 +40,12 @@ class InFlight(NamedTuple):
 
 
 class Stream:
-    """The body of Queue.enqueue_stream. `encode` makes the command for one message.
-    `after_turn` is called after each wait for the node, and may raise to end the stream."""
+    """The implementation of Queue.enqueue_stream.
+
+    `encode` makes the command for one message. With `refusals`, a refused message yields its
+    RefusedError in place of an id; otherwise that error is raised. `after_turn` is called after
+    each wait for the node, and may raise to end the stream.
+    """
 
     def __init__(
         self,
@@ -59,14 +65,16 @@ class Stream:
         self._lock = threading.Lock()
 
     def ids(self, messages: Iterable[str | bytes | None]) -> Iterator[int | RefusedError]:
-        """Yield the id of each message, in order."""
-        encode, lock = self._encode, self._lock
+        """Enqueue the messages, and yield the id of each, in order. A None among the messages waits
+        until all earlier ones are answered, and yields their ids."""
+        encode = self._encode
+        lock = self._lock
         client = self._client
-        self._connect(client._perform(client._router().owner(self._slot)))
-        self._session = session = self._pool.slot_sessions.take(
-            self._slot, client._request_ids, SESSION_IDLE_S
-        )
-        self._used = 0.0
+        owner = client._perform(client._router().owner(self._slot))
+        self._connect(owner)
+        session = self._pool.slot_sessions.take(self._slot, client._request_ids, SESSION_IDLE_S)
+        self._session = session
+        self._used = 0.0  # when the session was last used, by `session_clock`
         self._unsettled.append(self._settle)
         try:
             for message in messages:
@@ -75,7 +83,7 @@ class Stream:
                     continue
                 with lock:
                     session.submit(encode(message_data(message)))
-                    if not session.full:
+                    if not session.full:  # collect a whole frame before sending
                         continue
                     self._turn(clock() + self._timeout_s, block=False)
                     while session.full:
@@ -92,6 +100,7 @@ class Stream:
             self._pool.give_back(self._channel)
 
     def _connect(self, nodes: Nodes) -> None:
+        """Take a channel to this shard."""
         self._pool = self._client._pool_of(nodes)
         self._channel = self._pool.take()
 
@@ -101,7 +110,8 @@ class Stream:
             yield from reply_ids(reply, self._refusals)
 
     def in_flight(self) -> InFlight | None:
-        """Return the messages whose outcome is unknown after an error; see `resume_stream`."""
+        """Return the messages whose outcome is unknown after an error, or None if there are none.
+        `resume_stream` can ask for their outcome."""
         session = self._session
         if session.known:
             return None
@@ -122,6 +132,7 @@ class Stream:
                 self._lock.release()
 
     def _drain(self) -> Iterator[int | RefusedError]:
+        """Wait for the answers to all messages so far, and yield their ids as they arrive."""
         while True:
             with self._lock:
                 # while we yielded, another call may have received the rest
@@ -135,9 +146,11 @@ class Stream:
                 yield from reply_ids(reply, self._refusals)
 
     def _await_answer(self) -> None:
+        """Wait until one more request is answered, or none is left."""
         session = self._session
-        before, deadline = session.acknowledged, clock() + self._timeout_s
-        while session.unanswered and session.acknowledged == before:
+        acknowledged_before = session.acknowledged
+        deadline = clock() + self._timeout_s
+        while session.unanswered and session.acknowledged == acknowledged_before:
             self._turn(deadline)
 
     def _turn(self, deadline: float, block: bool = True) -> None:
@@ -145,9 +158,13 @@ class Stream:
         self._after_turn()
 
     def _exchange(self, deadline: float, block: bool = True) -> None:
-        """Run one turn of the link. After MOVED, the same frames go to the queue's new owner."""
-        client, link, session = self._client, self._channel.link, self._session
-        client._nodes.awaited, self._used = link.awaited, session_clock()
+        """Send and receive once on the link. After MOVED, switch to the queue's new shard, where
+        the next call sends the same frames."""
+        client = self._client
+        link = self._channel.link
+        session = self._session
+        self._used = session_clock()
+        client._nodes.awaited = link.awaited
         try:
             link.turn(session, deadline + link.timeouts.extra_s, block)
         except RaftnetError as error:
@@ -165,18 +182,23 @@ class Stream:
 def resume_stream(
     client: Runner, session: bytes, sequence: int, late: bool, commands: list[bytes]
 ) -> list[int | RefusedError]:
-    """Return the outcomes of messages that another process had in flight, enqueueing those that it
-    had not. The two processes may even race.
+    """Return the id or refusal of each message that another process had in flight.
+
+    Messages that were not enqueued yet are enqueued now. The two processes may even race. `session`
+    and `sequence` are from that process's InFlight. `late` means that the session may have expired,
+    so that nothing is enqueued unless it still exists.
 
     `commands` are those of the first messages. The result covers the request in which the first one
-    was sent, which may have had more. Raises RefusedError with a code of OUTCOME_LOST if nobody
-    can tell any more."""
-    request = EarlierRequest(
-        session, sequence, late, commands, next(client._request_ids) & 0xFFFFFFFF
-    )
-    deadline, router = clock() + client.timeout_s, client._router()
+    was sent, which may have had more. Raises RefusedError with a code of OUTCOME_LOST if the
+    cluster no longer knows the outcome.
+    """
+    request_id = next(client._request_ids) & 0xFFFFFFFF
+    request = EarlierRequest(session, sequence, late, commands, request_id)
+    deadline = clock() + client.timeout_s
+    router = client._router()
     client._settle()
-    nodes, slot = client._nodes, slot_of_session(session)
+    nodes = client._nodes
+    slot = slot_of_session(session)
     while request.answer is None:
         try:
             client._exchange(request, deadline, nodes)
@@ -186,7 +208,7 @@ def resume_stream(
             if slot is None or not client._routes.should_follow(error):
                 raise
             nodes = client._perform(router.follow_session(slot, nodes, request))
-    return list(reply_ids(decode_reply(request.answer), True))
+    return list(reply_ids(decode_reply(request.answer), refusals=True))
 
 
 def reply_ids(reply: Reply, refusals: bool) -> Iterable[int | RefusedError]:
@@ -198,6 +220,7 @@ def reply_ids(reply: Reply, refusals: bool) -> Iterable[int | RefusedError]:
 
 
 def _result_ids(results: list[tuple[int, bytes]], refusals: bool) -> Iterator[int | RefusedError]:
+    """Yield the ids in a list of (status, payload). `refusals` is as for `reply_ids`."""
     for status, payload in results:
         try:
             check_status(status, payload)
