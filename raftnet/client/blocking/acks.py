@@ -1,8 +1,9 @@
-"""BlockingAcks: the I/O of an AckPipeline for the blocking client.
+"""BlockingAcks: the I/O of an AckPipeline (calls/acks.py) for the blocking client.
 
-Rules: it holds a channel only while replies are missing. Nobody reads them while a job runs, so
-during a long job a thread does, and sends the acknowledgements again if the leader has changed. The
-lock is held whenever the channel is used, never while the program's code runs.
+A consume() loop sends its acknowledgements without waiting for the replies. It holds a *channel*, a
+connection with a session (pool.py), only while replies are missing. The loop cannot read them while
+a job runs, so during a long job a thread does, and sends the acknowledgements again if the leader
+has changed. The lock is held whenever the channel is used, never while the program's code runs.
 """
 
 import contextlib
@@ -35,9 +36,11 @@ class BlockingAcks(AckPipeline):
     ) -> None:
         super().__init__(client, held, say, queue)
         self._lock = threading.RLock()
-        self._is_busy = False  # with the lock: a signal handler has interrupted this code
-        self._taken: tuple[Pool, Channel] | None = None
-        self._is_written = True
+        # Whether the channel is being used. If that is so for a caller that has just got the lock,
+        # the caller is a signal handler that has interrupted this code.
+        self._is_busy = False
+        self._taken: tuple[Pool, Channel] | None = None  # only while replies are missing
+        self._is_written = True  # whether all posted acknowledgements are written to the socket
         self._thread: RepeatingThread | None = None
         self._has_posted = False  # since the thread last checked
 
@@ -53,12 +56,14 @@ class BlockingAcks(AckPipeline):
             if self._thread is None:
                 self._start_thread()
             channel = self._channel()
-            link, session = channel.link, channel.session
+            link = channel.link
+            session = channel.session
             self._submit(session)
             if link.connection is not None and link.search.is_healthy:
-                before = session.acknowledged
+                acknowledged_before = session.acknowledged
+                # Send, and take the replies that have already arrived.
                 link.turn(session, clock() + self._client._timeout_s, block=False)
-                if session.acknowledged != before or not session.unanswered:
+                if session.acknowledged != acknowledged_before or not session.unanswered:
                     self._read(session)
                 self._is_written = not (session.has_unsent or self._moved)
         except RaftnetError:  # `confirm` tries again, and raises the error
@@ -72,13 +77,20 @@ class BlockingAcks(AckPipeline):
         return self._is_written
 
     def confirm(self, lease: Command[Any] | None = None, resumes: Resumes | None = None) -> Any:
-        """Wait for all acknowledgements, and return the result of `lease`."""
+        """Wait for all acknowledgements. If a `lease` command is given, send it after them and
+        return its result; otherwise return None.
+
+        After a timeout, `resumes` decides whether to keep trying. If the call is interrupted or
+        fails, the messages that the lease has got are returned to their queue.
+        """
         replies: list[Reply] = []
         try:
             self._wait(self._client._timeout_s, lease, replies, resumes=resumes)
-            if lease is not None and is_moved(replies[0]):
+            if lease is None:
+                return None
+            if is_moved(replies[0]):
                 return self._client._send(lease)
-            return None if lease is None else result_of(lease, replies[0])
+            return result_of(lease, replies[0])
         except BaseException:
             if lease is not None and replies:
                 with contextlib.suppress(RaftnetError):
@@ -97,6 +109,7 @@ class BlockingAcks(AckPipeline):
             self._end_thread()
 
     def _settle(self) -> None:
+        """Wait for all acknowledgements before the thread's next call, which fails if they do."""
         if self._process != this_process():  # the parent waits for them
             self._unregister()
             return
@@ -113,12 +126,19 @@ class BlockingAcks(AckPipeline):
         gives_up: bool = False,
         resumes: Resumes | None = None,
     ) -> None:
+        """Take the lock, send what is pending, and wait for all replies, for at most `limit_s`.
+
+        The reply to `lease` is appended to `replies`. With `gives_up`, a failure of the requests is
+        reported instead of raised. Raises NoAnswerError if the lock is not free in time. Does
+        nothing in a signal handler that has interrupted the use of the channel.
+        """
         deadline = clock() + limit_s
         if not self._lock.acquire(timeout=min(limit_s, threading.TIMEOUT_MAX)):
-            raise NoAnswerError("the request timed out", False, problem=NO_ANSWER)
+            raise NoAnswerError("the request timed out", known=False, problem=NO_ANSWER)
         was_busy = self._is_busy
         try:
             self._is_busy = True
+            # `self` is true while any acknowledgement is unconfirmed.
             if not was_busy and (self or self._taken or lease):
                 self._exchange(deadline, lease, replies, resumes)
         except RaftnetError as error:
@@ -136,6 +156,8 @@ class BlockingAcks(AckPipeline):
         replies: list[Reply] | None,
         resumes: Resumes | None,
     ) -> None:
+        """Send the pending acknowledgements and `lease`, read all replies, and return the channel
+        to its pool. After any exception, the channel is discarded. The caller holds the lock."""
         channel = self._channel()
         try:
             self._submit(channel.session, lease, replies)
@@ -145,12 +167,12 @@ class BlockingAcks(AckPipeline):
             except NoAnswerError as error:
                 self._client._continue(channel, error, resumes)
             self._read(channel.session)
-            if self._moved:
-                self._client._route(self._ack_moved(), None)
+            if self._moved:  # these acknowledgements belong to another shard
+                self._client._route(self._ack_moved(), stop=None)
         except RaftnetError:
             self._discard()
             raise
-        except BaseException:
+        except BaseException:  # such as Ctrl-C
             try:
                 if self._leases:
                     self._await_lease(channel)
@@ -161,7 +183,8 @@ class BlockingAcks(AckPipeline):
         self._is_written = True
         taken, self._taken = self._taken, None
         assert taken is not None
-        taken[0].give_back(channel)
+        pool, _ = taken
+        pool.give_back(channel)
 
     def _await_lease(self, channel: Channel) -> None:
         """Get the reply to an interrupted lease, so that its messages can be given back."""
@@ -172,22 +195,28 @@ class BlockingAcks(AckPipeline):
             self._read(channel.session)
 
     def _channel(self) -> Channel:
+        """Return the pipeline's channel, and take one from the pool of the queue's shard if
+        needed."""
         if self._taken is None:
             pool = self._client._pool_of(self._shard())
             self._taken = pool, pool.take(writes=True)
-        return self._taken[1]
+        _, channel = self._taken
+        return channel
 
     def _discard(self, was_interrupted: bool = False) -> None:
+        """Close the channel after a failure. The unconfirmed acknowledgements are sent again later,
+        in a new session."""
         taken, self._taken = self._taken, None
         if taken is not None:
             pool, channel = taken
             pool.discard(channel)
         self._forget_session(was_interrupted)
-        if not self:
+        if not self:  # nothing is unconfirmed
             self._unregister()
 
     def _watch(self) -> None:
-        """Wait for the replies if the loop has sent nothing for a while, and then end."""
+        """Read the missing replies if the loop has sent nothing since the last check, and then end
+        the thread. The thread calls this every WATCH_S."""
         has_posted, self._has_posted = self._has_posted, False
         if has_posted or not self._lock.acquire(blocking=False):
             return
@@ -210,6 +239,7 @@ class BlockingAcks(AckPipeline):
             raise
 
     def _end_thread(self) -> None:
-        if (thread := self._thread) is not None:
+        thread = self._thread
+        if thread is not None:
             thread.end()  # if this is interrupted, `_watch` repeats it
             self._thread = None

@@ -20,8 +20,12 @@ _LOOK_UP_CHECK_S = 0.005  # a look-up has no socket to wait for, so it is checke
 
 
 def run_race(race: Race, endpoint: Endpoint, deadline: float, greets: bool = True) -> Dial:
-    """Return the winner's dial. Raises the first address's OSError or MalformedError, or
-    TimeoutError at the deadline. Without `greets` and TLS, the first dial that connects wins."""
+    """Run the race, and return the winner's dial.
+
+    Raises the OSError or MalformedError of the race's first address, or TimeoutError at the
+    deadline. The first node that answers wins. Without `greets` and without TLS nothing is sent, so
+    the first dial that connects wins.
+    """
     attempts = _Attempts(race, endpoint, greets)
     try:
         while (now := clock()) < deadline:
@@ -56,20 +60,26 @@ class _Attempts:
                 self._start(attempt)
 
     def _start(self, attempt: Attempt) -> None:
+        """Begin to connect to the attempt's IP address, or to look up its node if it has none
+        yet."""
         if attempt.info is not None:
             dial = self._dials[attempt] = Dial(self._endpoint, attempt.info, self._greets)
             self._race.began(attempt, clock())
             with contextlib.suppress(BlockingIOError):
                 dial.socket.connect(dial.socket_address)
-        elif infos := numeric_infos(attempt.address):
+        elif infos := numeric_infos(attempt.address):  # the host is an IP address
             self._race.found(attempt, infos)
         else:
             self._look_ups[attempt] = look_up(attempt.address)
             self._race.began(attempt, clock())
 
     def wait(self, seconds: float) -> Dial | None:
-        """Wait until an attempt makes progress, and return the winner if there is one."""
-        seconds = max(0.0, min(seconds, _LOOK_UP_CHECK_S if self._look_ups else _WAIT_S_MAX))
+        """Wait for at most `seconds` until an attempt makes progress. Returns the winner's dial, or
+        None if there is no winner yet."""
+        longest_s = _WAIT_S_MAX
+        if self._look_ups:
+            longest_s = _LOOK_UP_CHECK_S
+        seconds = max(0.0, min(seconds, longest_s))
         if self._dials:
             for attempt in _wait_for_sockets(self._dials, seconds):
                 with self._reporting_errors(attempt):
@@ -77,8 +87,10 @@ class _Attempts:
                         self._race.won(attempt)
                         return self._dials.pop(attempt)
         else:
-            next(iter(self._look_ups.values())).wait(seconds)
-        for attempt in [each for each, found in self._look_ups.items() if found.is_done]:
+            oldest_look_up = next(iter(self._look_ups.values()))
+            oldest_look_up.wait(seconds)
+        looked_up = [attempt for attempt, lookup in self._look_ups.items() if lookup.is_done]
+        for attempt in looked_up:
             with self._reporting_errors(attempt):
                 self._race.found(attempt, self._look_ups.pop(attempt).result())
         return None
@@ -91,7 +103,7 @@ class _Attempts:
                 raise OSError(code, os.strerror(code))
             dial.send_opening()
             self._race.connected(attempt, dial.sent_at)
-            return not dial.opening
+            return not dial.opening  # if nothing was sent, no answer is expected
         try:
             dial.take_answer(attempt.address, dial.socket.recv(Dial.ANSWER_BYTES))
         except BlockingIOError:  # a socket may be reported as ready without data
@@ -100,6 +112,8 @@ class _Attempts:
 
     @contextlib.contextmanager
     def _reporting_errors(self, attempt: Attempt) -> Iterator[None]:
+        """Turn a network error in the block into a failure of this attempt. An error that the
+        program raised, as from a signal handler, passes through."""
         try:
             yield
         except (OSError, MalformedError) as error:
@@ -108,6 +122,8 @@ class _Attempts:
             self._fail(attempt, error)
 
     def _fail(self, attempt: Attempt, error: Exception) -> None:
+        """Close the attempt's socket, and tell the race, which raises the error if it ends the
+        race."""
         if attempt in self._dials:
             self._dials.pop(attempt).socket.close()
         self._race.failed(attempt, error, clock())
@@ -127,6 +143,9 @@ def _wait_for_sockets(dials: dict[Attempt, Dial], seconds: float) -> list[Attemp
     else:
         poll = select.poll()
         for dial in dials.values():
-            poll.register(dial.socket, select.POLLOUT if dial.is_connecting else select.POLLIN)
+            if dial.is_connecting:
+                poll.register(dial.socket, select.POLLOUT)
+            else:
+                poll.register(dial.socket, select.POLLIN)
         ready = {descriptor for descriptor, _ in poll.poll(math.ceil(seconds * 1000))}
     return [attempt for attempt, dial in dials.items() if dial.socket.fileno() in ready]

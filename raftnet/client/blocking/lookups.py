@@ -14,8 +14,8 @@ from raftnet.wire.address import parse_address
 
 
 def numeric_infos(address: str) -> Sequence[AddressInfo]:
-    """Return the result of getaddrinfo if the host is an IP address, and nothing if it is a name.
-    Raises MalformedError if it is neither."""
+    """Return the result of getaddrinfo if the host is an IP address, and an empty list if it is a
+    name. Raises MalformedError if it is neither. No name server is asked."""
     try:
         return socket.getaddrinfo(
             *parse_address(address), type=socket.SOCK_STREAM, flags=socket.AI_NUMERICHOST
@@ -68,7 +68,7 @@ def look_up(address: str) -> LookUp:
     """Start a look-up, or join the one that is running. So a name server that hangs costs one
     thread for each name, however many calls give up on it."""
     key = this_process(), address
-    found = _running.get(key)
-    if found is None or found.is_done:
-        found = _running[key] = LookUp(address)
-    return found
+    lookup = _running.get(key)
+    if lookup is None or lookup.is_done:
+        lookup = _running[key] = LookUp(address)
+    return lookup

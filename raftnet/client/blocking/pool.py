@@ -45,18 +45,25 @@ class Channel:
         self.session = session
         self.used = used  # session_clock() when it was last taken
         self.written = used  # when its latest write began
-        self.session_used = used  # the same, or when that write stopped waiting at the node
-        # Stands for its call in `turns`. The turn ends even if an interrupt loses the channel.
+        self.session_used = used  # like `written`, or when that write stopped waiting at the node
+        # Stands for the channel's call in `turns.running`. It is a weak reference, so that the turn
+        # ends even if an interrupt loses the channel.
         self.turn = weakref.ref(self, turns.running.discard)
         hash(self.turn)  # `discard` needs it, and a dead reference cannot compute it
 
     def end(self, deadline: float, wait: bool = True, others: SlotSessions | None = None) -> None:
-        """Close the session, if connected, and the connection. `wait` waits for the node's answer.
-        A session that is not closed expires by itself. The `others` are closed too."""
-        link, session = self.link, self.session
+        """Close the channel's session, the idle stream sessions in `others`, and the connection.
+
+        With `wait`, this waits for the node's answers until the deadline. Without a connection no
+        session is closed, and each expires by itself.
+        """
+        link = self.link
+        session = self.session
         link.leave_silent_node()
         with contextlib.suppress(RaftnetError):
-            sessions = others.closing(SESSION_IDLE_S) if others and link.connection else []
+            sessions = []
+            if others and link.connection:
+                sessions = others.closing(SESSION_IDLE_S)
             if session.acknowledged and session_clock() - self.session_used < SESSION_IDLE_S:
                 session.submit(commands.encode_close())
                 sessions.insert(0, session)
@@ -89,11 +96,14 @@ class Pool:
     def take(self, writes: bool = False, deadline: float | None = None) -> Channel:
         """Return a channel for one call, creating one if none is idle.
 
-        Only a call that `writes` may use the channel's session. A short call passes its deadline,
-        and in a burst it waits for its turn."""
+        Only a call that `writes` may use the channel's session. A short call passes its `deadline`.
+        If too many such calls are in flight, it waits for its turn (turns.py), or raises
+        NoAnswerError.
+        """
         if self._process != this_process():
             self._start_empty()
-        free, turns = self._free, self._turns
+        free = self._free
+        turns = self._turns
         if deadline is not None and (turns.line or len(turns.running) >= turns.limit):
             return self._take_in_turn(writes, deadline)
         if len(free) > CHANNELS_KEPT:
@@ -102,12 +112,13 @@ class Pool:
             channel = free.pop()
         except IndexError:
             channel = Channel(self._link.sibling(), self.new_session(), session_clock(), turns)
-        if unanswered_at:
+        if unanswered_at:  # some client of this process has found a node silent
             channel.link.leave_silent_node()
         if deadline is not None:
             turns.running.add(channel.turn)
         now = channel.used = session_clock()
         if writes:
+            # Replace a session that has paused (core/replacement.py), or was never answered.
             if now - channel.written >= PAUSE_S or not channel.session.acknowledged:
                 channel.session = session_after(
                     channel.session,
@@ -119,6 +130,7 @@ class Pool:
         return channel
 
     def _take_in_turn(self, writes: bool, deadline: float) -> Channel:
+        """Wait behind the earlier calls, and then return a channel as `take` does."""
         turns = self._turns
         limit_s = deadline + self._link.timeouts.extra_s - clock()
         with turns.waiting(WAIT_SHARE * limit_s):
@@ -131,7 +143,7 @@ class Pool:
         return new_session(self._link.nodes.shard, self._request_ids)
 
     def give_back(self, channel: Channel) -> None:
-        """Return a channel whose requests are all answered."""
+        """Put a channel back into the pool. All of its requests must be answered."""
         if channel.link.process != self._process:
             return  # it belongs to the parent process
         turns = self._turns

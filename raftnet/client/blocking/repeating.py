@@ -22,7 +22,8 @@ class Wakeup:
             self._lock.release()
 
     def wait(self, limit_s: float) -> bool:
-        """Return whether it was set within that time, and clear it."""
+        """Wait for at most `limit_s` until the signal is set, and clear it. Returns whether it was
+        set."""
         return self._lock.acquire(timeout=min(limit_s, threading.TIMEOUT_MAX))
 
 
@@ -34,7 +35,7 @@ class RepeatingThread:
     def __init__(self, work: Callable[[], float | None], pause_s: float, name: str) -> None:
         self._work = work
         self._pause_s = pause_s
-        self._over = Wakeup()
+        self._ended = Wakeup()
         self._name = name
         self._process = this_process()
 
@@ -44,10 +45,10 @@ class RepeatingThread:
 
     def end(self) -> None:
         """Stop after the current call of `work`. Safe in a signal handler."""
-        self._over.set()
+        self._ended.set()
 
     def _run(self) -> None:
-        while not self._over.wait(self._pause_s):
+        while not self._ended.wait(self._pause_s):
             halt_if_forked(self._process)
             pause_s = self._work()
             if pause_s is not None:

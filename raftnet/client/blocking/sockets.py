@@ -29,6 +29,7 @@ def _close_inherited() -> None:
 
 
 def _close_copy(sock: socket.socket) -> None:
+    """Close this process's copy of an inherited socket. The parent's connection stays open."""
     sock.close()
     # uvloop keeps the descriptor open, and may close it later. So its number must stay in use, and
     # an unconnected socket takes the place of the connection.
@@ -61,7 +62,11 @@ def send_promptly(sock: socket.socket) -> None:
 
 
 class Dial:
-    """A non-blocking socket to one IP address, and the first bytes in each direction."""
+    """A non-blocking socket to one IP address, and the first bytes in each direction.
+
+    `opening` is sent first: the start of the TLS handshake, or else the greeting if `greets`.
+    `answer` is the first data that the node sends.
+    """
 
     ANSWER_BYTES = 8 * 1024  # the size of the first read
 
@@ -87,7 +92,8 @@ class Dial:
         self.socket.sendall(self.opening)
 
     def take_answer(self, address: str, data: bytes) -> None:
-        """Keep the result of the first read. A proxy without a node behind it closes instead."""
+        """Keep the result of the first read. Raises ConnectionResetError if that is empty, because
+        a proxy without a node behind it accepts a connection and then closes it."""
         if not data:
             raise ConnectionResetError(f"{address} closed the connection")
         self.answer = data

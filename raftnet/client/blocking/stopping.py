@@ -24,8 +24,9 @@ class Stop:
     def __init__(self) -> None:
         self.asked = False
         self._process = this_process()
-        self._wakes, self._writes = self._sockets = socket.socketpair()
-        self._writes.setblocking(False)
+        self._sockets = socket.socketpair()
+        self._wake_reader, self._wake_writer = self._sockets
+        self._wake_writer.setblocking(False)
 
     def __del__(self) -> None:
         for sock in getattr(self, "_sockets", ()):  # missing if socketpair() failed
@@ -33,19 +34,24 @@ class Stop:
 
     def ask(self) -> None:
         """End all current and future waits."""
-        first, self.asked = not self.asked, True
-        if first and self._process == this_process():  # a child must not wake its parent
+        is_first = not self.asked
+        self.asked = True
+        if is_first and self._process == this_process():  # a child must not wake its parent
             with contextlib.suppress(OSError):
-                self._writes.send(b"\0")  # never read, so all waiters see it
+                self._wake_writer.send(b"\0")  # never read, so all waiters see it
 
     def turn(self, link: Link, session: ClientSession, deadline: float) -> bool:
-        """Run one turn of a wait, or end the wait if a stop was requested. Returns whether the
-        session was closed to end it."""
+        """Send and receive once for a waiting command, like Link.turn, but wake up at a stop
+        request.
+
+        After a stop request, this closes the session to end the wait, and reads the answers.
+        Returns whether it has closed the session.
+        """
         if not self.asked:
             link.turn(session, deadline, block=False)  # connects if necessary
             if link.connection is None or not session.unanswered:
                 return False
-            with link.connection.woken_by(self._wakes):
+            with link.connection.woken_by(self._wake_reader):
                 link.turn(session, deadline)
         if not self.asked or not session.unanswered:
             return False

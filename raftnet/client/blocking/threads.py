@@ -48,23 +48,27 @@ def start_thread(thread: threading.Thread) -> None:
 
 
 def for_each(function: Callable[[Item], Any], items: Sequence[Item]) -> list[Any]:
-    """Return the result or the exception for each item. The last item uses the calling thread."""
+    """Call the function for all items in parallel, and return the result or exception of each.
+
+    The last item uses the calling thread, as does any item for which no thread can be started. From
+    the last item, only a RaftnetError is returned, and other exceptions are raised.
+    """
     results: list[Any] = [None] * len(items)
 
-    def run(place: int) -> None:
+    def run(index: int) -> None:
         try:
-            results[place] = function(items[place])
+            results[index] = function(items[index])
         except Exception as error:  # noqa: BLE001  # the caller raises it
-            results[place] = error
+            results[index] = error
 
     threads = []
-    for place in range(len(items) - 1):
-        thread = threading.Thread(target=run, args=(place,), name="raftnet shard", daemon=True)
+    for index in range(len(items) - 1):
+        thread = threading.Thread(target=run, args=(index,), name="raftnet shard", daemon=True)
         try:
             start_thread(thread)
             threads.append(thread)
         except NoThreadError:
-            run(place)
+            run(index)
     try:
         results[-1] = function(items[-1])
     except RaftnetError as error:

@@ -26,8 +26,11 @@ class Turns:
 
     @contextlib.contextmanager
     def waiting(self, limit_s: float) -> Iterator[None]:
-        """Wait for a turn, which the block adds to `running`. Raises NoAnswerError if none comes
-        within `limit_s`."""
+        """Wait until this call is first in the line and there is room, and then run the block.
+
+        The block must add the call to `running`. Raises NoAnswerError if the turn does not come
+        within `limit_s`.
+        """
         deadline = clock() + limit_s
         wakeup = Wakeup()
         try:
