@@ -1,6 +1,7 @@
 """The mover: the child process that delivers a shard's parcel (server/moverprocess.py).
 
-It uses the ordinary client, and retries until the parcel is gone or its node ends.
+A *parcel* holds the data of the slots that a shard is moving to another shard. The mover uses the
+ordinary client, and retries until the parcel is gone or its node ends.
 """
 
 import json
@@ -21,16 +22,18 @@ RETRY_S = 0.5
 
 
 def main() -> None:
-    """Deliver the parcel of the node that stdin names."""
+    """Deliver a node's parcel. The first line of stdin is JSON with the node's address and the
+    credentials. Errors are printed for the node to read, and retried."""
     order = json.loads(sys.stdin.buffer.readline())
     threading.Thread(target=_end_with_parent, daemon=True).start()
-    endpoint = Endpoint(
-        (order["address"],), credentials=tuple(Credential(*each) for each in order["credentials"])
-    )
-    runner = Runner(Nodes(endpoint), TIMEOUT_S, None)
+    address = order["address"]
+    credentials = tuple(Credential(*fields) for fields in order["credentials"])
+    endpoint = Endpoint((address,), credentials=credentials)
+    runner = Runner(Nodes(endpoint), TIMEOUT_S, resume=None)
     while True:
         try:
-            if not runner._perform(deliver(runner._router())):
+            had_parcel = runner._perform(deliver(runner._router()))
+            if not had_parcel:
                 os._exit(0)
         except RaftnetError as error:
             print(error, flush=True)
@@ -38,6 +41,7 @@ def main() -> None:
 
 
 def _end_with_parent() -> None:
+    """Exit when stdin is closed, which happens when the node ends."""
     sys.stdin.buffer.read()
     os._exit(1)
 

@@ -13,15 +13,23 @@ from raftnet.wire.address import parse_address
 
 
 def check_first_address(nodes: Nodes) -> None:
-    """Raise RefusedError if `nodes` may be of another shard than the first given address."""
+    """Check that `nodes`, the shard that has answered, is the shard of the first given address.
+
+    Raises RefusedError if it is not, or if that cannot be shown. Does nothing for an unsharded
+    cluster.
+    """
     routes = nodes.routes
     if not nodes.shard or routes is None:
         return
-    first, own = nodes.endpoint.address, routes.map.shards[nodes.shard - 1].addresses
+    first = nodes.endpoint.address
+    shard_addresses = routes.map.shards[nodes.shard - 1].addresses
     if first in routes.greeted:
-        if routes.greeted[first] == nodes.cluster_id:
-            return
-    elif first in own or not _resolved([first]).isdisjoint(_resolved(own)):
+        is_same_shard = routes.greeted[first] == nodes.cluster_id
+    elif first in shard_addresses:
+        is_same_shard = True
+    else:  # the map may list that node under another host name
+        is_same_shard = not _resolved([first]).isdisjoint(_resolved(shard_addresses))
+    if is_same_shard:
         return
     raise RefusedError(
         ErrorCode.BAD_REQUEST,
@@ -33,8 +41,10 @@ def check_first_address(nodes: Nodes) -> None:
 
 def check_no_other_shard(nodes: Nodes, addresses: Iterable[str], members: Iterable[str]) -> None:
     """Raise RefusedError if an address that is not among the members belongs to another shard."""
-    for address in sorted(set(addresses) - set(members)) if nodes.shard else ():
-        number = nodes.routes.number_at(address)
+    if not nodes.shard:
+        return
+    for address in sorted(set(addresses) - set(members)):
+        number = nodes.routes.number_at(address)  # 0 if the map does not list the address
         if number not in (0, nodes.shard):
             raise RefusedError(
                 ErrorCode.BAD_REQUEST,
@@ -45,8 +55,11 @@ def check_no_other_shard(nodes: Nodes, addresses: Iterable[str], members: Iterab
 
 
 def _resolved(addresses: Iterable[str]) -> set[object]:
-    found: set[object] = set()
+    """Return the (IP address, port) pairs of these addresses, skipping those that do not
+    resolve."""
+    resolved: set[object] = set()
     for address in addresses:
         with contextlib.suppress(OSError, UnicodeError):
-            found.update(place[4][:2] for place in socket.getaddrinfo(*parse_address(address)))
-    return found
+            for *_, socket_address in socket.getaddrinfo(*parse_address(address)):
+                resolved.add(socket_address[:2])
+    return resolved

@@ -1,6 +1,10 @@
 """The functions behind `raftnet shards` and `GET /shards`. They are not part of the public library.
 
 Each takes a Client. `table` and `listed` also take an AsyncClient, and then return an awaitable.
+
+A *store* is a set of clusters, its *shards*. Every name belongs to a *slot*, and the *map* says
+which shard owns each slot. A *parcel* holds the slots that are leaving a shard. To *sync* is to
+give every shard the newest map.
 """
 
 import time
@@ -21,6 +25,8 @@ OnMove = Callable[[Move], object]
 
 
 def _store(client: Any) -> Store:
+    """Return the Store that runs these commands. Raises MalformedError if the client may not follow
+    redirects."""
     if not client.endpoint.redirect:
         raise MalformedError("this command asks several clusters: omit --no-redirect")
     return Store(client._router())
@@ -32,8 +38,10 @@ def table(client: Any) -> Any:
 
 
 def _table(store: Store) -> Steps[list[dict[str, Any]]]:
+    """Ask all shards, and return the rows of `table`. The leader of a shard that does not answer is
+    None."""
     yield from store.look(needs_shards=False)
-    if not store.map.shards:
+    if not store.map.shards:  # the cluster is unsharded
         home = store.shards[1]
         return [
             {
@@ -44,7 +52,7 @@ def _table(store: Store) -> Steps[list[dict[str, Any]]]:
                 "moving": 0,
             }
         ]
-    moving = {
+    moving = {  # by shard number: the slots in its parcel, one bit each
         number: state.view.parcel.slots
         for number, state in store.shards.items()
         if state.view.parcel
@@ -52,12 +60,17 @@ def _table(store: Store) -> Steps[list[dict[str, Any]]]:
     rows = []
     for number in store.map.in_use():
         state = store.shards.get(number)
-        entry = state.entry if state else store.map.shards[number - 1]
+        if state is None:  # the shard has not answered
+            entry = store.map.shards[number - 1]
+            leader = None
+        else:
+            entry = state.entry
+            leader = state.leader.address
         rows.append(
             {
                 "number": number,
                 "addresses": list(entry.addresses),
-                "leader": state and state.leader.address,
+                "leader": leader,
                 "slots": store.map.owners.count(number),
                 "moving": moving.get(number, 0).bit_count(),
             }
@@ -77,16 +90,22 @@ def cells(row: dict[str, Any]) -> tuple[str, ...]:
 
 
 def listed(client: Any) -> Any:
-    """Return the number of the client's own cluster, and the list of shards, which is empty if
-    that is unsharded. The number is 0 if the cluster does not answer, but the list is known."""
+    """Return the shard number of the client's own cluster, and the list of all shards.
+
+    An unsharded cluster has the number 1 and an empty list. The number is 0 if the cluster does not
+    answer, but the list is known.
+    """
     return client._perform(_listed(_store(client)))
 
 
 def _listed(store: Store) -> Steps[tuple[int, tuple[Shard, ...]]]:
     routes = store.router.routes
     yield from store.find_map()
+    limit_s = None  # the client's own limit
+    if routes.map:
+        limit_s = OTHER_SHARD_S
     try:
-        view = yield from store.view(routes.home, OTHER_SHARD_S if routes.map else None)
+        view = yield from store.view(routes.home, limit_s)
     except NoAnswerError:
         if routes.map is None:
             raise
@@ -100,27 +119,42 @@ def where(client: Any, names: list[bytes]) -> list[int]:
 
 
 def _where(store: Store, names: list[bytes]) -> Steps[list[int]]:
-    """The client's map may be outdated, so each owner is asked, if it answers."""
+    """Return the number of each name's shard.
+
+    The client's map may be outdated, so each owner is asked for its own map first. That may show
+    further owners to ask. An owner that does not answer is skipped.
+    """
     routes = store.router.routes
     yield from store.find_map()
-    asked = set() if routes.map else {1}
-    while left := {store.map.owners[slot_of(name)] for name in names} - asked:
-        asked.add(min(left))
+    asked = set()  # shard numbers
+    if not routes.map:  # an unsharded cluster is shard 1, and has just been asked
+        asked.add(1)
+    while True:
+        owners = [store.map.owners[slot_of(name)] for name in names]
+        not_asked = set(owners) - asked
+        if not not_asked:
+            return owners
+        number = min(not_asked)
+        asked.add(number)
         try:
-            yield from store.view(routes.nodes_of(min(left)), LOOK_S)
+            yield from store.view(routes.nodes_of(number), LOOK_S)
         except (NoAnswerError, RefusedError):
             continue
-    return [store.map.owners[slot_of(name)] for name in names]
 
 
 def add(client: Any, addresses: list[str]) -> tuple[int, list[str]]:
     """Add a shard. Returns its number, and a line about each shard that was not updated."""
     store = _store(client)
-    return client._perform(store.add(addresses)), store.unsynced()
+    number = client._perform(store.add(addresses))
+    return number, store.unsynced()
 
 
 def sync(client: Any, addresses: list[str], accepts_loss: bool) -> tuple[list[str], list[str]]:
-    """Update all shards. Returns lines about accepted losses, and about shards left out."""
+    """Give all shards the newest map, and resume those that were restored from a backup.
+
+    Returns two lists of lines: about the losses that were accepted, and about the shards that were
+    not updated.
+    """
     return _recovering(client, addresses, lambda recovery: recovery.resume(accepts_loss))
 
 
@@ -132,6 +166,7 @@ def give_up(client: Any, numbers: list[int], addresses: list[str]) -> tuple[list
 def _recovering(
     client: Any, addresses: list[str], steps: Callable[[Recovery], Steps[None]]
 ) -> tuple[list[str], list[str]]:
+    """Run the `steps` of a recovery, and then sync the shards. Returns the same as `sync`."""
     store = _store(client)
     recovery = Recovery(store, addresses, time.time)
     client._perform(steps(recovery))
@@ -142,25 +177,29 @@ def _recovering(
 def move(
     client: Any, names: list[bytes], target: int, max_size: int = MAX_SIZE, on_move: OnMove = bool
 ) -> list[str]:
-    """Move names to a shard. Like the next two, it returns a line about each shard left out."""
+    """Move the slots of these names to the shard `target`, and call `on_move` for each move.
+    Returns a line about each shard that was not updated afterwards."""
     return _moving(client, lambda moves: moves.move(names, target), max_size, on_move)
 
 
 def rebalance(client: Any, max_size: int = MAX_SIZE, on_move: OnMove = bool) -> list[str]:
-    """Give all shards the same number of slots, and about the same amount of data."""
+    """Give all shards the same number of slots, and about the same amount of data. Returns the same
+    as `move`."""
     return _moving(client, Moves.rebalance, max_size, on_move)
 
 
 def remove(client: Any, number: int, max_size: int = MAX_SIZE, on_move: OnMove = bool) -> list[str]:
-    """Empty a shard, and take it off the list."""
+    """Empty a shard, and take it off the list. Returns the same as `move`."""
     return _moving(client, lambda moves: moves.remove(number), max_size, on_move)
 
 
 def _moving(
     client: Any, steps: Callable[[Moves], Steps[None]], max_size: int, on_move: OnMove
 ) -> list[str]:
-    """Run moves, and then tell the other shards, also if only some of the moves were possible."""
-    store, done = _store(client), []
+    """Run the moves of `steps`, and then sync the shards, also if only some moves were possible.
+    Returns a line about each shard that was not updated."""
+    store = _store(client)
+    done = []
 
     def note(move: Move) -> None:
         done.append(move)
