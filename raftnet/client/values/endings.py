@@ -1,4 +1,9 @@
-"""The exceptions that end a job, and how a message is settled after an exception."""
+"""The exceptions that end a job, and how a message is settled after an exception.
+
+To *settle* a leased message is to end its lease: `ack` removes the message, `nack` has it retried,
+`release` returns it without counting a failure, and `reject` makes it a dead letter. The *reason*
+is a line of text that is stored in the message's history.
+"""
 
 import contextlib
 import os
@@ -30,9 +35,12 @@ Verb = Literal["ack", "nack", "release", "reject"]
 
 
 class Reject(Exception):
-    """A job's request to make its message a dead letter at once, with this reason. Raise it in a
-    worker's function or inside `with message:`. If the queue has no dead-letter queue, the message
-    is retried after the backoff instead."""
+    """Raise this in a job to make its message a dead letter at once, without further retries.
+
+    It works in a task, in a worker's function, and inside `with message:`. `reason` (default:
+    empty) is stored in the message's history. If the queue has no dead-letter queue, the message is
+    retried after the backoff instead.
+    """
 
     reason = ""
     __reduce__ = RaftnetError.__reduce__  # a subclass may take other arguments
@@ -43,13 +51,21 @@ class Reject(Exception):
 
 
 class Retry(Exception):
-    """A job's request to retry its message after `delay_s`, which may be a datetime, or after the
-    queue's backoff if that is None. Raise it in a worker's function or inside `with message:`. The
-    attempt counts towards the delivery limit. An invalid delay raises MalformedError."""
+    """Raise this in a job to have its message retried later.
+
+    It works in a task, in a worker's function, and inside `with message:`. The attempt counts
+    towards the queue's delivery limit.
+
+    `delay_s` is seconds, a string such as "5m", a timedelta, or a datetime with a time zone. The
+    default, None, is the queue's backoff. `reason` is stored in the message's history (default:
+    "retry requested"), together with any exception that the Retry was raised `from`.
+
+    Raises MalformedError if the delay is invalid, or longer than 30 days.
+    """
 
     delay_s: float | None = None
     reason = ""
-    __reduce__ = RaftnetError.__reduce__
+    __reduce__ = RaftnetError.__reduce__  # as for Reject
 
     def __init__(self, delay_s: Delay | None = None, reason: str = "") -> None:
         super().__init__(reason or "retry requested")
@@ -64,7 +80,8 @@ class Cancelled(BaseException):
 
 
 class SoftTimeLimit(Exception):
-    """Raised inside a task that has run for longer than its `soft_limit`."""
+    """Raised inside a task that has run for longer than its `soft_limit`. The task may catch it to
+    clean up."""
 
 
 class Ending(NamedTuple):
@@ -81,18 +98,23 @@ CANCELLED = Ending("release", 60.0, "cancelled")  # the pool also removes the me
 
 
 def checked_ending(verb: Verb, delay_s: Delay | None, reason: str) -> Ending:
-    """Return the Ending for a call's arguments, with plain values. Raises MalformedError."""
-    return Ending(
-        verb,
-        None if delay_s is None else milliseconds(delay_s, "delay_s") / 1000,
-        reason_text(reason).decode("utf-8", "surrogateescape"),
-    )
+    """Return the Ending for a call's arguments, with the delay in seconds and the reason as text of
+    a limited length. Raises MalformedError for an invalid delay or reason."""
+    seconds = None
+    if delay_s is not None:
+        seconds = milliseconds(delay_s, "delay_s") / 1000
+    return Ending(verb, seconds, reason_text(reason).decode("utf-8", "surrogateescape"))
 
 
 def ending_after(error: BaseException | None, with_place: bool = False) -> Ending:
     """Return how to settle a message whose job raised `error`, or returned if that is None.
-    `with_place` is for worker pools: any other exception is then a failure, also SystemExit, and
-    its reason names the file and line."""
+
+    A Reject or a Retry gets what it asks for. If the job failed because the nodes' memory is full,
+    the message is released. Any other exception is a failure, and is retried after the backoff.
+
+    `with_place` is for worker pools. The reason of a failure then names the file and line, and
+    exceptions such as SystemExit are failures too.
+    """
     if error is None:
         return ACK
     leaf = _only_leaf(error)
@@ -110,7 +132,11 @@ def ending_after(error: BaseException | None, with_place: bool = False) -> Endin
             return Ending("release", FULL_DELAY_S, reason_of(cause))
     if not with_place:
         return Ending("nack", None, reason_of(error))
-    return Ending("nack", None, _reason_with_place(leaf if leaf.__traceback__ else error))
+    if leaf.__traceback__:
+        return Ending("nack", None, _reason_with_place(leaf))
+    return Ending(
+        "nack", None, _reason_with_place(error)
+    )  # a group may have a traceback of its own
 
 
 def is_request(error: BaseException | None) -> bool:
@@ -121,35 +147,48 @@ def is_request(error: BaseException | None) -> bool:
 def has_failed(error: BaseException) -> bool:
     """Return whether the exception is a failure, or a Retry that was raised from one."""
     leaf = _only_leaf(error)
-    return leaf.__cause__ is not None if isinstance(leaf, Retry) else not isinstance(leaf, Reject)
+    if isinstance(leaf, Retry):
+        return leaf.__cause__ is not None
+    return not isinstance(leaf, Reject)
 
 
 def _with_cause(request: Retry, with_place: bool) -> str:
-    """Return a request's own reason, followed by the exception that it was raised from."""
-    own, cause = _text_of(request.reason), request.__cause__
+    """Return a Retry's own reason, followed by the exception that it was raised from, if any."""
+    own_reason = _text_of(request.reason)
+    cause = request.__cause__
     if cause is None:
-        return own
-    start = "" if own in ("", _text_of(cause)) else f"{own}: "
-    return _reason_with_place(cause, start) if with_place else start + reason_of(cause)
+        return own_reason
+    prefix = ""
+    if own_reason not in ("", _text_of(cause)):  # do not say the same twice
+        prefix = f"{own_reason}: "
+    if with_place:
+        return _reason_with_place(cause, prefix)
+    return prefix + reason_of(cause)
 
 
 def reason_of(error: BaseException) -> str:
     """Describe an exception in one line, for the history of a message."""
     text = " ".join(_text_of(error).split())
-    return f"{type(error).__name__}: {text}" if text else type(error).__name__
+    if not text:
+        return type(error).__name__
+    return f"{type(error).__name__}: {text}"
 
 
 def _text_of(value: object) -> str:
     """Return text that can be sent as UTF-8, for any value: `Reject(error)` is common."""
     try:
-        text = value.decode("utf-8", "replace") if isinstance(value, bytes) else str(value)
+        if isinstance(value, bytes):
+            text = value.decode("utf-8", "replace")
+        else:
+            text = str(value)
     except Exception:  # noqa: BLE001  # a broken __str__ is no reason to lose the message
         text = "(message unavailable)"
     return text.encode("utf-8", "replace").decode()
 
 
 def _only_leaf(error: BaseException) -> BaseException:
-    """Unwrap groups of a single exception, as a TaskGroup raises them."""
+    """Return the only exception in an exception group, as a TaskGroup raises it. Returns `error`
+    itself if it is no group, or contains several exceptions."""
     leaf = error
     while isinstance(leaf, BaseExceptionGroup):
         if len(leaf.exceptions) > 1:
@@ -163,46 +202,57 @@ def _causes(error: BaseException) -> Iterator[BaseException]:
     pending: list[BaseException | None] = [error]
     seen = set()
     while pending:
-        found = pending.pop()
-        if found is not None and id(found) not in seen:
-            seen.add(id(found))
-            yield found
-            pending += [found.__context__, found.__cause__]
-            if isinstance(found, BaseExceptionGroup):
-                pending += found.exceptions
+        current = pending.pop()
+        if current is not None and id(current) not in seen:
+            seen.add(id(current))
+            yield current
+            pending += [current.__context__, current.__cause__]
+            if isinstance(current, BaseExceptionGroup):
+                pending += current.exceptions
 
 
-def _reason_with_place(error: BaseException, start: str = "") -> str:
-    """Name the line that raised. If it is in another file than the job, also name the job's. The
-    frames of raftnet are left out if raftnet.tasks has called the job."""
+def _reason_with_place(error: BaseException, prefix: str = "") -> str:
+    """Describe an exception with its place, as in "KeyError: 5 (lib.py:8, from jobs.py:3)".
+
+    The first place is the line that raised. If that is in another file than the job, the job's own
+    line follows. The frames of raftnet are left out if raftnet.tasks has called the job. The text
+    begins with `prefix`, and is cut so that the places fit into a reason.
+    """
     import traceback  # slow to load; only workers get here, and runner.py has loaded it
 
-    found = [
-        (f"{frame.f_globals.get('__name__')}.", frame.f_code.co_filename, line)
-        for frame, line in traceback.walk_tb(error.__traceback__)
-    ]
-    is_task = any(module.startswith("raftnet.tasks.") for module, _, _ in found[:1])
-    frames = [
-        (path, line)
-        for module, path, line in found
-        if not (is_task and module.startswith(TASK_CALLERS))
-    ]
-    text = start + reason_of(error)
-    if not frames:
+    places: list[tuple[str, int]] = []  # (path, line), from the outermost frame inwards
+    is_task = False
+    for depth, (frame, line) in enumerate(traceback.walk_tb(error.__traceback__)):
+        module = f"{frame.f_globals.get('__name__')}."
+        if depth == 0:
+            is_task = module.startswith("raftnet.tasks.")
+        if not (is_task and module.startswith(TASK_CALLERS)):
+            places.append((frame.f_code.co_filename, line))
+    text = prefix + reason_of(error)
+    if not places:
         return text
-    own = next(frame for frame in reversed(frames) if frame[0] == frames[0][0])
-    places = [f"{_short_path(path)}:{line}" for path, line in dict.fromkeys([frames[-1], own])]
-    suffix = f" ({', from '.join(places)})"
-    return reason_text(text, REASON_BYTES_MAX - len(suffix.encode())).decode() + suffix
+
+    job_path, _ = places[0]
+    places_in_job = [(path, line) for path, line in places if path == job_path]
+    named_places = [places[-1]]
+    if places_in_job[-1] != places[-1]:
+        named_places.append(places_in_job[-1])
+    place_texts = [f"{_short_path(path)}:{line}" for path, line in named_places]
+    suffix = f" ({', from '.join(place_texts)})"
+    room = REASON_BYTES_MAX - len(suffix.encode())
+    return reason_text(text, room).decode() + suffix
 
 
 def _short_path(name: str) -> str:
-    """Return the path relative to the current directory, or else its last two components."""
-    from pathlib import PurePath  # like traceback
+    """Return the path relative to the current directory, or else its last two components. Only the
+    last _PATH_BYTES_MAX bytes are kept."""
+    from pathlib import PurePath  # slow to load, like traceback
 
     path = PurePath(name)
     short = PurePath(*path.relative_to(path.anchor).parts[-2:])
     with contextlib.suppress(OSError, ValueError):  # no current directory, or outside it
-        if (current := os.getcwd()) != path.anchor:  # services run in /, which contains all
+        current = os.getcwd()
+        if current != path.anchor:  # services run in /, which contains every path
             short = path.relative_to(current)
-    return str(short).encode("utf-8", "replace")[-_PATH_BYTES_MAX:].decode("utf-8", "ignore")
+    encoded = str(short).encode("utf-8", "replace")
+    return encoded[-_PATH_BYTES_MAX:].decode("utf-8", "ignore")  # a character may be split

@@ -17,7 +17,8 @@ from raftnet.wire.text.describevalues import readable_duration
 
 ParseFloat = Callable[[str], Any] | None
 RESULT_BYTES_MAX = WireConfig().message_bytes_max - jobs.STATE_BYTES_MAX
-_FAILURES: dict[int, str] = {
+# The events in a message's history that are failures, each with a text for when it has none.
+_DEFAULT_REASONS: dict[int, str] = {
     Reason.NACKED: "no reason given",
     Reason.REJECTED: "rejected",
     Reason.LEASE_EXPIRED: "lease expired",
@@ -42,23 +43,27 @@ class JobResult(NamedTuple):
 
     @classmethod
     def failure(cls, reason: str) -> "JobResult":
-        """Return a failure with a short reason."""
-        return cls(reason_text(reason), True)
+        """Return a failure with this reason, which is cut if it is too long."""
+        return cls(reason_text(reason), failed=True)
 
 
 class JobOutcome(NamedTuple):
-    """The `state` of a job: "pending", "done", "failed" or "unknown". `data` is the result if it is
-    done, and the reason if it has failed."""
+    """The state of a job, with its result or the reason for its failure.
+
+    `state`: "pending", "done", "failed", or "unknown" if the cluster stores nothing about the job.
+    `data`: the result's bytes if the job is done, and the reason if it has failed.
+    """
 
     state: str
     data: bytes
 
     @classmethod
     def of(cls, value: bytes) -> "JobOutcome":
-        """Decode the value of a job's key. An absent key has the value b""."""
+        """Decode the value of a job's key. An absent key has the value b"", and is "unknown"."""
         state, data = jobs.decode_job_value(value)
-        is_known = state in (jobs.PENDING, jobs.DONE, jobs.FAILED)
-        return cls(state.decode(), data) if is_known else cls("unknown", b"")
+        if state not in (jobs.PENDING, jobs.DONE, jobs.FAILED):
+            return cls("unknown", b"")
+        return cls(state.decode(), data)
 
 
 class _Progress(NamedTuple):
@@ -68,45 +73,46 @@ class _Progress(NamedTuple):
 
 
 class JobProgress(_Progress):
-    """Why a job is pending. `attempt` is the number of the running attempt, or else of the last
-    one. `reason` is that of the last failure. `text` says both in one line.
+    """Why a job is pending: a tuple of `attempt`, `reason` and `text`.
 
-    Two attributes are not items of the tuple: `value` is the task's newest `report`, or None, and
-    `running` says whether a worker pool or another consumer has the job."""
+    `attempt`: the number of the running attempt, or else of the last one; 0 before the first.
+    `reason`: why the job last failed, or "" if it has not failed.
+    `text`: the job's situation in one line, for people.
+
+    Two further attributes are not items of the tuple:
+
+    `value`: the task's newest `report`, or None.
+    `running`: whether a worker pool or another consumer has the job.
+    """
 
     value: Any = None
     running = False
 
     @classmethod
     def of(cls, message: Listed, now_ms: int) -> "JobProgress":
-        """Describe the job's message."""
-        number, wait = (
-            message.deliveries,
-            readable_duration(
-                -((now_ms - message.due_ms) // 1000) * 1000 if message.due_ms > now_ms else 0
-            ),
-        )
-        text = {
-            "leased": f"attempt {number} is running",
-            "delayed": f"attempt {number + 1} is due in {wait}",
+        """Return the progress of the job with this message. `now_ms` is the cluster's time."""
+        attempt = message.deliveries
+        wait_ms = max(message.due_ms - now_ms, 0)
+        wait = readable_duration((wait_ms + 999) // 1000 * 1000)  # rounded up to whole seconds
+        texts_by_state = {
+            "leased": f"attempt {attempt} is running",
+            "delayed": f"attempt {attempt + 1} is due in {wait}",
             "behind": "it waits for earlier messages of its group",
-            "ready": f"attempt {number + 1} is ready",
-        }[message.state]
-        last = next(
-            (event for event in reversed(message.history) if event.reason in _FAILURES), None
-        )
-        reason = last.text.decode("utf-8", "replace") or _FAILURES[last.reason] if last else ""
-        if message.waiting:
-            return cls(number, reason, f"it is waiting, and runs again within {wait}")
-        if last is None:
-            return cls(
-                number,
-                "",
-                "no worker has taken it; check that its queue has workers, and is not paused"
-                if message.state == "ready"
-                else text,
-            )
-        return cls(number, reason, f"attempt {last.deliveries} failed with {reason!r}, and {text}")
+            "ready": f"attempt {attempt + 1} is ready",
+        }
+        text = texts_by_state[message.state]
+
+        failures = [event for event in message.history if event.reason in _DEFAULT_REASONS]
+        reason = ""
+        if failures:
+            last = failures[-1]
+            reason = last.text.decode("utf-8", "replace") or _DEFAULT_REASONS[last.reason]
+            text = f"attempt {last.deliveries} failed with {reason!r}, and {text}"
+        elif message.state == "ready":
+            text = "no worker has taken it; check that its queue has workers, and is not paused"
+        if message.waiting:  # it was released with a delay, which is no failure
+            text = f"it is waiting, and runs again within {wait}"
+        return cls(attempt, reason, text)
 
 
 def as_json(value: object) -> bytes:
@@ -121,7 +127,8 @@ def as_json(value: object) -> bytes:
 
 
 def check_size(result: bytes) -> bytes:
-    """Return an encoded result. Raises RefusedError if it does not fit into the job's key."""
+    """Return the encoded result unchanged. Raises RefusedError if it is too large for a job's
+    key."""
     if len(result) > RESULT_BYTES_MAX:
         raise RefusedError(
             ErrorCode.TOO_LARGE,
@@ -135,7 +142,11 @@ def check_size(result: bytes) -> bytes:
 
 
 def read_result(data: bytes, parse_float: ParseFloat = None) -> Any:
-    """Return the JSON value of a result: None if it is empty, and its text if it is not JSON."""
+    """Decode a stored result as JSON.
+
+    Returns None for an empty result, and the plain text for one that is not JSON. `parse_float` is
+    as for `json.loads`; by default, numbers with a fraction become floats.
+    """
     try:
         return json.loads(
             data.decode("utf-8", "surrogatepass"), parse_constant=_refuse, parse_float=parse_float
@@ -145,4 +156,5 @@ def read_result(data: bytes, parse_float: ParseFloat = None) -> Any:
 
 
 def _refuse(constant: str) -> NoReturn:
+    """Raise ValueError for NaN and Infinity, which `json.loads` would accept."""
     raise ValueError(f"{constant} is not JSON")

@@ -51,34 +51,49 @@ _OLD_NAMES = {
 
 
 class Settings(dict):
-    """A queue's settings. Its keys are the numbers of Setting, with times in milliseconds and the
-    rate per day. A name that `configure` takes may be looked up too, and returns the value as
-    `configure` takes it: times in seconds, the rate per second, words as text."""
+    """A queue's settings: a dict that can be read by name, as in `settings["ttl"]`.
+
+    The names are those that Queue.configure takes, and a name returns its value as `configure`
+    takes it: times in seconds, the rate per second, words as text. An unknown name raises KeyError.
+    `by_name()` returns all of them.
+
+    The dict's real keys, which iteration shows, are the numbers of Setting. Their values have times
+    in milliseconds, and the rate per day.
+    """
 
     def __missing__(self, name: Any) -> Any:
-        known = _OLD_NAMES.get(name, name)
-        if known not in NAMES:
+        """Return the setting with this name, converted to the units of `configure`."""
+        current_name = _OLD_NAMES.get(name, name)
+        if current_name not in NAMES:
             raise KeyError(name)
-        value = self[NAMES[known]]
+        value = self[NAMES[current_name]]
         if isinstance(value, bytes):
             return value.decode("utf-8", "surrogateescape")
-        if known in WORDS:
-            return next(word for word, number in WORDS[known].items() if number == value)
-        if known == "rate":
+        if current_name in WORDS:
+            return next(word for word, number in WORDS[current_name].items() if number == value)
+        if current_name == "rate":
             return value / DAY_S
-        if known == "paused":
+        if current_name == "paused":
             return bool(value)
-        return value / 1000 if NAMES[known] in TIMES else value
+        if NAMES[current_name] in TIMES:
+            return value / 1000
+        return value
 
     def __contains__(self, key: Any) -> bool:
-        return super().__contains__(NAMES.get(_OLD_NAMES.get(key, key), key))
+        """Return whether there is a setting with this name or number."""
+        current_name = _OLD_NAMES.get(key, key)
+        number = NAMES.get(current_name, key)
+        return super().__contains__(number)
 
     def get(self, key: Any, default: Any = None) -> Any:
-        """Return the setting of that name or number, or the default."""
-        return self[key] if key in self else default  # noqa: SIM401
+        """Return the setting with this name or number, or `default` (None) if there is none."""
+        if key in self:
+            return self[key]
+        return default
 
     def by_name(self) -> dict[str, Any]:
-        """Return all settings as arguments for `configure`."""
+        """Return a plain dict of all settings by name, which can be passed to
+        `configure(**...)`."""
         return {name: self[name] for name in NAMES if name in self}
 
 
@@ -93,13 +108,16 @@ else:
 
 
 def setting_value(name: str, value: Any) -> tuple[int, int | bytes]:
-    """Return (setting, value) as sent on the wire. Raises MalformedError."""
-    known = _OLD_NAMES.get(name, name)
-    if known not in NAMES:
+    """Convert one argument of `configure` to the setting's number and its value on the wire. Raises
+    MalformedError for an unknown name or an invalid value."""
+    current_name = _OLD_NAMES.get(name, name)
+    if current_name not in NAMES:
         raise MalformedError(f"unknown setting {shown(name)}; the settings are {', '.join(NAMES)}")
-    setting = NAMES[known]
+    setting = NAMES[current_name]
     if setting == Setting.DEAD_LETTER:
-        return setting, b"" if value in (None, "", b"") else queue_name(value, name)
+        if value in (None, "", b""):  # no dead-letter queue
+            return setting, b""
+        return setting, queue_name(value, name)
     if setting in TIMES:
         return setting, milliseconds(value, name)
     if setting == Setting.RATE_PER_DAY:
@@ -109,57 +127,67 @@ def setting_value(name: str, value: Any) -> tuple[int, int | bytes]:
             raise MalformedError(f"{name} must be true or false, not {shown(value)}")
         return setting, _FLAGS[value]
     if isinstance(value, str):
-        value = _read(known, value)
-    if known in WORDS and value not in WORDS[known].values():
-        raise MalformedError(
-            f"{name} must be {' or '.join(map(repr, WORDS[known]))}, not {shown(value)}"
-        )
+        value = _parse_text(current_name, value)
+    if current_name in WORDS and value not in WORDS[current_name].values():
+        choices = " or ".join(map(repr, WORDS[current_name]))
+        raise MalformedError(f"{name} must be {choices}, not {shown(value)}")
     if not isinstance(value, int) or isinstance(value, bool) or not 0 <= value <= U64_MAX:
         raise MalformedError(f"{name} must be a non-negative integer, not {shown(value)}")
     return setting, int(value)
 
 
-def _read(name: str, text: str) -> int | str:
-    """Return the number that a text stands for, or else the text itself."""
+def _parse_text(name: str, text: str) -> int | str:
+    """Return the number for a word such as "drop", or for a size such as "64M". Any other text is
+    returned unchanged, for the caller to refuse."""
     if name in WORDS:
         return WORDS[name].get(text.replace("_", "-"), text)
+    if name != "max_bytes":
+        return text
     try:
-        return read_size(text) if name == "max_bytes" else text
+        return read_size(text)
     except MalformedError as error:
         raise MalformedError(f"{name}: {error}") from error
 
 
 def normalized(document: dict[str, Any]) -> dict[str, Any]:
-    """Return the settings of a JSON document as arguments for `configure`. A document may also use
-    - for _, and the field names of a description, such as `ttl_ms`. Raises MalformedError."""
-    found: dict[str, Any] = {}
-    for given, value in document.items():
-        name = str(given).replace("-", "_")
+    """Return the settings of a JSON document as arguments for `configure`.
+
+    A document may also use - for _, and the field names of a queue's description, such as `ttl_ms`.
+    Raises MalformedError if such a field has an invalid value, or a setting is given twice.
+    """
+    arguments: dict[str, Any] = {}
+    for field, value in document.items():
+        name = str(field).replace("-", "_")
         if name in _MILLISECOND_FIELDS:
             if type(value) not in (int, float) or not 0 <= value <= U64_MAX:
                 raise MalformedError(
-                    f"{given} must be a number of milliseconds, not {shown(value)}"
-                    f"; {given[:-3]} also accepts a time with a unit, such as "
+                    f"{field} must be a number of milliseconds, not {shown(value)}"
+                    f"; {field[:-3]} also accepts a time with a unit, such as "
                     '"5m"'
                 )
-            name, value = name.removesuffix("_ms"), value / 1000
+            name = name.removesuffix("_ms")
+            value = value / 1000
         elif name == "rate_per_day":
             if type(value) is not int:
                 raise MalformedError(
-                    f"{given} must be a whole number, not {shown(value)}; rate "
+                    f"{field} must be a whole number, not {shown(value)}; rate "
                     'also accepts a text such as "100/m"'
                 )
-            name, value = "rate", f"{value}/d"
+            name = "rate"
+            value = f"{value}/d"
         elif name == "leased_max":
             name = "max_leased"
-        if name in found:
+        if name in arguments:
             raise MalformedError(f"{shown_json(name)} is given twice, under two of its names")
-        found[name] = "" if value is None and name == "dead_letter" else value
-    return found
+        if name == "dead_letter" and value is None:
+            value = ""
+        arguments[name] = value
+    return arguments
 
 
 def setting_values(settings: dict[str, Any]) -> dict[int, int | bytes]:
-    """Convert all settings with `setting_value`. Raises MalformedError."""
+    """Convert all arguments of `configure` with `setting_value`, and return the values by setting.
+    Raises MalformedError, also if there are none or one is given twice."""
     values = dict(setting_value(name, value) for name, value in settings.items())
     if not values:
         raise MalformedError(

@@ -12,8 +12,12 @@ FORMS = 'a non-negative number of seconds, a string such as "5m", or a timedelta
 
 
 def to_seconds(time: Time | datetime, what: str) -> float:
-    """Return the time in seconds; the caller checks the range. `what` names the argument in the
-    MalformedError for anything that is not a time. A delay may be the datetime at its end."""
+    """Convert a time argument to seconds. The caller checks the range.
+
+    `time` is a number of seconds, a string such as "5m", or a timedelta. `what` is the argument's
+    name. If that is "delay" or "delay_s", `time` may also be the datetime at which the delay ends,
+    with a time zone. Raises MalformedError for anything else.
+    """
     if isinstance(time, (float, int)) and time is not True:  # wait_s=True does not mean 1 s
         return time
     if isinstance(time, timedelta):
