@@ -1,4 +1,8 @@
-"""FigureKeys: encodes the figures of one queue as totals and updates (values/figureupdates.py)."""
+"""FigureKeys: encodes the figures of one queue as totals and updates (values/figureupdates.py).
+
+*Figures* are the statistics that a pool publishes. The *totals* key has all of them. If that is
+large, it is written only every TOTALS_S, and a small *update* key has the changes since then.
+"""
 
 import json
 import math
@@ -55,8 +59,13 @@ class FigureKeys:
     def values(
         self, pool_fields: dict[str, Any], tallies: dict[str, Tally], now: float
     ) -> dict[bytes, bytes]:
-        """Return the values to write now in one transaction, by key."""
-        is_last = pool_fields["next_s"] is None
+        """Return the values to write now in one transaction, by key: the totals, an update, or
+        both.
+
+        `pool_fields` describes the pool and its running jobs. `tallies` has the total counts by
+        task.
+        """
+        is_last = pool_fields["next_s"] is None  # the pool is exiting
         if now < self._totals_due_at and not is_last:
             return {self._update_key: self._update(pool_fields, tallies, now)}
 
@@ -74,6 +83,7 @@ class FigureKeys:
         return {self._totals_key: totals, self._update_key: self._update(pool_fields, tallies, now)}
 
     def _update(self, pool_fields: dict[str, Any], tallies: dict[str, Tally], now: float) -> bytes:
+        """Return the value of the update key, with the attempts since the last totals."""
         totals_at = self._totals_due_at - TOTALS_S
         tasks = {
             task: tally.document(now) | tallies[task].replaced_fields(totals_at, now)

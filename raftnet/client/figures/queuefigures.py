@@ -1,6 +1,7 @@
 """QueueFigures: a pool's figures for one queue, and the rules for when they are written.
 
-Counts are totals, so the next write makes up for one that has failed.
+*Figures* are the statistics that a pool publishes in keys: its running jobs, and the attempts of
+each task. Counts are totals, so the next write makes up for one that has failed.
 """
 
 from typing import Any, NamedTuple
@@ -44,7 +45,10 @@ def can_have_figures(queue: str) -> bool:
 
 
 class QueueFigures:
-    """`fallback_name` counts the jobs that have no task, and the tasks beyond TASKS_MAX."""
+    """A pool's running jobs and counts of attempts for one queue.
+
+    Jobs that have no task, and the tasks beyond TASKS_MAX, are counted under `fallback_name`.
+    """
 
     def __init__(self, queue: str, ids: KeyIds, fallback_name: str) -> None:
         self._keys = FigureKeys(queue, ids)
@@ -71,6 +75,7 @@ class QueueFigures:
         self._running = jobs
 
     def note_failed_write(self) -> None:
+        """Have the figures written again in full, at the interval RETRY_S."""
         self._keys.note_failed_write()
         self._has_changed = True
         self._changed_interval_s = RETRY_S
@@ -90,7 +95,10 @@ class QueueFigures:
     def take_values(
         self, pool_fields: dict[str, Any], is_last: bool, now: float
     ) -> dict[bytes, bytes]:
-        """Return the values to write, by key. They count as written from now on."""
+        """Return the values to write, by key. They count as written from now on.
+
+        `pool_fields` describes the pool, and `is_last` means that it is exiting.
+        """
         # `next_s` tells readers the longest time until the next write.
         if is_last:
             next_s = None
@@ -114,6 +122,7 @@ class QueueFigures:
         return values
 
     def _running_row(self, job: RunningJob, now: float) -> list[Any]:
+        """Return a running job as the JSON array that is published."""
         age_s = round(now - job.started, 1)
         row = [job.id, job.task or self._fallback_name, job.attempt, age_s, job.state]
         if job.task_id:
@@ -121,6 +130,7 @@ class QueueFigures:
         return row
 
     def _published_name(self, task: str) -> str:
+        """Return the name under which a task is counted: its own, or the fallback name."""
         has_no_room = task not in self._tallies and len(self._tallies) >= TASKS_MAX
         if not task or has_no_room:
             return self._fallback_name
@@ -149,7 +159,8 @@ class Write(NamedTuple):
 def take_write(
     due: list[QueueFigures], pool_fields: dict[str, Any], is_last: bool, now: float
 ) -> Write:
-    """Remove as many queues from `due` as fit into one request. All must be on one shard."""
+    """Remove as many queues from `due` as fit into one request, and return that request. All queues
+    must be on one shard. The other arguments are those of `QueueFigures.take_values`."""
     write = Write([], [])
     size = 0
     while due and size < _REQUEST_BYTES and len(write.queues) < _REQUEST_QUEUES:

@@ -69,7 +69,7 @@ class Tally:
         self._periods: deque[_PeriodCounts] = deque(maxlen=_PERIODS_MAX)
         self._reasons: dict[bytes, _Reason] = {}  # by kind; the latest is last
         self._failed_ids: deque[int] = deque(maxlen=_FAILED_IDS_MAX)  # of the latest failures
-        self._blocks_ticks = False  # of the last failure
+        self._blocks_ticks = False  # whether the last failure holds up a schedule
 
     def add(self, outcome: str, durations_s: list[float], now: float) -> None:
         """Count one attempt with this outcome for each of the durations: in the totals, in the
@@ -135,10 +135,16 @@ class Tally:
         } | self._failed_ids_field()
 
     def replaced_fields(self, since: float, now: float) -> dict[str, Any]:
-        """Return the fields that a reader cannot compute from the document of the time `since` and
-        the later attempts. `recent` is empty unless old attempts have left it."""
+        """Return the fields that an update (values/figureupdates.py) replaces instead of adding up.
+
+        A reader cannot compute them from the totals of the time `since` and the later attempts.
+        `recent` is empty unless old attempts have dropped out of it since then.
+        """
+        recent = []
+        if self._copied_at > since:
+            recent = self._recent_durations()
         return {
-            "recent": self._recent_durations() if self._copied_at > since else [],
+            "recent": recent,
             "reasons": self._commonest_reasons(now),
             "blocks_ticks": self._blocks_ticks,
         } | self._failed_ids_field()
@@ -150,6 +156,7 @@ class Tally:
         return {"failed_ids": sorted(set(self._failed_ids))}
 
     def _recent_durations(self) -> list[tuple[int, int]]:
+        """Return (bucket, count) for the attempts since the older copy of the histogram."""
         return list((self._durations - self._older_copy).items())
 
     def _commonest_reasons(self, now: float) -> list[tuple[float, int, str]]:

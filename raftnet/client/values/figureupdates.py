@@ -1,7 +1,8 @@
 """Updates of a pool's figures (docs/internals/details.md, Figures).
 
-Large figures have two keys. The *totals* are a value as in poolfigures.py, and are written seldom.
-The *update* has the running jobs, and the attempts that have ended since those totals. Readers of
+*Figures* are the statistics that a worker pool publishes in a key for each of its queues. Large
+figures have two keys. The *totals* are a value as in poolfigures.py, and are written seldom. The
+*update* has the running jobs, and the attempts that have ended since those totals. Readers of
 version 0.2.0 ignore an update, because it is not JSON.
 """
 
@@ -32,18 +33,20 @@ def header_of(key: bytes, totals: bytes) -> bytes:
 
 
 def encode_update(header: bytes, document: bytes) -> bytes:
+    """Return the value of an update: the result of `header_of`, and the compressed JSON."""
     return header + zlib.compress(document)
 
 
 def decode_records(values: list[StoredValue]) -> list[Record]:
-    """Return the records in the keys of one queue's pools. An update of other totals is ignored."""
-    updates = {
+    """Return a record for each pool among the keys of one queue: its totals, with their update
+    applied. An update that belongs to other totals is ignored."""
+    updates = {  # by header
         stored.value[: _HEADER.size]: stored for stored in values if stored.value.startswith(_MARK)
     }
     records = []
     for totals in values:
         record = decode(totals.key, totals.value, totals.age_s)
-        if record is None:
+        if record is None:  # an update, or a value that no pool has written
             continue
         update = updates.get(header_of(totals.key, totals.value))
         if update is not None:
@@ -63,11 +66,15 @@ def _document_in(update: bytes) -> bytes:
 
 
 def _updated(totals: Record, changes: Record) -> Record:
-    """Add an update's counts to the totals. Its other fields replace those of the totals."""
+    """Return the totals with an update applied. The update's counts are added, and its other fields
+    replace those of the totals. The tasks of `totals` are changed in place."""
     for task, changed in changes.tasks.items():
         figures = totals.tasks.setdefault(task, TaskFigures())
         figures.add(changed)
-        figures.recent = changed.recent or figures.recent + changed.durations
+        if changed.recent:  # the update has it only if old attempts have dropped out
+            figures.recent = changed.recent
+        else:
+            figures.recent = figures.recent + changed.durations
         figures.reasons = changed.reasons
         figures.blocks_ticks = changed.blocks_ticks
         figures.failed_ids = changed.failed_ids

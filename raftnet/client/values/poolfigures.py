@@ -1,5 +1,8 @@
 """The figures that worker pools publish, as readers see them (docs/internals/details.md, Figures).
 
+*Figures* are the statistics that a pool writes to a key for each of its queues: its running jobs,
+and the attempts of each task. Durations are counted in a histogram, whose *buckets* end at EDGES_S.
+
 Any client may have written such a key, so `decode` checks every type. Times in a value count back
 from its write, and a node knows the age of the key, so the clocks of the machines need not agree.
 """
@@ -9,7 +12,6 @@ import math
 import re
 from collections import Counter
 from dataclasses import dataclass, field, replace
-from itertools import accumulate
 from typing import Any, NamedTuple
 
 from raftnet.client.values.tracebacks import failure_in
@@ -17,9 +19,15 @@ from raftnet.wire.surveys import POOL_FOLDER
 
 OUTCOMES = ("done", "failed", "retry", "waiting", "cancelled", "interrupted")
 EDGES_S = [10 ** (step / 20 - 4) for step in range(201)]  # the upper ends of the buckets
-UNKNOWN, FUNCTION = "(unknown)", "(function)"  # in the place of a task's name
-FAILURES_MIN = 5
-WINDOW_S, _QUIET_S, _HISTORY_S = 30, 900, 3600
+_HALF_BUCKET = 10 ** (1 / 40)  # the factor between the middle of a bucket and its upper end
+# These two stand in the place of a task's name.
+UNKNOWN = "(unknown)"
+FUNCTION = "(function)"
+FAILURES_MIN = 5  # a task counts as failing only after this many failures
+# How far `failing` looks back:
+WINDOW_S = 30  # once it has seen enough attempts
+_QUIET_S = 900  # for the newest attempts
+_HISTORY_S = 3600  # while it has seen too few attempts
 _LATE_S = 10  # a pool whose next write is overdue by more counts as silent
 
 
@@ -33,20 +41,37 @@ class Period(NamedTuple):
 
 
 def failing(periods: list[Period]) -> Period | None:
-    """Return the sum of the recent periods if most of their attempts have failed. The window grows
-    into the past for a task that runs rarely, or whose jobs wait in a long backoff."""
-    span_s, attempts, failed = 0.0, 0, 0
-    for period in sorted(periods):
-        is_decided = max(failed, attempts - failed) >= FAILURES_MIN or attempts and not failed
-        if period.age_s > (WINDOW_S if is_decided else _HISTORY_S if attempts else _QUIET_S):
+    """Return the sum of a task's recent periods if most of their attempts have failed, or else
+    None.
+
+    The window grows into the past for a task that runs rarely, or whose jobs wait in a long
+    backoff. The result's `age_s` is that of the oldest period in it.
+    """
+    span_s = 0.0
+    attempts = 0
+    failed = 0
+    for period in sorted(periods):  # the newest first
+        succeeded = attempts - failed
+        have_all_succeeded = attempts > 0 and failed == 0
+        if have_all_succeeded or max(failed, succeeded) >= FAILURES_MIN:
+            window_s = WINDOW_S
+        elif attempts:
+            window_s = _HISTORY_S
+        else:
+            window_s = _QUIET_S
+        if period.age_s > window_s:
             break
-        span_s, attempts, failed = period.age_s, attempts + period.attempts, failed + period.failed
-    is_failing = failed >= FAILURES_MIN and 2 * failed > attempts
-    return Period(span_s, attempts, failed) if is_failing else None
+        span_s = period.age_s
+        attempts += period.attempts
+        failed += period.failed
+    if failed >= FAILURES_MIN and 2 * failed > attempts:
+        return Period(span_s, attempts, failed)
+    return None
 
 
 def kind_of(reason: str) -> bytes:
-    """Return a key that the variants of a reason share."""
+    """Return a key that all variants of a failure's reason share: the exception's type and place if
+    the reason names one, or else the reason with each number replaced by 0."""
     data = reason.encode(errors="replace")
     return failure_in(data) or re.sub(rb"\d+", b"0", data)
 
@@ -66,30 +91,42 @@ class TaskFigures:
     failed_ids: list[int] = field(default_factory=list)  # of each pool's latest failures
 
     def add(self, other: "TaskFigures") -> None:
+        """Add another TaskFigures to this one, field by field: counts are summed, and lists
+        joined."""
         for name, value in vars(other).items():
             vars(self)[name] += value
 
     def quantile_s(self, share: float) -> float | None:
-        """Return the middle of the bucket with this quantile, which is within 6 % of it."""
-        buckets, rank = sorted(self.recent), math.ceil(share * self.recent.total())
-        return next(
-            (
-                float(f"{EDGES_S[bucket] / 10 ** (1 / 40):.3g}")
-                for bucket, count in zip(buckets, accumulate(map(self.recent.__getitem__, buckets)))
-                if count >= rank
-            ),
-            None,
-        )
+        """Return a quantile of the recent durations, such as the median for a `share` of 0.5.
+
+        The result is the middle of the quantile's bucket, and so within 6 % of the true value. It
+        is None if there are no recent attempts.
+        """
+        rank = math.ceil(share * self.recent.total())
+        attempts = 0
+        for bucket in sorted(self.recent):
+            attempts += self.recent[bucket]
+            if attempts >= rank:
+                middle_s = EDGES_S[bucket] / _HALF_BUCKET
+                return float(f"{middle_s:.3g}")  # three significant digits
+        return None
 
     @property
     def reason(self) -> str:
         """An example of the commonest reason among the latest failures, or ""."""
-        newest_first, counts, examples = sorted(self.reasons), Counter[bytes](), dict[bytes, str]()
+        if not self.reasons:
+            return ""
+        newest_first = sorted(self.reasons)
+        newest_age_s, _, _ = newest_first[0]
+        counts: Counter[bytes] = Counter()  # by kind of reason
+        examples: dict[bytes, str] = {}
         for age_s, count, text in newest_first:
-            if age_s <= newest_first[0][0] + WINDOW_S:
-                counts[kind := kind_of(text)] += count
+            if age_s <= newest_age_s + WINDOW_S:
+                kind = kind_of(text)
+                counts[kind] += count
                 examples.setdefault(kind, text)
-        return examples[counts.most_common(1)[0][0]] if counts else ""
+        commonest_kind, _ = counts.most_common(1)[0]
+        return examples[commonest_kind]
 
 
 @dataclass(frozen=True)
@@ -144,10 +181,14 @@ class Figures:
     gaps: list[str] = field(default_factory=list)
 
     def add(self, other: "Figures") -> None:
-        known = {(each.queue, each.pool.id) for each in self.records}  # a queue may be moving
-        self.records += [each for each in other.records if (each.queue, each.pool.id) not in known]
+        """Merge the figures of another shard into these, without duplicates."""
+        # A queue that is moving may be reported by two shards.
+        seen = {(record.queue, record.pool.id) for record in self.records}
+        self.records += [
+            record for record in other.records if (record.queue, record.pool.id) not in seen
+        ]
         self.consumers |= other.consumers
-        self.gaps += [each for each in other.gaps if each not in self.gaps]
+        self.gaps += [gap for gap in other.gaps if gap not in self.gaps]
 
     def tasks(self) -> dict[tuple[str, str], TaskFigures]:
         """Return the sums over all pools, by queue and task."""
@@ -162,91 +203,116 @@ class Figures:
         return {record.queue for record in self.records if record.pool.celery}
 
     def pools(self) -> list[PoolInfo]:
-        """Return each pool once, with all of its queues."""
-        found: dict[str, PoolInfo] = {}
-        for queue, part, _ in sorted(self.records, key=lambda each: (each.pool.state, each.queue)):
-            pool = found.setdefault(part.id, replace(part, queues=[], busy=0, running=[]))
-            pool.queues.append(queue)
-            pool.busy += part.busy
-            pool.running += part.running
-        return sorted(found.values(), key=lambda pool: (pool.name, pool.started))
+        """Return each pool once, with the queues and running jobs of all its records, sorted by
+        name."""
+        pools: dict[str, PoolInfo] = {}  # by id
+        # A pool gets the state of its first record: "exited" before "running" before "silent".
+        records = sorted(self.records, key=lambda record: (record.pool.state, record.queue))
+        for record in records:
+            if record.pool.id not in pools:
+                pools[record.pool.id] = replace(record.pool, queues=[], busy=0, running=[])
+            pool = pools[record.pool.id]
+            pool.queues.append(record.queue)
+            pool.busy += record.pool.busy
+            pool.running += record.pool.running
+        return sorted(pools.values(), key=lambda pool: (pool.name, pool.started))
 
 
 def decode(key: bytes, value: bytes, age_s: float) -> Record | None:
-    """Return the record in a key of this age, or None if no pool has written that value."""
-    name, _, pool_id = key.rpartition(POOL_FOLDER)
-    queue = name.decode(errors="surrogateescape")
+    """Return the record in a pool's key, which was written `age_s` ago. Returns None if the value
+    is not one that a pool writes."""
+    queue_name, _, pool_id = key.rpartition(POOL_FOLDER)
+    queue = queue_name.decode(errors="surrogateescape")
     try:
-        found = json.loads(value)
-        state = (
-            "exited"
-            if found["next_s"] is None
-            else "silent"
-            if age_s > _number(found["next_s"]) + _LATE_S
-            else "running"
-        )
-        running = [
-            ActiveJob(
-                queue,
-                _count(id),
-                _text(task),
-                _count(attempt),
-                round(_number(seconds) + age_s, 1),
-                _text(its_state),
-                _text(more[0]) if more else "",
-            )
-            for id, task, attempt, seconds, its_state, *more in found["running"]
-            if state == "running"
-        ]
-        return Record(
-            queue,
-            PoolInfo(
-                _text(found["name"]),
-                pool_id.decode(),
-                [queue],
-                _count(found["processes"]),
-                _count(found["concurrency"]),
-                _number(found["started"]),
-                state,
-                _count(found["busy"]) if running else 0,
-                running,
-                _text(found.get("celery", "")),
-            ),
-            {_text(task): _decode_task(each, age_s) for task, each in found["tasks"].items()},
-        )
+        fields = json.loads(value)
+        pool = _decode_pool(fields, queue, pool_id.decode(), age_s)
+        tasks = {
+            _text(task): _decode_task(task_fields, age_s)
+            for task, task_fields in fields["tasks"].items()
+        }
     except (ValueError, LookupError, TypeError, AttributeError, RecursionError):
         return None
+    return Record(queue, pool, tasks)
 
 
-def _decode_task(found: dict[str, Any], age_s: float) -> TaskFigures:
-    durations, recent = (
-        Counter(
-            {min(_count(bucket), len(EDGES_S) - 1): _count(count) for bucket, count in found[name]}
+def _decode_pool(fields: dict[str, Any], queue: str, pool_id: str, age_s: float) -> PoolInfo:
+    """Return the pool that a JSON object describes. Only a running pool has running jobs."""
+    next_write_s = fields["next_s"]
+    if next_write_s is None:
+        state = "exited"
+    elif age_s > _number(next_write_s) + _LATE_S:
+        state = "silent"
+    else:
+        state = "running"
+
+    running = []
+    for job_id, task, attempt, seconds, job_state, *optional in fields["running"]:
+        if state != "running":
+            continue
+        task_id = ""
+        if optional:  # only a Celery worker appends this
+            task_id = _text(optional[0])
+        job = ActiveJob(
+            queue=queue,
+            id=_count(job_id),
+            task=_text(task),
+            attempt=_count(attempt),
+            seconds=round(_number(seconds) + age_s, 1),
+            state=_text(job_state),
+            task_id=task_id,
         )
-        for name in ("durations", "recent")
+        running.append(job)
+    busy = 0
+    if running:
+        busy = _count(fields["busy"])
+
+    return PoolInfo(
+        name=_text(fields["name"]),
+        id=pool_id,
+        queues=[queue],
+        processes=_count(fields["processes"]),
+        concurrency=_count(fields["concurrency"]),
+        started=_number(fields["started"]),
+        state=state,
+        busy=busy,
+        running=running,
+        celery=_text(fields.get("celery", "")),
     )
+
+
+def _decode_task(fields: dict[str, Any], age_s: float) -> TaskFigures:
+    """Return the figures in a task's JSON object. The key's `age_s` is added to every age."""
+    outcomes = {name: _count(fields["outcomes"].get(name, 0)) for name in OUTCOMES}
+    periods = [
+        Period(_number(age) + age_s, _count(attempts), _count(failed))
+        for age, attempts, failed in fields["periods"]
+    ]
+    reasons = [
+        (_number(age) + age_s, _count(count), _text(text)) for age, count, text in fields["reasons"]
+    ]
     return TaskFigures(
-        Counter({name: _count(found["outcomes"].get(name, 0)) for name in OUTCOMES}),
-        _number(found["total_s"]),
-        durations,
-        recent,
-        [
-            Period(_number(age) + age_s, _count(attempts), _count(failed))
-            for age, attempts, failed in found["periods"]
-        ],
-        [
-            (_number(age) + age_s, _count(count), _text(text))
-            for age, count, text in found["reasons"]
-        ],
-        bool(found["blocks_ticks"]),
-        [_count(id) for id in found.get("failed_ids", ())],
+        outcomes=Counter(outcomes),
+        total_s=_number(fields["total_s"]),
+        durations=_decode_histogram(fields["durations"]),
+        recent=_decode_histogram(fields["recent"]),
+        periods=periods,
+        reasons=reasons,
+        blocks_ticks=bool(fields["blocks_ticks"]),
+        failed_ids=[_count(job_id) for job_id in fields.get("failed_ids", ())],
     )
+
+
+def _decode_histogram(pairs: list[list[int]]) -> Counter[int]:
+    """Return the counts in a list of [bucket, count]. A bucket beyond the last becomes the last."""
+    last_bucket = len(EDGES_S) - 1
+    return Counter({min(_count(bucket), last_bucket): _count(count) for bucket, count in pairs})
 
 
 def _number(value: float) -> float:
+    """Return a stored number. Raises ValueError if it is out of range, or TypeError."""
     if not 0 <= value < 2**64:
         raise ValueError(value)
-    return +value  # not a bool
+    return +value  # the plus turns a bool into an int
 
 
 def _count(value: float) -> int:
@@ -254,4 +320,5 @@ def _count(value: float) -> int:
 
 
 def _text(value: str) -> str:
+    """Return the start of a stored text, with escapes for characters that UTF-8 cannot encode."""
     return value[:255].encode(errors="backslashreplace").decode()
