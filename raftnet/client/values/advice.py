@@ -18,7 +18,9 @@ AS_BEFORE = "with its original command and data directory"
 NEW_ADDRESS = "NEW-ADDRESS"  # placeholders, which the operator replaces
 NEW_DIRECTORY = "NEW-DIRECTORY"
 SECRET_FILE = "SECRET-FILE"
-CLIENT_PROGRAM = f"python3 {CLIENT_COMMAND}" if IS_CHECKOUT else CLIENT_COMMAND
+CLIENT_PROGRAM = CLIENT_COMMAND
+if IS_CHECKOUT:
+    CLIENT_PROGRAM = f"python3 {CLIENT_COMMAND}"
 _PROGRAMS = "|".join(map(re.escape, (NODE_COMMAND, CLUSTER_COMMAND, CLIENT_PROGRAM)))
 # A command in a finding's advice follows a colon, and ends at a semicolon or with the text.
 COMMAND = re.compile(rf"(?<=: )((?:{_PROGRAMS})[^;]*)")
@@ -35,16 +37,21 @@ def new_node_command(
 ) -> str:
     """Return the command that starts a node at an address that no member has.
 
-    `contact` is a member. Without `joins`, the node waits to be added. With `has_data`, another
-    node's files are on that machine, and the command leaves them untouched. `is_secured`: the
-    cluster has a secret."""
-    words = [
-        address,
-        *(["--join", contact] if joins else []),
-        *(["--data", NEW_DIRECTORY] if has_data else []),
-    ]
-    own = contact if address == NEW_ADDRESS else address
-    words += ["--secret", SECRET_FILE] if is_secured else _insecure([own])
+    `contact` is the address of a member. Without `joins`, the node waits to be added. With
+    `has_data`, another node's files are on that machine, and the command leaves them untouched.
+    `is_secured` means that the cluster has a secret.
+    """
+    words = [address]
+    if joins:
+        words += ["--join", contact]
+    if has_data:
+        words += ["--data", NEW_DIRECTORY]
+    if is_secured:
+        words += ["--secret", SECRET_FILE]
+    elif address == NEW_ADDRESS:  # only a placeholder, so judge by the member's address
+        words += _insecure([contact])
+    else:
+        words += _insecure([address])
     return f"{NODE_COMMAND} {shlex.join(words)}"
 
 
@@ -55,9 +62,11 @@ def new_cluster_command(servers: list[str]) -> str:
     elif servers == SERVERS_DEFAULT.split(","):
         return CLUSTER_COMMAND
     else:
-        first = min(parse_address(server)[1] for server in servers)
-        if set(servers) == {f"127.0.0.1:{first + step}" for step in range(len(servers))}:
-            return f"{CLUSTER_COMMAND} --port {first} --nodes {len(servers)}"
+        # One command starts a whole local cluster, if its ports are consecutive.
+        first_port = min(port for _, port in map(parse_address, servers))
+        ports = range(first_port, first_port + len(servers))
+        if set(servers) == {f"127.0.0.1:{port}" for port in ports}:
+            return f"{CLUSTER_COMMAND} --port {first_port} --nodes {len(servers)}"
         founders = ",".join(servers)
     words = ["OWN-ADDRESS", "--cluster", founders, *_insecure(servers)]
     return f"{NODE_COMMAND} {shlex.join(words)}"
@@ -69,6 +78,10 @@ def add_node_command(address: str, server: str) -> str:
 
 
 def _insecure(addresses: list[str]) -> list[str]:
-    """Return the option without which a node refuses any address but loopback."""
-    is_local = all(is_loopback(parse_address(address)[0]) for address in addresses)
-    return [] if is_local else ["--insecure"]
+    """Return ["--insecure"] if any of the addresses is not loopback, or else []. Without that
+    option or a secret, a node refuses to listen on such an address."""
+    for address in addresses:
+        host, _ = parse_address(address)
+        if not is_loopback(host):
+            return ["--insecure"]
+    return []

@@ -30,7 +30,8 @@ def wrong_type(name: str, expected: str, value: object) -> ArgumentTypeError:
 
 
 def several(values: Iterable[Item], name: str) -> Iterable[Item]:
-    """Return any iterable but a string, which would be split into its characters."""
+    """Return `values` if it is a list or another iterable. Raises ArgumentTypeError otherwise, and
+    also for a string, which would be split into its characters."""
     if isinstance(values, TEXT_TYPES):
         raise ArgumentTypeError(
             f"{name} must be a list, not a single string: write [{hide_tokens(shown(values))}]"
@@ -41,21 +42,24 @@ def several(values: Iterable[Item], name: str) -> Iterable[Item]:
 
 
 def flag(value: object, name: str) -> bool:
-    """Return the truth of a value. A text must say yes or be empty, because "false" is true too."""
+    """Return `value` as a bool. Raises ArgumentTypeError for a string that is neither empty nor a
+    word such as "yes", because a string such as "false" would count as true."""
     if isinstance(value, str) and value and value.strip().lower() not in _TRUE_WORDS:
         raise wrong_type(name, "True or False", value)
     return bool(value)
 
 
 def checked_integer(number: Any, name: str) -> int:
-    """Return an integer that may be 0, such as an index."""
+    """Return `number` if it is an unsigned 64-bit integer, such as an index. Raises
+    ArgumentTypeError otherwise, also for True."""
     if number is True or not hasattr(number, "__index__") or not 0 <= number <= _INTEGER_MAX:
         raise wrong_type(name, "a non-negative integer", number)
     return number
 
 
 def checked_limit(limit: float | None) -> int | None:
-    """Return the `limit` of a call that may do nothing, or None if it is unlimited."""
+    """Return a `limit` argument as an integer, which may be 0. Returns None for no limit, which the
+    caller gives as None or math.inf. Raises ArgumentTypeError for other values."""
     if limit is None or limit == math.inf:
         return None
     if isinstance(limit, float) and limit.is_integer():
@@ -64,7 +68,7 @@ def checked_limit(limit: float | None) -> int | None:
 
 
 def checked_address(address: str, name: str) -> str:
-    """Return the address of one node."""
+    """Return `address` if it is the host:port of one node. Raises MalformedError otherwise."""
     if not isinstance(address, str):
         raise wrong_type(name, 'the address of a node, such as "127.0.0.1:5001"', address)
     try:
@@ -82,13 +86,13 @@ def check_watch_options(from_index: int, local: str | None) -> None:
 
 
 def checked_path(path: str | bytes | os.PathLike[str], name: str) -> str:
-    """Return the path of a file as a string."""
+    """Return the path of a file as a string. Raises ArgumentTypeError if it is empty or no path."""
     if not isinstance(path, str | bytes | os.PathLike) or not path:
         raise wrong_type(name, "the path of a file", path)
     return os.fsdecode(path)
 
 
 def check_callback(function: Callable[..., Any] | None, name: str) -> None:
-    """Refuse a value that is not a function, unless it is None or false."""
+    """Raise ArgumentTypeError unless the value is a function, None or another false value."""
     if function and not callable(function):
         raise wrong_type(name, "a function or None", function)

@@ -51,7 +51,7 @@ class Record(NamedTuple):
 
     id: int
     task: str  # empty if the pool runs a plain function
-    message: str  # its start; bytes that are not UTF-8 are lone surrogates
+    message: str  # the start of the message; bytes that are not UTF-8 are lone surrogates
     size: int  # of the whole message
     group: str
     outcome: str  # "done", "failed", "cancelled" or "skipped"
@@ -79,7 +79,7 @@ class Header(NamedTuple):
 
 
 class Batch(NamedTuple):
-    """A key of a history."""
+    """One key of a history, with its offset, and the key's version and value."""
 
     offset: int
     version: int
@@ -87,7 +87,8 @@ class Batch(NamedTuple):
 
     @classmethod
     def of(cls, name: bytes, version: int, value: bytes) -> "Batch | None":
-        """Return the batch with this last part of a key, or None if no batch has such a name."""
+        """Return the batch for a key whose last part is `name`, or None if that is no batch's
+        name."""
         if not _NAME.fullmatch(name):
             return None
         return cls(_OFFSET_MAX - int(name, 16), version, value)
@@ -99,10 +100,12 @@ class Batch(NamedTuple):
 
     @property
     def header(self) -> Header | None:
-        """None if the value is damaged, or has the format of a later release."""
+        """The batch's header, or None if the value is damaged or has the format of a later
+        release."""
         if len(self.value) < _HEADER.size or self.value[0] != _FORMAT:
             return None
-        header = Header(*_HEADER.unpack_from(self.value)[1:])
+        _format, *fields = _HEADER.unpack_from(self.value)
+        header = Header(*fields)
         if not header.first_ms <= header.last_ms <= 1000 * _TIME_MAX_S:
             return None
         return header
@@ -114,7 +117,7 @@ def key_of(queue: str, offset: int) -> str:
 
 
 def size_of(value: bytes) -> int:
-    """Return what a batch counts towards the size of its history."""
+    """Return the bytes that a batch with this value counts towards the size of its history."""
     return len(value) + _KEY_BYTES
 
 
@@ -132,7 +135,7 @@ def as_stored(value: object) -> bytes:
 
 
 def text_of(value: bytes) -> bytes:
-    """Return the JSON in the value of a batch, or nothing if it cannot be decompressed."""
+    """Return the JSON in the value of a batch, or b"" if it cannot be decompressed."""
     try:
         return zlib.decompressobj().decompress(value[_HEADER.size :], _TEXT_BYTES_MAX)
     except zlib.error:
@@ -140,7 +143,7 @@ def text_of(value: bytes) -> bytes:
 
 
 def decode_records(text: bytes) -> list[Record]:
-    """Return the records in the JSON of a batch, or none if it is damaged."""
+    """Return the records in the JSON of a batch, or an empty list if it is damaged."""
     try:
         return [_decode_record(fields) for fields in json.loads(text)]
     except UNREADABLE:
@@ -148,6 +151,7 @@ def decode_records(text: bytes) -> list[Record]:
 
 
 def _decode_record(fields: list[Any]) -> Record:
+    """Return the Record for a JSON array. Raises one of UNREADABLE if any field is invalid."""
     record = Record(*fields)
     if tuple(map(type, record)) != _RECORD_TYPES:
         raise ValueError("a field has the wrong type")
@@ -162,6 +166,7 @@ def _decode_record(fields: list[Any]) -> Record:
 
 
 def _decode_step(step: Step) -> Step:
+    """Return a stored step with its texts shortened and its numbers checked."""
     return Step(
         excerpt(step.kind),
         excerpt(step.name),
@@ -188,7 +193,8 @@ def _without_results(entries: Entries) -> Entries:
 
 
 def steps_of(entries: Entries, now: float) -> list[Step]:
-    """Return the steps of a workflow that has ended, or none if its entries are damaged."""
+    """Return the steps of a workflow that has ended, or an empty list if its entries
+    (storedsteps.py) are damaged."""
     try:
         rows = timeline(_without_results(entries), now).values()
     except UNREADABLE:
@@ -198,9 +204,8 @@ def steps_of(entries: Entries, now: float) -> list[Step]:
         state = row["state"]
         if state == "waiting":
             state = "unfinished"
+        children = row.get("count", 0)
         steps.append(
-            Step(
-                row["kind"], row["name"], state, row["started"], row["seconds"], row.get("count", 0)
-            )
+            Step(row["kind"], row["name"], state, row["started"], row["seconds"], children)
         )
     return steps

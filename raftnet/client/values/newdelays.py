@@ -1,4 +1,4 @@
-"""The delay of a promote."""
+"""The new delay that a promote gives to messages that are already enqueued."""
 
 from raftnet.client.values.checks import bounded_milliseconds
 from raftnet.client.values.options import Delay
@@ -10,7 +10,8 @@ class SinceEnqueue(float):
 
 
 def new_delay(delay: Delay) -> NewDelay:
-    """Return the delay as the protocol has it. Raises RaftnetError."""
+    """Convert a delay to the protocol's NewDelay. Raises MalformedError if it is invalid or too
+    long."""
     return NewDelay(
         bounded_milliseconds(delay, "delay", "delay_ms_max"),
         since_enqueue=isinstance(delay, SinceEnqueue),

@@ -18,15 +18,25 @@ else:
 
 
 def fixed_delay(delay: object) -> float | None:
-    """Return a positive, valid delay that identifies a datetime; None for other values. Resume
-    tokens use it, because the real delay is shorter when the call is repeated."""
-    return 1 + delay.timestamp() % 1_000_000 if isinstance(delay, datetime) else None
+    """Return a stand-in for a delay that is a datetime, or None for any other delay.
+
+    The stand-in is a positive, valid delay that depends only on the datetime. Resume tokens use it,
+    because the real delay is shorter when the call is repeated.
+    """
+    if not isinstance(delay, datetime):
+        return None
+    return 1 + delay.timestamp() % 1_000_000
 
 
 def tag_text(tag: Tag, what: str) -> str | bytes:
-    """Return a group or a deduplication id as text or bytes. Raises MalformedError."""
+    """Return a group or a deduplication id as text or bytes. Raises MalformedError unless it is a
+    string, an integer or a UUID. `what` names the argument in that error."""
     if isinstance(tag, int) and not isinstance(tag, bool) and tag.bit_length() < 1024:
         return str(int(tag))  # a longer number is invalid, and str() may refuse it
-    if isinstance(tag, (str, bytes, getattr(sys.modules.get("uuid"), "UUID", str))):
-        return tag if isinstance(tag, (str, bytes)) else str(tag)
+    if isinstance(tag, (str, bytes)):
+        return tag
+    # The module uuid is slow to load, and no UUID exists until the program has loaded it.
+    uuid_class = getattr(sys.modules.get("uuid"), "UUID", None)
+    if uuid_class is not None and isinstance(tag, uuid_class):
+        return str(tag)
     raise MalformedError(f"{what} must be a string, an integer or a UUID, not {shown(tag)}")

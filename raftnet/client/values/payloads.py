@@ -13,7 +13,11 @@ from raftnet.input.jsontext import write_json
 
 
 def json_data(given: object, value: object) -> bytes:
-    """Encode a value as JSON. Raises MalformedError, also if a text was `given` too."""
+    """Encode the `json=` argument of a call as JSON.
+
+    `given` is the call's plain text argument, which must be None. Raises MalformedError if it is
+    not, or if the value is not JSON.
+    """
     if given is not None:
         raise MalformedError("pass either a string (or bytes) or json=, not both")
     try:
@@ -23,12 +27,19 @@ def json_data(given: object, value: object) -> bytes:
 
 
 def json_list(given: object, values: object) -> list[bytes]:
-    """Encode each value of a list as JSON."""
-    return list(messages_or_json(given, values if isinstance(values, (list, tuple)) else None))
+    """Encode each value of a list or tuple as JSON. Raises MalformedError if `values` is anything
+    else, or if plain messages are `given` too."""
+    if not isinstance(values, (list, tuple)):
+        values = None  # so that `messages_or_json` refuses it
+    return list(messages_or_json(given, values))
 
 
 def messages_or_json(given: Any, values: Any) -> Any:
-    """Return the `given` messages, or else an iterator that encodes the `values` as JSON."""
+    """Return the messages of a call that takes either plain messages or `json=`.
+
+    The result is the `given` messages, or else an iterator that encodes the `values` as JSON.
+    Raises MalformedError unless exactly one of the two is passed, as an iterable.
+    """
     if values is ...:
         if given is None:
             raise MalformedError("pass either a list of messages or json=")

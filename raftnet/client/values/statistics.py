@@ -23,26 +23,34 @@ def encode_question(
     after: QueueStatistics | None,
     fold_dead: bool = False,
 ) -> bytes:
-    """Return the body of a STATISTICS. Raises MalformedError for invalid arguments."""
+    """Return the body of a STATISTICS request for the arguments of Client.statistics, which
+    explains them. Raises MalformedError for invalid arguments."""
     if checked_integer(queues, "queues") > COUNT_MAX:
         raise MalformedError(f"queues must be from 0 to {COUNT_MAX}, not {queues!r}")
     if order not in ORDERS:
         raise MalformedError(f"order must be one of {', '.join(ORDERS)}, not {order!r}")
-    behind, number = b"", 0
+    column = order
+    if order == BY_NAME:
+        column = ""
+
+    # The page continues after this name, and this number in the column that is sorted by.
+    after_name = b""
+    after_number = 0
     if after is not None:
         if not isinstance(after, QueueStatistics):
             raise wrong_type("after", "one of the `queues` of an earlier result", after)
-        behind = after.name.encode("utf-8", "surrogateescape")
-        number = 0 if order == BY_NAME else getattr(after, order) or 0
-    return encode_statistics(
-        Page(
-            queues,
-            flag(has_ready, "has_ready"),
-            "" if order == BY_NAME else order,
-            short_text(prefix, "prefix"),
-            short_text(part, "part"),
-            behind,
-            number,
-            flag(fold_dead, "fold_dead"),
-        )
+        after_name = after.name.encode("utf-8", "surrogateescape")
+        if column:
+            after_number = getattr(after, column) or 0
+
+    page = Page(
+        limit=queues,
+        has_ready=flag(has_ready, "has_ready"),
+        order=column,
+        prefix=short_text(prefix, "prefix"),
+        part=short_text(part, "part"),
+        after=after_name,
+        after_number=after_number,
+        fold_dead=flag(fold_dead, "fold_dead"),
     )
+    return encode_statistics(page)

@@ -1,4 +1,12 @@
-"""The format of a workflow's stored steps (docs/internals/workflows.md)."""
+"""The format of a workflow's stored steps (docs/internals/workflows.md).
+
+A workflow's state is a dict of *entries*, such as "step NAME" with that step's result. Small states
+are one JSON object in the job's `steps` key, the *head*. A large state is a text with one JSON
+object of changes per line. The start of that text is stored in further keys, the *parts*, and its
+*tail* in the head.
+
+A *gather* is a step that starts *child* jobs and collects their results.
+"""
 
 import json
 from collections.abc import Iterable, Mapping
@@ -13,8 +21,8 @@ Entries = dict[str, Any]
 
 
 class Head(NamedTuple):
-    """The value of the key `steps`. `tail` is the text that follows the parts, and `written` the
-    Unix time at which the oldest part was written."""
+    """The value of the key `steps`. `parts` is the number of parts, `tail` the text that follows
+    them, and `written` the Unix time at which the oldest part was written."""
 
     tail: bytes = b"{}"
     parts: int = 0
@@ -37,7 +45,8 @@ class Head(NamedTuple):
         return b"parts %d %d\n" % (self.parts, self.written) + self.tail
 
     def entries(self, listing: Iterable[tuple[bytes, int, bytes]]) -> Entries:
-        """Return the entries, given the listing of the parts. Raises ValueError."""
+        """Return the workflow's entries. `listing` has the (key, version, value) of each part.
+        Raises ValueError if a part is missing or the text is damaged."""
         lines = [self.tail]
         if self.parts:
             lines = (self._joined_parts(listing) + self.tail).splitlines()
@@ -50,7 +59,11 @@ class Head(NamedTuple):
         return entries
 
     def _joined_parts(self, listing: Iterable[tuple[bytes, int, bytes]]) -> bytes:
-        by_number = {int(key.rpartition(b"/p")[2]): value for key, _, value in listing}
+        """Return the values of the parts, joined in order. The key of part N ends in "/pN"."""
+        by_number = {}
+        for key, _version, value in listing:
+            _, _, digits = key.rpartition(b"/p")
+            by_number[int(digits)] = value
         try:
             return b"".join([by_number[number] for number in range(self.parts)])
         except KeyError:
@@ -58,7 +71,7 @@ class Head(NamedTuple):
 
 
 def update(entries: Entries, changes: Mapping[str, Any]) -> None:
-    """Move each changed entry to the end, or remove it if its new value is None."""
+    """Apply changes to the entries. A changed entry moves to the end, and None removes an entry."""
     for name, value in changes.items():
         entries.pop(name, None)
         if value is not None:
@@ -66,25 +79,28 @@ def update(entries: Entries, changes: Mapping[str, Any]) -> None:
 
 
 def expanded(runs: list[list[Any]]) -> list[Any]:
-    """Return the items of a list of [item, count]."""
-    return [item for item, count in runs for _ in range(count)]
+    """Expand a list of [item, count] pairs: [["a", 2], ["b", 1]] becomes ["a", "a", "b"]."""
+    items = []
+    for item, count in runs:
+        for _ in range(count):
+            items.append(item)
+    return items
 
 
 def children_of(entry: dict[str, Any]) -> list[JobKeys]:
-    """Return the children that an entry lists in `queues` and `ids`."""
+    """Return the keys of the child jobs that a gather's entry lists in `queues` and `ids`."""
     return list(map(JobKeys, expanded(entry["queues"]), entry["ids"]))
 
 
 def unread_children(entries: Entries) -> list[JobKeys]:
     """Return the children whose results no gather has collected."""
-    return [
-        child
-        for entry in entries.values()
-        if type(entry) is dict and "ids" in entry
-        for child in children_of(entry)
-    ]
+    children = []
+    for entry in entries.values():
+        if type(entry) is dict and "ids" in entry:
+            children += children_of(entry)
+    return children
 
 
 def unread_results(entries: Entries) -> list[str]:
-    """Return the result keys of those children."""
+    """Return the result keys of the children whose results no gather has collected."""
     return [child.result for child in unread_children(entries)]

@@ -1,5 +1,8 @@
 """A workflow's stored steps as a timeline (docs/internals/workflows.md, Entries).
 
+The *entries* are the workflow's stored state. Each step, sleep, receive and gather has an entry
+with the key "KIND NAME", and one with the key "time KIND NAME" for its start and duration.
+
 Any client may have written the entries, so callers must catch UNREADABLE.
 """
 
@@ -9,28 +12,47 @@ from typing import Any
 from raftnet.client.values.storedsteps import Entries
 
 UNREADABLE = (ValueError, LookupError, TypeError, AttributeError, ArithmeticError, RecursionError)
-FAILING_MAX = 20  # listed children of one gather
+FAILING_MAX = 20  # the most failed children that are listed for one gather
 _KINDS = ("step", "sleep", "receive", "gather")
 _TEXT_MAX = 200
+_TIME_MAX_S = 1e11
 
 
 def excerpt(text: str, length: int = _TEXT_MAX) -> str:
-    """Return the start of a text, without anything that UTF-8 cannot encode."""
-    return text[:length].encode(errors="backslashreplace").decode() + "..." * (len(text) > length)
+    """Return the first `length` characters of a text (default: 200), and "..." if it was longer.
+    Characters that UTF-8 cannot encode are escaped."""
+    start = text[:length].encode(errors="backslashreplace").decode()
+    if len(text) > length:
+        return start + "..."
+    return start
 
 
 def timeline(entries: Entries, now: float) -> dict[str, dict[str, Any]]:
-    """Return the steps and waits by entry, in the order in which they began. The `state` of each is
-    "done", "waiting" or "timed out". Workers of 0.1.0 store no times."""
-    rows = {key: _row(key, entries, now) for key in entries if key.partition(" ")[0] in _KINDS}
-    if all(row["started"] for row in rows.values()):
-        return dict(sorted(rows.items(), key=lambda pair: pair[1]["started"]))
-    return rows
+    """Return a row for each step and wait of a workflow, by the key of its entry.
+
+    Each row has `kind`, `name`, `started`, `seconds`, and a `state` of "done", "waiting" or "timed
+    out". The rows are in the order in which they began. Workers of 0.1.0 store no times, and the
+    rows then keep the order of the entries. `now` is the Unix time.
+
+    Raises one of UNREADABLE if an entry is damaged.
+    """
+    rows = {}
+    for key in entries:
+        kind, _, _ = key.partition(" ")
+        if kind in _KINDS:
+            rows[key] = _row(key, entries, now)
+    if not all(row["started"] for row in rows.values()):
+        return rows
+    keys_by_start = sorted(rows, key=lambda key: rows[key]["started"])
+    return {key: rows[key] for key in keys_by_start}
 
 
 def _row(key: str, entries: Entries, now: float) -> dict[str, Any]:
-    (kind, _, name), entry = key.partition(" "), entries[key]
-    started, seconds = map(_time, entries.get(f"time {key}", [None, None])[:2])
+    """Return the timeline's row for the entry `key`, with the further fields of its kind."""
+    kind, _, name = key.partition(" ")
+    entry = entries[key]
+    times = entries.get(f"time {key}", [None, None])
+    started, seconds = map(_time, times[:2])
     row: dict[str, Any] = {
         "kind": kind,
         "name": excerpt(name),
@@ -38,33 +60,50 @@ def _row(key: str, entries: Entries, now: float) -> dict[str, Any]:
         "started": started,
         "seconds": seconds,
     }
-    if kind == "step":
-        return row | {"result": _json(entry[0])}
-    if kind == "sleep":
-        return row | {"until": _time(entry), "state": "waiting" if entry > now else "done"}
-    if kind == "receive" and "value" in entry:
-        return row | {"result": _json(entry["value"])}
-    row |= {
-        "state": "timed out" if "late" in entry or not entry else "waiting",
-        "until": _time(entry.get("until")),
-    }
-    if kind == "gather":
-        row["count"] = count = sum(int(count) for _, count in entry["tasks"])
-        if "results" in entry:  # the children's ids are no longer stored
-            failed = list(entry["failed"].values())
-            row |= {
-                "state": "done",
-                "counts": {"done": count - len(failed), "failed": len(failed)},
-                "children": [
-                    {"state": "failed", "reason": excerpt(reason or state)}
-                    for state, reason in failed[:FAILING_MAX]
-                ],
-            }
+    if kind == "step":  # the entry is a list that begins with the result
+        row["result"] = _json(entry[0])
+    elif kind == "sleep":  # the entry is the time at which the sleep ends
+        row["until"] = _time(entry)
+        if entry > now:
+            row["state"] = "waiting"
+    elif kind == "receive" and "value" in entry:
+        row["result"] = _json(entry["value"])
+    else:  # a gather, or a receive without its event
+        # After a timeout, a gather is marked as late, and a receive's entry is empty.
+        if "late" in entry or not entry:
+            row["state"] = "timed out"
+        else:
+            row["state"] = "waiting"
+        row["until"] = _time(entry.get("until"))
+        if kind == "gather":
+            row |= _gather_fields(entry)
     return row
 
 
+def _gather_fields(entry: dict[str, Any]) -> dict[str, Any]:
+    """Return the number of a gather's children. If the gather is done, also return that state, the
+    numbers of done and failed children, and the first reasons."""
+    count = sum(int(calls) for _task, calls in entry["tasks"])
+    if "results" not in entry:
+        return {"count": count}
+    # The children's ids are no longer stored.
+    failed = list(entry["failed"].values())
+    return {
+        "count": count,
+        "state": "done",
+        "counts": {"done": count - len(failed), "failed": len(failed)},
+        "children": [
+            {"state": "failed", "reason": excerpt(reason or state)}
+            for state, reason in failed[:FAILING_MAX]
+        ],
+    }
+
+
 def _time(value: Any) -> float | None:
-    return None if value is None else min(1e11, max(0.0, float(value)))
+    """Return a stored time as a float between 0 and _TIME_MAX_S. None stays None."""
+    if value is None:
+        return None
+    return min(_TIME_MAX_S, max(0.0, float(value)))
 
 
 def _json(value: object) -> str:

@@ -24,44 +24,66 @@ class Stored(NamedTuple):
     key: bytes
 
     def document(self, value: bytes) -> dict[str, str]:
-        """Return the JSON form. Any client may have written the value."""
+        """Return the failure, the key and the traceback in the key's `value`, as texts for JSON.
+        Any client may have written the value, so it is cut and decoded leniently."""
         fields = {"failure": self.failure, "key": self.key, "text": value[:BYTES_MAX]}
         return {name: data.decode("utf-8", "backslashreplace") for name, data in fields.items()}
 
 
 def failure_in(reason: bytes) -> bytes:
-    """Return a reason without the exception's text, or b"" if it names no file and line."""
-    start, bracket, place = reason.rpartition(b" (")
-    if not (start and re.search(rb":\d+\)\Z", place)):
+    """Return the failure that a reason names, or b"" if it names no file and line.
+
+    For example, b"KeyError: 'name' (jobs.py:5)" becomes b"KeyError (jobs.py:5)".
+    """
+    exception, bracket, place = reason.rpartition(b" (")
+    if not exception or not re.search(rb":\d+\)\Z", place):
         return b""
-    return start.partition(b":")[0] + bracket + place
+    exception_type, _, _ = exception.partition(b":")
+    return exception_type + bracket + place
 
 
 def key_of(queue: bytes, failure: bytes) -> bytes:
     """Return the key of a failure, or b"" if the queue's name leaves no room for it."""
     key = b"%b%b%08x" % (queue, TRACEBACKS.folder_bytes, crc32(failure))
-    return key if len(key) <= KEY_BYTES_MAX else b""
+    if len(key) > KEY_BYTES_MAX:
+        return b""
+    return key
 
 
 def candidates(queue: bytes, message: Inspected) -> list[Stored]:
-    """Return where to look for the newest exception of a message in this queue. A dead letter has
-    failed in its origin, unless a pool serves the dead-letter queue too."""
-    failures = (failure_in(event.text) for event in reversed(message.history))
-    if not (failure := next(filter(None, failures), b"")):
+    """Return the keys that may hold the traceback of a message's newest exception, the likeliest
+    first. The list is empty if its history names no exception.
+
+    The message is in `queue`. A dead letter has failed in the queue that it came from, its origin,
+    unless a pool serves the dead-letter queue too.
+    """
+    failure = b""
+    for event in reversed(message.history):
+        failure = failure_in(event.text)
+        if failure:
+            break
+    if not failure:
         return []
-    names = (queue, message.origin) if message.deliveries else (message.origin, queue)
-    return [Stored(failure, key) for name in names if name and (key := key_of(name, failure))]
+
+    if message.deliveries:  # it was delivered from this queue
+        queues = (queue, message.origin)
+    else:
+        queues = (message.origin, queue)
+    keys = [key_of(name, failure) for name in queues if name]
+    return [Stored(failure, key) for key in keys if key]
 
 
 def stored_value(trace: str) -> bytes:
     """Return a traceback as UTF-8 of at most BYTES_MAX. The last frame and the exception are cut
     separately, so that a long exception text cannot displace the frames."""
-    frames, mark, rest = trace.encode("utf-8", "backslashreplace").rpartition(b'  File "')
-    last = _ends(mark + rest, max(BYTES_MAX - len(frames), _LAST_FRAME_BYTES))
-    return _ends(frames, BYTES_MAX - len(last)) + last
+    data = trace.encode("utf-8", "backslashreplace")
+    earlier_frames, frame_start, remainder = data.rpartition(b'  File "')
+    room = max(BYTES_MAX - len(earlier_frames), _LAST_FRAME_BYTES)
+    last_frame = _without_middle(frame_start + remainder, room)
+    return _without_middle(earlier_frames, BYTES_MAX - len(last_frame)) + last_frame
 
 
-def _ends(data: bytes, bytes_max: int) -> bytes:
+def _without_middle(data: bytes, bytes_max: int) -> bytes:
     """Remove the middle of a text that is too long, at line breaks if there are any nearby."""
     if len(data) <= bytes_max:
         return data

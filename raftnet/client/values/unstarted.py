@@ -8,7 +8,11 @@ from raftnet.client.values.messages import KeyItem
 
 
 class Unstarted(NamedTuple):
-    """How often it was given back, why, and until which Unix time."""
+    """The record of a job that workers gave back because they could not start it.
+
+    `deliveries` counts how often that happened, and `reason` is the last worker's error. `until` is
+    the Unix time until which the job was delayed.
+    """
 
     deliveries: int = 0
     reason: str = ""
@@ -16,7 +20,7 @@ class Unstarted(NamedTuple):
 
     @classmethod
     def of(cls, item: KeyItem | None) -> "Unstarted":
-        """Decode the key. A missing or foreign value is an empty record."""
+        """Decode the record in a key. A missing key or an invalid value gives an empty record."""
         if item is None:
             return cls()
         try:
@@ -27,9 +31,11 @@ class Unstarted(NamedTuple):
 
     @property
     def is_current(self) -> bool:
-        """The key stays for a while after the job has started, and may wait for other reasons."""
+        """Whether the job is still delayed for this reason. The key alone does not show that: it
+        stays for a while after the job has started, and the job may then wait for other reasons."""
         return time.time() < self.until
 
     @property
     def text(self) -> str:
+        """The job's situation, as a phrase for people."""
         return f"waits for a worker that can start it; the last one failed with {self.reason!r}"
