@@ -4,6 +4,15 @@ Its methods are operations (steps.py) whose requests name their shard. After MOV
 of the shard that refused, and then of each owner that a map names, until a shard names itself. Only
 then is the command sent again, as a new one. A command without an answer is never sent to another
 shard, because the first may have executed it.
+
+- A *slot* is a hash bucket of queue and key names, and belongs to one shard. A set of slots is an
+  integer with one bit for each slot.
+- A *subject* is what decides a request's shard: the name of a queue or key, or a slot.
+- A *view* is what one shard knows about the store, including its map of the slots' owners.
+- The *home* is the cluster of the client's first address.
+- A *slot session* is a session that belongs to a slot and moves with it. Streams use these.
+- A shard is *suspect* if its last call got no answer.
+- The *place* of a receipt is its index among the receipts of a command.
 """
 
 import contextlib
@@ -49,10 +58,13 @@ from raftnet.wire.slots import (
 )
 from raftnet.wire.text.describevalues import describe_name
 
-PAUSE_S_MIN, PAUSE_S_MAX = 0.02, 0.2  # between two reads of a map
-OTHER_SHARD_S = 1.0  # for asking another shard about one that did not answer
-LISTING_S = 5.0  # for each shard of a listing; enough for a failover
-_LISTING_PART = 6  # of a time limit that is longer than the default
+PAUSE_S_MIN = 0.02  # the shortest pause between two reads of a map
+PAUSE_S_MAX = 0.2
+OTHER_SHARD_S = 1.0  # the time limit for asking another shard about one that did not answer
+LISTING_S = 5.0  # the time limit for each shard of a listing; enough for a failover
+_LISTING_PART = 6  # each shard gets the time limit divided by this, if that exceeds LISTING_S
+_OTHER_SHARDS_MAX = 3  # the most shards that are considered for a question about a suspect one
+_LIMIT_BYTES = 4  # a listing command ends with its row limit
 _NOT_RESUMED = (
     "the request was not executed, because its name had moved to another shard: run it "
     "again without --resume"
@@ -62,7 +74,8 @@ Page = tuple[bool, list[Any]]  # the result of a listing: whether more follow, a
 
 
 class Part(NamedTuple):
-    """The command for those receipts of a call that are on one shard, and their places."""
+    """The command for those receipts of a call that are on one shard. `places` are the indexes of
+    these receipts in the whole call."""
 
     places: list[int]
     command: Command[Any]
@@ -73,8 +86,9 @@ class _Stopped(Exception):
 
 
 class Router:
-    """The routing of one call, within `limit_s`. `timeout_s` is the client's time limit, to which
-    each request adds its `wait_s`."""
+    """The routing of one call, which must end within `limit_s`. `timeout_s` is the client's time
+    limit, to which each request adds its `wait_s`. `is_stopped` returns whether the caller has
+    stopped waiting; the default always returns False."""
 
     def __init__(
         self,
@@ -91,26 +105,38 @@ class Router:
 
     def restart(self, limit_s: float) -> None:
         """Begin a new time limit."""
-        self._end = clock() + limit_s
+        self._deadline = clock() + limit_s
         self._pause_s = 0.0
 
     def at(self, nodes: Nodes, request: Any, limit_s: float | None = None) -> Any:
-        """Return the request for that shard, with the time that is left, or at most `limit_s`."""
+        """Return a copy of the request that is addressed to the shard `nodes`.
+
+        The copy gets the call's remaining time, but at most `limit_s`. A request that waits at the
+        node keeps its own time limit.
+        """
         if request.wait_s > 0:
             return request._replace(nodes=nodes)
-        left_s = min(self._end - clock(), self.timeout_s if limit_s is None else limit_s)
+        if limit_s is None:
+            limit_s = self.timeout_s
+        left_s = min(self._deadline - clock(), limit_s)
+        # A negative `wait_s` shortens the client's time limit.
         return request._replace(nodes=nodes, wait_s=min(left_s - self.timeout_s, 0.0))
 
     def wait(self, problem: str, at_least_s: float = 0.0) -> Steps[None]:
-        """Pause before another attempt; a little longer each time, and not at all the first time.
-        Raises NoAnswerError with the problem if the time is up."""
+        """Pause before another attempt. The pause is `at_least_s` the first time, and then grows.
+
+        Raises NoAnswerError with the text `problem` if too little time would be left afterwards.
+        """
         if self._is_stopped():
             raise _Stopped
         pause_s = max(self._pause_s, at_least_s)
         self._pause_s = min(max(1.5 * self._pause_s, PAUSE_S_MIN), PAUSE_S_MAX)
-        if clock() + pause_s + PAUSE_S_MAX >= self._end and pause_s:
+        is_out_of_time = clock() + pause_s + PAUSE_S_MAX >= self._deadline
+        if is_out_of_time and pause_s:
             raise NoAnswerError(
-                f"the request timed out and was not executed: {problem}", True, problem=problem
+                f"the request timed out and was not executed: {problem}",
+                known=True,
+                problem=problem,
             )
         if pause_s:
             yield pause(pause_s)
@@ -120,19 +146,19 @@ class Router:
     def view(
         self, nodes: Nodes, limit_s: float | None = None, learns: bool = True, about: Subject = b""
     ) -> Steps[View]:
-        """Read a shard's map, and merge it into the client's if `learns`. With `about`, this raises
-        MOVED if the shard does not answer, and another one turns out to own that subject."""
-        view = yield self.at(
-            nodes,
-            Question(
-                Kind.READ,
-                requests.encode_read(False, shards.encode_shards()),
-                Kind.READ_REPLY,
-                lambda _, body: read_view(body),
-                about=about,
-            ),
-            limit_s,
+        """Read and return a shard's view. If `learns`, merge its map into the client's map.
+
+        With a subject in `about`, this raises MOVED if the shard does not answer, and another shard
+        turns out to own that subject.
+        """
+        question = Question(
+            Kind.READ,
+            requests.encode_read(False, shards.encode_shards()),  # False: not a local read
+            Kind.READ_REPLY,
+            lambda _, body: read_view(body),
+            about=about,
         )
+        view = yield self.at(nodes, question, limit_s)
         if learns:
             self.routes.learn(view)
         return view
@@ -148,8 +174,11 @@ class Router:
                     raise
 
     def owner(self, slot: int) -> Steps[Nodes]:
-        """Return the owner by the client's map. If its last call got no answer, it may have been
-        removed or restored, so another shard is asked first, unless that call has just done so."""
+        """Return the slot's owner according to the client's map.
+
+        A suspect owner may have been removed or restored. So the map is first read from another
+        shard, unless the call that got no answer has just done that.
+        """
         routes = self.routes
         if routes.is_needed:
             yield from self.find_map()
@@ -164,59 +193,70 @@ class Router:
             for number, shard in enumerate(routes.map.shards, 1)
             if not shard.is_removed
         ]
-        for other in sorted(others, key=lambda each: each.is_suspect)[:3]:
+        others.sort(key=lambda candidate: candidate.is_suspect)  # the suspect shards come last
+        for other in others[:_OTHER_SHARDS_MAX]:
             if other is not nodes:
                 with contextlib.suppress(RaftnetError):
-                    yield from self.view(other, min(OTHER_SHARD_S, (self._end - clock()) / 4))
+                    time_left_s = self._deadline - clock()
+                    yield from self.view(other, limit_s=min(OTHER_SHARD_S, time_left_s / 4))
                     break
         return routes.owner_of(slot)
 
     def locate(self, slot: int, nodes: Nodes) -> Steps[tuple[Nodes, View]]:
-        """Return the shard that says that it owns the slot, and its view. Begins at the owner by
-        the client's map, or without a map at `nodes`."""
+        """Return the shard that confirms that it owns the slot, and that shard's view.
+
+        The search begins at the owner in the client's map, or at `nodes` if there is no map.
+        """
         routes = self.routes
         while True:
-            nodes = nodes if routes.map is None else routes.owner_of(slot)
+            if routes.map is not None:
+                nodes = routes.owner_of(slot)
             try:
                 view = yield from self.view(nodes, about=slot)
             except RefusedError as error:
                 if not _is_rerouted(error):
                     raise
                 continue
-            if routes.owner_of(slot) is nodes:
-                if view.owns(slot):
-                    return nodes, view
-                yield from self.wait(
-                    f"shard {view.number} was restored, and waits for `raftnet shards sync`"
-                    if view.is_restored
-                    else f"the name is still moving to shard {view.number}; "
-                    "`raftnet why` may show the reason",
-                    PAUSE_S_MIN,
+            if routes.owner_of(slot) is not nodes:  # the view has named another owner
+                continue
+            if view.owns(slot):
+                return nodes, view
+            if view.is_restored:
+                problem = f"shard {view.number} was restored, and waits for `raftnet shards sync`"
+            else:
+                problem = (
+                    f"the name is still moving to shard {view.number}; "
+                    "`raftnet why` may show the reason"
                 )
+            yield from self.wait(problem, at_least_s=PAUSE_S_MIN)
 
     def follow(self, subjects: list[Subject], nodes: Nodes) -> Steps[Nodes]:
-        """Return the shard that has all subjects, after MOVED from `nodes`. Raises RefusedError if
-        the owner of the first one lacks another."""
+        """Return the shard that owns all subjects, after the shard `nodes` has answered MOVED.
+        Raises RefusedError if the subjects are on different shards."""
         yield from self.wait("the name keeps moving between shards")
         nodes, view = yield from self.locate(slot_of(subjects[0]), nodes)
         for subject in subjects:
             if not view.owns(slot_of(subject)):
-                raise _spanning(view, subjects[0], subject)
+                raise _two_shards_error(view, subjects[0], subject)
         return nodes
 
     def follow_session(self, slot: int, nodes: Nodes, exchange: Exchange) -> Steps[Nodes]:
-        """Return the shard to which a slot session must send its unanswered frames again."""
+        """Return the shard to which a slot session must send its unanswered frames again.
+
+        If the search fails after the request may have been executed, the error says that the
+        outcome is unknown.
+        """
         try:
             return (yield from self.follow([slot], nodes))
         except (NoAnswerError, RefusedError) as error:
-            if exchange.known:
+            if exchange.known:  # the request was certainly not executed
                 raise
             problem = getattr(error, "problem", "")
             raise NoAnswerError(
                 f"the request may have been executed (outcome unknown): {problem or error}",
-                False,
-                exchange.resume,
-                problem,
+                known=False,
+                resume=exchange.resume,
+                problem=problem,
             ) from None
 
     # --- commands
@@ -224,17 +264,23 @@ class Router:
     def command(
         self, request: Command[Any], refusal: RefusedError | None = None, was_resumed: bool = False
     ) -> Steps[Any]:
-        """Execute a command at its shard. `refusal` is the MOVED of the client's home, if the
-        command was sent there already."""
-        state, nodes = self.caller.client_state, self.routes.home
+        """Execute a command at its shard, and return its result.
+
+        If the command was already sent to the client's home, `refusal` is the home's MOVED, and
+        `was_resumed` says whether it was sent as a resumed request. A resumed request goes only to
+        the shard that has its session, and does not follow MOVED.
+        """
+        state = self.caller.client_state
+        nodes = self.routes.home
         if refusal is None and state.resumed:
-            nodes = yield from self._home_of(state.resumed[-1].session_id)
+            nodes = yield from self._shard_with_session(state.resumed[-1].session_id)
             try:
                 return (yield self.at(nodes, request))
             except RefusedError as error:
                 if error.code != ErrorCode.MOVED:
                     raise
-                refusal, was_resumed = error, True
+                refusal = error
+                was_resumed = True
         if was_resumed:
             raise RefusedError(ErrorCode.MOVED, _NOT_RESUMED, status=Status.MOVED)
         return (yield from self.send(request, nodes, refusal))
@@ -245,35 +291,46 @@ class Router:
         refuser: Nodes | None = None,
         refusal: RefusedError | None = None,
     ) -> Steps[Any]:
-        """Execute a command as a new one, possibly after `refuser` has answered MOVED."""
-        nodes, subjects = refuser or self.routes.home, subjects_of(request.command[OPERATION_AT:])
+        """Execute a command as a new request, and return its result. If the shard `refuser` has
+        already answered MOVED, `refusal` is that error."""
+        nodes = refuser or self.routes.home
+        subjects = subjects_of(request.command[OPERATION_AT:])
         if len(subjects) > 1 and receipts_at(request.command[OPERATION_AT:]):
-            return (yield from self._receipts(request, nodes if refusal else None))
+            if refusal:
+                return (yield from self._send_receipts(request, refuser=nodes))
+            return (yield from self._send_receipts(request, refuser=None))
         try:
             return (yield from self._send(request, subjects, nodes, refusal))
         except _Stopped:
             return request.read(Status.CANCELLED, b"")
 
-    def _home_of(self, session: bytes) -> Steps[Nodes]:
-        """Return the shard that has the session of an earlier request."""
-        home, slot, number = self.routes.home, slot_of_session(session), shard_of_session(session)
-        if slot is None and not number:
+    def _shard_with_session(self, session_id: bytes) -> Steps[Nodes]:
+        """Return the shard that has the session of an earlier request. A session's id may name a
+        slot or a shard; otherwise the session is at the client's home."""
+        home = self.routes.home
+        slot = slot_of_session(session_id)
+        shard_number = shard_of_session(session_id)
+        if slot is None and not shard_number:
             return home
         yield from self.find_map()
         if self.routes.map is None:
             return home
         if slot is None:
-            return self.routes.nodes_of(number)
-        return (yield from self.locate(slot, self.routes.owner_of(slot)))[0]
+            return self.routes.nodes_of(shard_number)
+        owner, _ = yield from self.locate(slot, self.routes.owner_of(slot))
+        return owner
 
     def _send(
         self, request: Any, subjects: list[Subject], nodes: Nodes, refusal: RefusedError | None
     ) -> Steps[Any]:
+        """Send a request to the owner of its subjects, follow each MOVED, and return the result.
+
+        `refusal` is the MOVED of the shard `nodes`, if the request was already sent there. A
+        request without subjects goes to `nodes`.
+        """
         if refusal is None and subjects:
             nodes = yield from self.owner(slot_of(subjects[0]))
         while True:
-            if refusal is not None and _is_rerouted(refusal):
-                nodes, refusal = self.routes.owner_of(slot_of(subjects[0])), None
             if refusal is None:
                 try:
                     return (yield self.at(nodes, request))
@@ -282,145 +339,188 @@ class Router:
                         raise
                     refusal = error
                     continue
-            if not subjects or EVERY_SLOT in subjects or NO_SHARD in subjects:
-                raise refusal
-            nodes, refusal = (yield from self.follow(subjects, nodes)), None
+            if _is_rerouted(refusal):  # the client's map already has the new owner
+                nodes = self.routes.owner_of(slot_of(subjects[0]))
+            elif not subjects or EVERY_SLOT in subjects or NO_SHARD in subjects:
+                raise refusal  # there is no single owner to look for
+            else:
+                nodes = yield from self.follow(subjects, nodes)
+            refusal = None
 
-    def _receipts(self, request: Command[Any], refuser: Nodes | None) -> Steps[Any]:
-        """Send each shard its own receipts of an ACK or the like, and join the outcomes."""
+    def _send_receipts(self, request: Command[Any], refuser: Nodes | None) -> Steps[Any]:
+        """Execute a command with receipts, such as an ACK, and return its result.
+
+        Each shard gets its own receipts, one shard after the other, and the outcomes are joined.
+        `refuser` is the shard that has already answered MOVED, if there is one.
+        """
         receipts = _receipts_of(request)
-        left = {place: slot_of_delivery(delivery) for place, (_, delivery) in enumerate(receipts)}
+        # The slot of each receipt that has no outcome yet, by its place.
+        pending = {
+            place: slot_of_delivery(delivery) for place, (_, delivery) in enumerate(receipts)
+        }
         outcomes = [0] * len(receipts)
-        while left:
-            part = list(left)
+        while pending:
+            places = list(pending)
             try:
-                nodes, part = yield from self._next_part(left, refuser)
-                refuser = nodes
-                found = yield self.at(nodes, _only(request, receipts, part))
+                nodes, places = yield from self._next_part(pending, refuser)
+                refuser = nodes  # in case it answers MOVED
+                part_outcomes = yield self.at(nodes, _with_receipts(request, receipts, places))
             except (RefusedError, NoAnswerError) as error:
                 if self.routes.should_follow(error):
                     continue
-                if len(left) == len(receipts) and (
-                    len(part) == len(left) or getattr(error, "known", True)
-                ):
+                # The error is true of the whole call if no part has succeeded, and the failed part
+                # either had all receipts or was certainly not executed.
+                is_first_part = len(pending) == len(receipts)
+                has_all_receipts = len(places) == len(pending)
+                if is_first_part and (has_all_receipts or getattr(error, "known", True)):
                     raise
-                self.caller.newest = None
+                self.caller.newest = None  # a call of several requests cannot be resumed
                 raise _partly_settled(error) from error
             refuser = None
-            for place, outcome in zip(part, found, strict=True):
+            for place, outcome in zip(places, part_outcomes, strict=True):
                 outcomes[place] = outcome
-                del left[place]
+                del pending[place]
         return request.read(Status.OK, queueresults.encode_outcomes_result(outcomes))
 
     def split(self, request: Command[Any]) -> list[Part]:
         """Return a part for each shard that has some of the command's receipts, to be sent at the
-        same time. Returns none if one command is enough."""
+        same time. Returns an empty list if one command is enough."""
         if self.caller.client_state.resumed or not receipts_at(request.command[OPERATION_AT:]):
             return []
         receipts = _receipts_of(request)
-        places: dict[Nodes, list[int]] = {}
+        # A receipt without a slot is stale on every shard, so it goes with the first real one.
         slots = [slot_of_delivery(delivery) for _, delivery in receipts]
-        first = next((slot for slot in slots if slot is not None), FIRST_SHARD)
+        first_slot = next((slot for slot in slots if slot is not None), FIRST_SHARD)
+        places_by_owner: dict[Nodes, list[int]] = {}
         for place, slot in enumerate(slots):
-            owner = self.routes.owner_of(first if slot is None else slot)
-            places.setdefault(owner, []).append(place)
+            if slot is None:
+                owner = self.routes.owner_of(first_slot)
+            else:
+                owner = self.routes.owner_of(slot)
+            places_by_owner.setdefault(owner, []).append(place)
+        if len(places_by_owner) <= 1:
+            return []
         return [
-            Part(some, _only(request, receipts, some))
-            for some in places.values()
-            if len(places) > 1
+            Part(places, _with_receipts(request, receipts, places))
+            for places in places_by_owner.values()
         ]
 
     def join(self, request: Command[Any], parts: list[Part], results: list[Any]) -> Any:
-        """Return the result of a split command, given the outcomes or the error of each part."""
-        self.caller.newest = None
-        errors = [each for each in results if isinstance(each, BaseException)]
+        """Return the result of a split command. `results` has the outcomes or the error of each
+        part. Raises an error if any part has failed."""
+        self.caller.newest = None  # a call of several requests cannot be resumed
+        errors = [result for result in results if isinstance(result, BaseException)]
         for error in errors:
             if not isinstance(error, RefusedError | NoAnswerError):
                 raise error
-        if len(errors) == len(parts) and all(getattr(each, "known", True) for each in errors):
-            raise errors[0]
+        have_all_failed = len(errors) == len(parts)
+        if have_all_failed and all(getattr(error, "known", True) for error in errors):
+            raise errors[0]  # certainly no part was executed
         if errors:
             raise _partly_settled(errors[0]) from errors[0]
-        found = sorted(
-            pair
-            for part, outcomes in zip(parts, results, strict=True)
-            for pair in zip(part.places, outcomes, strict=True)
-        )
-        return request.read(
-            Status.OK, queueresults.encode_outcomes_result([outcome for _, outcome in found])
-        )
+        placed_outcomes: list[tuple[int, int]] = []
+        for part, part_outcomes in zip(parts, results, strict=True):
+            placed_outcomes += zip(part.places, part_outcomes, strict=True)
+        outcomes = [outcome for _, outcome in sorted(placed_outcomes)]
+        return request.read(Status.OK, queueresults.encode_outcomes_result(outcomes))
 
     def _next_part(
-        self, left: dict[int, int | None], refuser: Nodes | None
+        self, pending: dict[int, int | None], refuser: Nodes | None
     ) -> Steps[tuple[Nodes, list[int]]]:
-        """Return the owner of the first receipt, and the places of all receipts that it has."""
-        slots = {slot for slot in left.values() if slot is not None}
-        first = next((slot for slot in left.values() if slot is not None), FIRST_SHARD)
+        """Return the owner of the first pending receipt, and the places of the receipts to send it.
+
+        `pending` maps places to slots. A receipt without a slot is stale on every shard, so any
+        shard may get it. After MOVED from `refuser`, the client's map is not trusted, and the owner
+        must confirm its slots.
+        """
+        slots = {slot for slot in pending.values() if slot is not None}
+        first_slot = next((slot for slot in pending.values() if slot is not None), FIRST_SHARD)
         if refuser is None:
-            nodes = yield from self.owner(first)
-            own = {slot for slot in slots if self.routes.owner_of(slot) is nodes}
+            nodes = yield from self.owner(first_slot)
+            owned = {slot for slot in slots if self.routes.owner_of(slot) is nodes}
         else:
             yield from self.wait("the queues keep moving between shards")
-            nodes, view = yield from self.locate(first, refuser)
-            own = set(filter(view.owns, slots))
-        return nodes, [place for place, slot in left.items() if slot is None or slot in own]
+            nodes, view = yield from self.locate(first_slot, refuser)
+            owned = set(filter(view.owns, slots))
+        places = [place for place, slot in pending.items() if slot is None or slot in owned]
+        return nodes, places
 
     # --- reads
 
     def question(self, question: Question[Any], refusal: RefusedError | None = None) -> Steps[Any]:
-        """Execute a READ at its shard, or a listing at all of them."""
+        """Execute a READ at its shard, or a listing at every shard that may have rows for it.
+        `refusal` is the MOVED of the client's home, if the READ was already sent there."""
         subjects = subjects_of(question.body[READ_AT:])
         if subjects != [EVERY_SLOT]:
             return self._send(question, subjects, self.routes.home, refusal)
+        # The listing's subject, or the prefix of the client's token, may limit it to one slot.
         about = question.about or subject_of_prefix(self.routes.home.grant.prefix)
-        return self._listing(question, ALL_SLOTS if about == EVERY_SLOT else 1 << slot_of(about))
+        if about == EVERY_SLOT:
+            return self._listing(question, ALL_SLOTS)
+        return self._listing(question, 1 << slot_of(about))
 
     def _listing(self, question: Question[Page], slots: int) -> Steps[Page]:
-        """Ask for pages until each of the slots was counted once, and merge them."""
+        """Return one page of a listing of the set `slots`, merged from the pages of their owners.
+
+        Each shard says which slots its page covers, so that every slot is listed exactly once, even
+        if it moves meanwhile.
+        """
 
         def read(caller: CallerState, body: bytes) -> Any:
-            owned, rest = split_part(body)
-            return owned, question.read(caller, rest), caller.read_index
+            owned, plain_reply = split_part(body)
+            return owned, question.read(caller, plain_reply), caller.read_index
 
+        command = question.body[1:]  # without the READ's mode
         partial: Any = question._replace(
-            body=requests.encode_read(requests.READ_PARTIAL, question.body[1:]), read=read
+            body=requests.encode_read(requests.READ_PARTIAL, command), read=read
         )
         while True:
-            pages, indexes, left = [], [], slots
-            while left:
-                slot = left.bit_length() - 1
+            pages: list[tuple[Page, int | None]] = []
+            read_indexes = []
+            unlisted = slots
+            while unlisted:
+                slot = unlisted.bit_length() - 1  # the highest one
                 nodes = yield from self.owner(slot)
                 try:
-                    owned, page, index = yield from self._page(
-                        nodes, partial._replace(about=slot), slots == ALL_SLOTS
+                    owned, page, read_index = yield from self._page(
+                        nodes, partial._replace(about=slot), needs_all=slots == ALL_SLOTS
                     )
                 except RefusedError as error:
                     if not _is_rerouted(error):
                         raise
                     continue
-                if owned & left:
-                    pages.append((page, None if not owned & slots & ~left else owned & left))
-                    indexes.append(index)
-                if not owned >> slot & 1:
+                newly_listed = owned & unlisted
+                listed_before = owned & slots & ~unlisted
+                if newly_listed:
+                    if listed_before:
+                        pages.append((page, newly_listed))
+                    else:
+                        pages.append((page, None))
+                    read_indexes.append(read_index)
+                if not owned & (1 << slot):  # the client's map is out of date
                     yield from self.locate(slot, nodes)
-                left &= ~owned
-            self.caller.read_index = indexes[0]
-            more, rows = merge(pages, int.from_bytes(question.body[-4:]))
-            if rows or not more:
-                return more, rows
+                unlisted &= ~owned
+            self.caller.read_index = read_indexes[0]
+            limit = int.from_bytes(question.body[-_LIMIT_BYTES:])
+            has_more, rows = merge(pages, limit)
+            if rows or not has_more:
+                return has_more, rows
             yield from self.wait("names keep moving between shards")
 
     def _page(self, nodes: Nodes, question: Question[Any], needs_all: bool) -> Steps[Any]:
-        """Ask one shard. A listing of all shards waits long only for one that is slow but alive."""
+        """Ask one shard for its page of a listing, and return the reply.
+
+        If the listing needs all shards (`needs_all`), the first attempt has a short time limit.
+        Only a shard that is slow but alive gets a second attempt with the remaining time.
+        """
         if not needs_all:
             return (yield self.at(nodes, question))
         try:
             try:
-                return (
-                    yield self.at(nodes, question, max(LISTING_S, self.timeout_s / _LISTING_PART))
-                )
+                first_limit_s = max(LISTING_S, self.timeout_s / _LISTING_PART)
+                return (yield self.at(nodes, question, first_limit_s))
             except NoAnswerError as error:
-                if error.problem != NO_ANSWER or clock() >= self._end:
+                if error.problem != NO_ANSWER or clock() >= self._deadline:
                     raise
             return (yield self.at(nodes, question))
         except NoAnswerError as error:
@@ -428,30 +528,33 @@ class Router:
             raise NoAnswerError(
                 f"the listing needs every shard, but {problem}: retry later, or "
                 "use a prefix that includes a slash",
-                True,
+                known=True,
                 problem=problem,
             ) from None
 
 
 def _receipts_of(request: Command[Any]) -> list[tuple[int, int]]:
-    """Return the receipts of a command. One that no shard accepts becomes a stale one."""
+    """Return the receipts of a command, as (message id, delivery). A receipt that no shard accepts
+    gets the delivery 0, which is stale on every shard."""
     command = request.command[OPERATION_AT:]
-    return [
-        (message_id, 0 if slot_of_delivery(delivery) == NO_SHARD else delivery)
-        for message_id, delivery in queuecommands.take_receipts(command, receipts_at(command))
-    ]
+    receipts = []
+    for message_id, delivery in queuecommands.take_receipts(command, receipts_at(command)):
+        if slot_of_delivery(delivery) == NO_SHARD:
+            receipts.append((message_id, 0))
+        else:
+            receipts.append((message_id, delivery))
+    return receipts
 
 
-def _only(
+def _with_receipts(
     request: Command[Any], receipts: list[tuple[int, int]], places: list[int]
 ) -> Command[Any]:
-    """Return the command with only some of its receipts. Its result is their outcomes."""
+    """Return the command with only the receipts at these places. Its result is their outcomes."""
     command = request.command[OPERATION_AT:]
+    before_receipts = command[: receipts_at(command)]
+    chosen = [receipts[place] for place in places]
     return Command(
-        encode_counted(
-            command[: receipts_at(command)]
-            + queuecommands.encode_receipts([receipts[place] for place in places])
-        ),
+        encode_counted(before_receipts + queuecommands.encode_receipts(chosen)),
         lambda _, payload: queueresults.decode_outcomes_result(payload),
         request.wait_s,
         resumes=request.resumes,
@@ -459,58 +562,78 @@ def _only(
 
 
 def _partly_settled(error: BaseException) -> NoAnswerError:
+    """Return the error for a split command of which some parts may have been executed."""
     return NoAnswerError(
         "some of the receipts, which are on several shards, may have been "
         f"settled: repeat the call ({error})",
-        False,
+        known=False,
         problem=getattr(error, "problem", ""),
     )
 
 
 def _is_rerouted(error: RefusedError) -> bool:
-    """Return whether the MOVED came from the client's own link, which has updated the map."""
+    """Return whether the error is a MOVED that the client made itself. Its connection does that
+    when the shard is unreachable, and the map that it has just updated names another owner."""
     return error.code == ErrorCode.MOVED and REROUTED.text in str(error)
 
 
 def merge(pages: list[tuple[Page, int | None]], limit: int) -> Page:
-    """Return the rows up to the first place at which some page was cut. A page may come with the
-    set of slots that count, if its other slots were counted before."""
-    rows = sorted(
-        row
-        for (_, some), slots in pages
-        for row in some
-        if slots is None or slots >> slot_of(row[0]) & 1
-    )
-    ends = [(some[-1], len(some)) for (more, some), _ in pages if more and some]
-    if ends:
-        last, count = min(ends)
-        rows = [row for row in rows if row <= last]
-        if count == 1 and len(rows) > 1 and rows[-1] is last:
-            rows.pop()  # alone on its page, it may only mark where to continue
-    return bool(ends) or len(rows) > limit, rows[:limit]
+    """Merge the pages of several shards into one page of at most `limit` rows.
+
+    Each page comes with the set of slots whose rows to use, or with None to use all of its rows.
+    The result stops at the earliest end of an incomplete page, because that shard's next rows are
+    unknown.
+    """
+    rows = []
+    incomplete_ends = []  # (last row, number of rows) of each page after which more rows follow
+    for (has_more, page_rows), slots in pages:
+        for row in page_rows:
+            if slots is None or slots & (1 << slot_of(row[0])):  # a row begins with its name
+                rows.append(row)
+        if has_more and page_rows:
+            incomplete_ends.append((page_rows[-1], len(page_rows)))
+    rows.sort()
+    if incomplete_ends:
+        last_row, page_length = min(incomplete_ends)
+        rows = [row for row in rows if row <= last_row]
+        # A row that is alone on its page may only be a marker for where to continue.
+        if page_length == 1 and len(rows) > 1 and rows[-1] is last_row:
+            rows.pop()
+    has_more = bool(incomplete_ends) or len(rows) > limit
+    return has_more, rows[:limit]
 
 
-def _shortest(subject: Subject) -> Subject:
-    """Return the root of a name, if that is a name in the same slot."""
-    root = root_of(subject) if isinstance(subject, bytes) else b""
-    return root if root and slot_of(root) == slot_of(subject) else subject
+def _shortened(subject: Subject) -> Subject:
+    """Return the root of a name if the root is in the same slot, or else the subject itself."""
+    if not isinstance(subject, bytes):
+        return subject
+    root = root_of(subject)
+    if root and slot_of(root) == slot_of(subject):
+        return root
+    return subject
 
 
-def _spanning(view: View, first: Subject, other: Subject) -> RefusedError:
-    """Return the error for a command whose subjects are on two shards."""
+def _two_shards_error(view: View, first: Subject, other: Subject) -> RefusedError:
+    """Return the error for a command whose subjects are on two shards. `view` is from the owner of
+    `first`. The error shows the command that brings the subjects together, if there is one."""
 
     def shown(subject: Subject) -> str:
-        return describe_name(subject) if isinstance(subject, bytes) else "the queue of a receipt"
+        if isinstance(subject, bytes):
+            return describe_name(subject)
+        return "the queue of a receipt"
 
-    first, other = _shortest(first), _shortest(other)
+    first = _shortened(first)
+    other = _shortened(other)
     owner = view.map.owner_of(slot_of(other))
     names = [subject for subject in (first, other) if isinstance(subject, bytes)]
-    target = view.number if isinstance(other, bytes) else owner
-    advice = (
-        f"raftnet shards move {name_words(names, f'--to {target}')}"
-        if names
-        else "use one request for each"
-    )
+    if isinstance(other, bytes):
+        target = view.number
+    else:  # `other` has no name by which to move it
+        target = owner
+    if names:
+        advice = f"raftnet shards move {name_words(names, f'--to {target}')}"
+    else:
+        advice = "use one request for each"
     return RefusedError(
         ErrorCode.MOVED,
         f"{shown(first)} is on shard {view.number} and {shown(other)} on shard {owner}: {advice}",
