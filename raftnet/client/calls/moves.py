@@ -1,8 +1,18 @@
 """Moves: the commands that start them, and the steps of the mover that completes them.
 
 A command only checks that a move fits (moveroom.py), sends PACK and waits. From PACK on, the move
-continues without it. A shard below state version 5 cannot report its sizes, so its slots count as
-empty until a PACK says that one is too large.
+continues without the command. A shard below state version 5 cannot report its sizes, so its slots
+count as empty until a PACK says that one is too large.
+
+- A *parcel* is the data of one move. PACK takes it out of the source shard, which keeps the parcel
+  until the target has installed it. A shard has at most one parcel at a time.
+- The *mover* is a child process of the source's leader that sends the parcel to the target.
+- A *group* is a set of linked slots, which can only move together (moveplans.py). A set of slots is
+  an integer with one bit for each slot.
+- An *obstacle* is a reason that PACK gives for leaving slots behind. A *problem* is such a reason
+  with advice for the user (moveroom.py).
+- An *old lease* is a lease from before the cluster was sharded. Its queue cannot move until it
+  ends.
 """
 
 from collections.abc import Callable
@@ -37,32 +47,32 @@ MAX_SIZE = 16 * 1024 * 1024  # of one move, unless --max-size says otherwise
 RETRY_S = 1.0  # between two attempts, each of which scans all names
 SETTLE_S = 2.0  # after a move, until all voters have reported its effect
 _POLL_S = 0.02
-_GROWTH_DIVISOR = 4  # a parcel of several groups leaves room for this much growth
+_GROWTH_DIVISOR = 4  # a parcel of several groups leaves room to grow by a quarter
 _LINKED = "a subscription or a dead-letter setting"
 
 
 def deliver(router: Router) -> Steps[bool]:
-    """Send the parcel of the client's home to its target, and then drop it. Returns False if there
-    is no parcel. Several movers may do this at once."""
-    store, home = Store(router), router.routes.home
-    label = (yield from store.view(home)).parcel
+    """Send the parcel of the client's home shard to its target, chunk by chunk, and then drop it.
+    Returns False if there is no parcel. Several movers may do this at once."""
+    store = Store(router)
+    home = router.routes.home
+    view = yield from store.view(home)
+    label = view.parcel
     if label is None:
         return False
-    target, number = router.routes.nodes_of(label.target), 0
-    while number != INSTALLED:
-        data = yield from store.ask(
-            home,
-            read(
-                moves.encode_parcel(label.entry, number),
-                lambda status, payload: payload if status == Status.OK else None,
-            ),
+    target = router.routes.nodes_of(label.target)
+    chunk_number = 0
+    while chunk_number != INSTALLED:
+        chunk = yield from store.ask(
+            home, read(moves.encode_parcel(label.entry, chunk_number), _read_chunk)
         )
-        if data is None:  # another mover has finished
+        if chunk is None:  # another mover has finished
             return True
-        number = yield from store.ask(
+        # The target answers with the number of the next chunk that it needs.
+        chunk_number = yield from store.ask(
             target,
             Command(
-                moves.encode_chunk(label, number, data),
+                moves.encode_chunk(label, chunk_number, chunk),
                 lambda _, payload: moves.decode_chunk_result(payload),
             ),
         )
@@ -70,67 +80,87 @@ def deliver(router: Router) -> Steps[bool]:
     return True
 
 
+def _read_chunk(status: int, payload: bytes) -> bytes | None:
+    """Return the chunk in the result of a PARCEL, or None if the parcel is gone."""
+    if status == Status.OK:
+        return payload
+    return None
+
+
 class Move(NamedTuple):
     """A completed move."""
 
     source: int
     target: int
-    slots: int  # the set
+    slots: int  # the set of slots that moved
     size: int  # of the parcel
     seconds: float  # from PACK until the parcel was dropped
 
 
 class Moves:
-    """The moves of one command. `on_move` is called after each."""
+    """The moves of one command. `on_move` is called after each completed move."""
 
     def __init__(self, store: Store, max_size: int, on_move: Callable[[Move], object]) -> None:
         self._store = store
         self._router = store.router
         self._max_size = max_size
         self._on_move = on_move
-        self._gives_up = clock() + self._router.timeout_s  # unless something moves until then
-        self._settled = 0.0  # SETTLE_S after the last move
-        self._disk_left: dict[int, int] = {}  # by target, as expected until then
-        self._stuck: dict[tuple[int, int], Problem] = {}  # by a group's slots and its target
-        self._full: set[int] = set()  # targets that had no room for several groups
+        # When the command stops retrying. Each completed move postpones this.
+        self._give_up_at = clock() + self._router.timeout_s
+        # When the shards' reports of their room will include the last move (see SETTLE_S).
+        self._settled_at = 0.0
+        # The free disk space that each target is expected to have. It is used until `_settled_at`.
+        self._disk_left: dict[int, int] = {}
+        # Why a group could not move, by the group's slots and its target.
+        self._stuck: dict[tuple[int, int], Problem] = {}
+        self._full_targets: set[int] = set()  # targets that had no room for several groups
 
     def move(self, names: list[bytes], target: int) -> Steps[None]:
-        """Move the slots of these names. That needs only their owners and the target."""
-        store, router = self._store, self._router
+        """Move the slots of these names to the shard `target`. Only their owners and the target
+        need to be available."""
+        store = self._store
+        router = self._router
         yield from needing_version_4(router.find_map(), "sharding requires")
-        if target > len(store.map.shards):  # it may be newer than the map
+        if target > len(store.map.shards):  # the target may be newer than the client's map
             yield from store.view(router.routes.home)
         if router.routes.map is None:
             raise refusal(NOT_SHARDED)
         if target not in store.map.in_use() or store.map.shards[target - 1].is_removed:
             raise refusal(f"there is no shard {target}: `raftnet shards` lists the shards")
-        left = set_of(map(slot_of, names))
-        while left:
-            slot = left.bit_length() - 1
+        remaining = set_of(map(slot_of, names))
+        while remaining:
+            # Find the owner of the highest slot, and move all remaining slots of that owner.
+            slot = remaining.bit_length() - 1
             router.restart(router.timeout_s)
             _, view = yield from router.locate(slot, router.routes.owner_of(slot))
-            slots = view.map.slots_of(view.number) & left
+            slots = view.map.slots_of(view.number) & remaining
             if view.number != target:
                 slots = yield from self._move_together(view.number, target, slots, names)
-            left &= ~slots
+            remaining &= ~slots
 
     def _move_together(
         self, source: int, target: int, slots: int, names: list[bytes]
     ) -> Steps[int]:
-        """Try to move the slots in one parcel, and return those that have moved."""
-        space = yield from self._space(source, target)
-        group = moveplans.group_of(slots, source, (yield from self._sizes(source, slots)).slots)
-        space = yield from self._settled_for(group, space)
-        if problem := space.problem(group):
+        """Try to move the slots in one parcel, and return the set of slots that have moved.
+
+        Raises RefusedError if they do not fit, or are linked with another slot. After any other
+        obstacle, this pauses so that the caller can retry. `names` are only for the error's advice.
+        """
+        space = yield from self._read_space(source, target)
+        sizes = yield from self._read_sizes(source, slots)
+        group = moveplans.group_of(slots, source, sizes.slots)
+        space = yield from self._recheck_space(group, space)
+        problem = space.problem(group)
+        if problem:
             raise refusal(moveroom.text_of([problem]))
-        packed = yield from self._pack(space, group, 0)
+        packed = yield from self._pack(space, group, count=0)
         for obstacle in packed.obstacles:
             if obstacle.reason == Reason.LINK:
                 raise refusal(
                     f"{_link_text(obstacle)}: raftnet shards move "
                     + name_words([*names, obstacle.other], f"--to {target}")
                 )
-            if obstacle.reason == Reason.SIZE and not self._is_measured(source):
+            if obstacle.reason == Reason.SIZE and not self._reports_sizes(source):
                 raise refusal(moveroom.text_of([_problem_of(obstacle, space)]))
         if packed.obstacles:
             yield from self._wait_for(packed.obstacles[0])
@@ -141,10 +171,11 @@ class Moves:
         store = self._store
         yield from store.look()
         store.need(store.map.in_use())
-        yield from self._deal(None)
+        yield from self._redistribute(leaving=None)
 
     def remove(self, number: int) -> Steps[None]:
-        """Deal a shard's slots to the others, and take it off the list."""
+        """Move a shard's slots to the other shards, and mark it as removed in the list of
+        shards."""
         store = self._store
         yield from store.look()
         if number == store.map.owner_of(FIRST_SHARD):
@@ -154,178 +185,218 @@ class Moves:
             )
         if not 1 <= number <= len(store.map.shards):
             raise refusal(f"there is no shard {number}: `raftnet shards` lists the shards")
+        # The shard that leaves has to answer only if it still owns slots.
         store.need(
-            each for each in store.map.in_use() if each != number or each in store.map.owners
+            shard for shard in store.map.in_use() if shard != number or shard in store.map.owners
         )
-        yield from self._deal(number)
-        yield from store.change_list(
-            {number: store.map.shards[number - 1]._replace(is_removed=True)}
-        )
+        yield from self._redistribute(leaving=number)
+        removed_entry = store.map.shards[number - 1]._replace(is_removed=True)
+        yield from store.change_list({number: removed_entry})
         if number in store.shards and not store.shards[number].view.number:
-            del store.shards[number]  # it never joined, and need not
+            del store.shards[number]  # it never joined the store, and `sync` need not make it join
         yield from store.sync()
-        yield from self._deal(number)  # another command may have packed for it meanwhile
+        # Another command may have started a move to this shard meanwhile.
+        yield from self._redistribute(leaving=number)
 
     # --- many moves
 
-    def _deal(self, leaving: int | None) -> Steps[None]:
-        """Plan and move until `leaving` is empty, or else until all shards are even. Raises
-        RefusedError if slots that should move cannot."""
-        store, is_done = self._store, False
-        parcels: dict[int, int] = {}
+    def _redistribute(self, leaving: int | None) -> Steps[None]:
+        """Plan and make moves until the shard `leaving` is empty or, if that is None, until all
+        shards are even. Raises RefusedError if slots that should move cannot."""
+        store = self._store
+        has_completed_plan = False
+        parcel_limits: dict[int, int] = {}  # the largest parcel that each source can make
 
         def may_move(group: Group, target: int) -> bool:
             return (
-                target not in self._full
+                target not in self._full_targets
                 and (group.slots, target) not in self._stuck
                 and not group.old_lease
                 and group.load.data_size <= self._max_size
-                and group.load.size <= parcels[group.owner]
+                and group.load.size <= parcel_limits[group.owner]
             )
 
         while True:
-            groups = yield from self._groups(leaving, parcels)
+            groups = yield from self._read_groups(leaving, parcel_limits)
             staying = [
                 number
                 for number in store.map.in_use()
                 if number != leaving and not store.map.shards[number - 1].is_removed
             ]
-            shares_data = leaving is None and all(map(self._is_measured, parcels))
+            shares_data = leaving is None and all(map(self._reports_sizes, parcel_limits))
             # The data keeps changing, so it is evened out only once.
             planned = moveplans.plan(
-                groups, staying, leaving, may_move, shares_data and not is_done
+                groups, staying, leaving, may_move, shares_data and not has_completed_plan
             )
             if planned:
-                is_done = yield from self._carry_out(planned)
+                has_completed_plan = yield from self._carry_out(planned)
                 continue
-            wanted = moveplans.plan(groups, staying, leaving, lambda *_: True, shares_data)
-            blocked = {group: to for group, to in wanted.items() if not may_move(group, to)}
+
+            # No possible move is left. A plan that ignores all limits shows the blocked moves.
+            ideal = moveplans.plan(groups, staying, leaving, lambda *_: True, shares_data)
+            blocked = {
+                group: target for group, target in ideal.items() if not may_move(group, target)
+            }
             if blocked:
                 yield from self._refuse_or_wait(blocked)
-                is_done = False
+                has_completed_plan = False
                 continue
+
+            # A shard that still has too many slots has only groups that are too large to give away.
             surplus = moveplans.surplus_of(groups, staying)
-            if leaving is None and (
-                linked := [group for group in groups if surplus[group.owner] > 0]
-            ):
-                raise refusal(
-                    moveroom.text_of(
-                        [
-                            Problem(
-                                Rank.LINK,
-                                group,
-                                "more slots are linked than another shard lacks",
-                                f"remove {_LINKED} between them",
-                            )
-                            for group in linked
-                        ]
-                    )
-                )
+            if leaving is None:
+                problems = [_too_many_linked(group) for group in groups if surplus[group.owner] > 0]
+                if problems:
+                    raise refusal(moveroom.text_of(problems))
             return
 
-    def _groups(self, leaving: int | None, parcels: dict[int, int]) -> Steps[list[Group]]:
-        """Return the groups of all slots, with the loads of those that may move. Notes the largest
-        parcel that each of their shards can make."""
-        store, groups = self._store, []
+    def _read_groups(
+        self, leaving: int | None, parcel_limits: dict[int, int]
+    ) -> Steps[list[Group]]:
+        """Wait for the moves in progress, and return the groups of all slots.
+
+        Sizes are read only from the possible sources: the shard `leaving`, or all shards if that is
+        None. The largest parcel that each source can make is stored in `parcel_limits`.
+        """
+        store = self._store
         for number in list(store.shards):
             yield from self._wait_until_delivered(number, "nothing more was moved")
         shard_map = store.map
+        groups = []
         for number in sorted(set(shard_map.owners)):
-            slots, sizes = shard_map.slots_of(number), None
-            if leaving in (None, number):
-                sizes = yield from self._sizes(number, slots)
-                parcels[number] = sizes.room.parcel
-            groups += moveplans.groups_of(slots, number, sizes.slots if sizes else [])
+            slots = shard_map.slots_of(number)
+            slot_loads = []
+            if leaving is None or leaving == number:
+                sizes = yield from self._read_sizes(number, slots)
+                parcel_limits[number] = sizes.room.parcel
+                slot_loads = sizes.slots
+            groups += moveplans.groups_of(slots, number, slot_loads)
         return groups
 
     def _carry_out(self, planned: Plan) -> Steps[bool]:
-        """Make the moves, most data first. False: something has stayed, so plan again."""
-        routes: dict[tuple[int, int], list[Group]] = {}
+        """Make the planned moves, beginning with the source and target that exchange the most data.
+        Returns False if a group could not move, so that the caller must plan again."""
+        groups_by_route: dict[tuple[int, int], list[Group]] = {}  # by (source, target)
         for group, target in planned.items():
-            routes.setdefault((group.owner, target), []).append(group)
-        for (source, target), groups in sorted(
-            routes.items(), key=lambda route: -sum(group.load.size for group in route[1])
-        ):
+            groups_by_route.setdefault((group.owner, target), []).append(group)
+
+        def data_on(route: tuple[int, int]) -> int:
+            return sum(group.load.size for group in groups_by_route[route])
+
+        for source, target in sorted(groups_by_route, key=data_on, reverse=True):
+            groups = groups_by_route[source, target]
             stuck_before = len(self._stuck)
-            while groups and target not in self._full:
-                space = yield from self._settled_for(
-                    groups[0], (yield from self._space(source, target))
-                )
-                if problem := space.problem(groups[0]):
-                    self._note(problem, target)
+            while groups and target not in self._full_targets:
+                space = yield from self._read_space(source, target)
+                space = yield from self._recheck_space(groups[0], space)
+                problem = space.problem(groups[0])
+                if problem:
+                    self._mark_stuck(problem, target)
                     del groups[0]
-                elif not (yield from self._send(space, _take_parcel(groups, space))):
+                    continue
+                have_all_moved = yield from self._move_group(space, _take_parcel(groups, space))
+                if not have_all_moved:
                     return False
             if len(self._stuck) > stuck_before:
                 return False
         return True
 
-    def _send(self, space: Space, group: Group) -> Steps[bool]:
-        """Move these slots, and return whether all have moved."""
-        is_measured = self._is_measured(space.source)
-        packed = yield from self._pack(space, group, 0 if is_measured else group.slots.bit_count())
+    def _move_group(self, space: Space, group: Group) -> Steps[bool]:
+        """Move the group's slots in one parcel, and return whether all of them have moved.
+
+        A source that cannot report its sizes packs as many slots as it can, and only its obstacles
+        show which slots are stuck.
+        """
+        reports_sizes = self._reports_sizes(space.source)
+        if reports_sizes:
+            count = 0  # all slots or none
+        else:
+            count = group.slots.bit_count()
+        packed = yield from self._pack(space, group, count)
         stuck_before = len(self._stuck)
         for obstacle in packed.obstacles:
-            if not is_measured and obstacle.reason != Reason.PARCEL:
-                self._note(_problem_of(obstacle, space), space.target)
+            if not reports_sizes and obstacle.reason != Reason.PARCEL:
+                self._mark_stuck(_problem_of(obstacle, space), space.target)
+        # If nothing has moved or was marked as stuck, the next plan is the same, so pause first.
         if packed.obstacles and not packed.slots and len(self._stuck) == stuck_before:
             yield from self._wait_for(packed.obstacles[0])
         return packed.slots == group.slots
 
-    def _note(self, problem: Problem, target: int) -> None:
-        """Leave a group out of the next plans. A target without room for several groups gets
-        nothing more, or else it would get all the empty slots."""
+    def _mark_stuck(self, problem: Problem, target: int) -> None:
+        """Record that a group cannot move to the target, so that the next plans avoid that move.
+
+        A target without room for several groups gets nothing more, because it would otherwise get
+        all the empty slots.
+        """
         self._stuck[problem.group.slots, target] = problem
-        if (
-            sum(to == target and each.rank == Rank.TARGET for (_, to), each in self._stuck.items())
-            >= moveroom.NAMED_MAX
-        ):
-            self._full.add(target)
+        groups_without_room = 0
+        for (_, stuck_target), stuck_problem in self._stuck.items():
+            if stuck_target == target and stuck_problem.rank == Rank.TARGET:
+                groups_without_room += 1
+        if groups_without_room >= moveroom.NAMED_MAX:
+            self._full_targets.add(target)
 
     def _refuse_or_wait(self, blocked: Plan) -> Steps[None]:
-        """Raise the error about these moves, unless another attempt may succeed."""
-        problems, spaces = [], {}
+        """Raise RefusedError with the reason why these moves are blocked.
+
+        If the only problems are old leases, or none is found, another attempt may succeed. Then
+        pause instead.
+        """
+        problems = []
+        spaces = {}  # by (source, target)
         for group, target in blocked.items():
-            if (route := (group.owner, target)) not in spaces:
-                spaces[route] = yield from self._space(*route)
-            problem = self._stuck.get((group.slots, target)) or spaces[route].problem(group)
-            if problem or group.old_lease:
-                problems.append(
-                    problem
-                    or _problem_of(Obstacle(Reason.OLD_LEASE, group.old_lease), spaces[route])
-                )
-        problems = problems or list(self._stuck.values())
-        leases = [each.group.name for each in problems if each.rank == Rank.LEASE]
-        if len(problems) > len(leases):
+            route = (group.owner, target)
+            if route not in spaces:
+                spaces[route] = yield from self._read_space(group.owner, target)
+            space = spaces[route]
+            problem = self._stuck.get((group.slots, target)) or space.problem(group)
+            if problem:
+                problems.append(problem)
+            elif group.old_lease:
+                problems.append(_problem_of(Obstacle(Reason.OLD_LEASE, group.old_lease), space))
+        if not problems:
+            problems = list(self._stuck.values())
+
+        leased_queues = [problem.group.name for problem in problems if problem.rank == Rank.LEASE]
+        if len(problems) > len(leased_queues):
             raise refusal(moveroom.text_of(problems))
-        self._stuck = {key: each for key, each in self._stuck.items() if each.rank != Rank.LEASE}
-        yield from self._wait_for(
-            Obstacle(Reason.OLD_LEASE, leases[0]) if leases else Obstacle(Reason.SIZE)
-        )
+        # The old leases may end during the pause, so let the next plan try their groups again.
+        self._stuck = {
+            move: problem for move, problem in self._stuck.items() if problem.rank != Rank.LEASE
+        }
+        if leased_queues:
+            yield from self._wait_for(Obstacle(Reason.OLD_LEASE, leased_queues[0]))
+        else:
+            yield from self._wait_for(Obstacle(Reason.SIZE))
 
     # --- one move
 
-    def _is_measured(self, number: int) -> bool:
+    def _reports_sizes(self, number: int) -> bool:
+        """Return whether the shard's state version has SIZES, which reports the sizes of its
+        slots."""
         return self._store.shards[number].leader.state_version >= Operation.SIZES.row.since
 
-    def _sizes(self, number: int, slots: int = 0) -> Steps[Sizes]:
+    def _read_sizes(self, number: int, slots: int = 0) -> Steps[Sizes]:
+        """Read a shard's room for a move, and the loads of the slots in the set `slots`. For a
+        shard without SIZES, estimate the room from its leader's memory, and return no loads."""
         self._store.need([number])
         shard = self._store.shards[number]
-        return self._store.ask(
-            shard.nodes,
-            read(moves.encode_sizes(slots), lambda _, payload: moves.decode_sizes_result(payload))
-            if self._is_measured(number)
-            else Question(
+        if self._reports_sizes(number):
+            question = read(
+                moves.encode_sizes(slots), lambda _, payload: moves.decode_sizes_result(payload)
+            )
+        else:
+            question = Question(
                 Kind.MEMORY,
                 b"",
                 Kind.MEMORY_REPLY,
                 lambda _, body: moveroom.sizes_from_memory(body, shard.leader.disk_full),
-            ),
-        )
+            )
+        return self._store.ask(shard.nodes, question)
 
-    def _space(self, source: int, target: int) -> Steps[Space]:
-        """Wait for an earlier parcel, and return the limits for the next one. Raises an error
-        unless the target can install it, because there is no undo."""
+    def _read_space(self, source: int, target: int) -> Steps[Space]:
+        """Wait until the source has no parcel, and return the limits for its next parcel. Raises an
+        error unless the target can install a parcel, because a PACK cannot be undone."""
         store = self._store
         yield from self._wait_until_delivered(source, "nothing more was moved")
         for number in (source, target):
@@ -334,31 +405,44 @@ class Moves:
             except NoAnswerError as error:
                 store.problems[number] = error.problem or str(error)
             store.need([number])
-        ours, theirs = store.shards[source], store.shards[target]
-        if ours.leader.state_version > theirs.leader.state_version:
+        source_state = store.shards[source]
+        target_state = store.shards[target]
+        if source_state.leader.state_version > target_state.leader.state_version:
             raise refusal(
                 f"shards {source} and {target} have different state versions: finish the "
                 "upgrade of all nodes first"
             )
-        if ours.view.map.version < store.map.version:  # it may not know the target
+        if source_state.view.map.version < store.map.version:  # it may not know the target yet
             yield from store.send_map(source)
-        parcel = (yield from self._sizes(source)).room.parcel
-        room, left, _ = yield from self._sizes(target)
-        if clock() < self._settled:
-            room = room._replace(disk=min(room.disk, self._disk_left.get(target, room.disk)))
-        return Space(source, target, self._max_size, parcel, room, left)
+        source_sizes = yield from self._read_sizes(source)
+        room, totals_left, _ = yield from self._read_sizes(target)
+        if clock() < self._settled_at:  # the target's report may not include the last move yet
+            expected_disk = self._disk_left.get(target, room.disk)
+            room = room._replace(disk=min(room.disk, expected_disk))
+        return Space(source, target, self._max_size, source_sizes.room.parcel, room, totals_left)
 
-    def _settled_for(self, group: Group, space: Space) -> Steps[Space]:
-        """If the group does not fit, look again when the last move no longer distorts the room."""
-        if space.problem(group) and (left_s := self._settled - clock()) > 0:
-            yield pause(left_s)
-            self._settled = 0.0
-            return (yield from self._space(space.source, space.target))
-        return space
+    def _recheck_space(self, group: Group, space: Space) -> Steps[Space]:
+        """Return the limits by which to judge the group; normally `space` itself.
+
+        A recent move distorts the room that the shards report. So if the group does not fit, wait
+        until SETTLE_S after that move, and read the limits again.
+        """
+        if not space.problem(group):
+            return space
+        left_s = self._settled_at - clock()
+        if left_s <= 0:
+            return space
+        yield pause(left_s)
+        self._settled_at = 0.0
+        return (yield from self._read_space(space.source, space.target))
 
     def _pack(self, space: Space, group: Group, count: int) -> Steps[Packed]:
-        """Send a PACK, and wait until the target has the slots."""
-        store, (source, target, *_), began = self._store, space, clock()
+        """Send a PACK, wait until the target has the packed slots, and return the PACK's result.
+        The source packs up to `count` of the group's slots; with 0, it packs all or none."""
+        store = self._store
+        source = space.source
+        target = space.target
+        began = clock()
         nodes = self._router.routes.nodes_of(source)
         packed: Packed = yield from store.ask(
             nodes,
@@ -370,33 +454,34 @@ class Moves:
         if packed.slots:
             yield from self._wait_until_delivered(source, "the move continues", packed.slots)
             self._on_move(Move(source, target, packed.slots, packed.size, clock() - began))
-            self._gives_up, self._settled = clock() + self._router.timeout_s, clock() + SETTLE_S
+            self._give_up_at = clock() + self._router.timeout_s
+            self._settled_at = clock() + SETTLE_S
             self._disk_left[target] = max(space.room.disk - packed.size, 0)
         else:
-            yield from store.view(nodes)
+            yield from store.view(nodes)  # updates the client's map
         return packed
 
     def _wait_for(self, obstacle: Obstacle) -> Steps[None]:
-        """Pause before another attempt. Raises NoAnswerError if nothing has moved for too long."""
-        text = (
-            "another move from the same shard is in progress"
-            if obstacle.reason == Reason.PARCEL
-            else f"{describe_name(obstacle.name)} has a lease from before the cluster was sharded"
-            if obstacle.reason == Reason.OLD_LEASE
-            else _link_text(obstacle)
-            if obstacle.reason == Reason.LINK
-            else "the slots grow, or the free memory shrinks, too fast for a move"
-        )
-        self._router.restart(self._gives_up - clock())
-        return self._router.wait(
-            f"{text}; run this again later",
-            _POLL_S if obstacle.reason == Reason.PARCEL else RETRY_S,
-        )
+        """Pause before another attempt. If nothing has moved for too long, raise a NoAnswerError
+        that describes the obstacle."""
+        pause_s = RETRY_S
+        if obstacle.reason == Reason.PARCEL:
+            text = "another move from the same shard is in progress"
+            pause_s = _POLL_S
+        elif obstacle.reason == Reason.OLD_LEASE:
+            text = f"{describe_name(obstacle.name)} has a lease from before the cluster was sharded"
+        elif obstacle.reason == Reason.LINK:
+            text = _link_text(obstacle)
+        else:
+            text = "the slots grow, or the free memory shrinks, too fast for a move"
+        self._router.restart(self._give_up_at - clock())
+        return self._router.wait(f"{text}; run this again later", pause_s)
 
     def _wait_until_delivered(
         self, number: int, outcome: str, slots: int = ALL_SLOTS
     ) -> Steps[View]:
-        """Wait until the shard has no parcel with any of these slots."""
+        """Wait until the shard has no parcel with any of these slots, and return its view. After a
+        timeout, the error's text ends with `outcome`."""
         router = self._router
         router.restart(router.timeout_s)
         try:
@@ -410,25 +495,37 @@ class Moves:
         except NoAnswerError as error:
             raise NoAnswerError(
                 f"timed out while waiting for shard {number} ({error.problem or error}); {outcome}",
-                True,
+                known=True,
             ) from None
 
 
 def _take_parcel(groups: list[Group], space: Space) -> Group:
-    """Remove the first group and as many of the next as fit with it, and return them as one."""
+    """Remove the first group from the list, and as many of the next groups as fit into the same
+    parcel. Return them as one group."""
     taken = groups.pop(0)
     while groups:
-        size, objects, totals = load = taken.load.plus(groups[0].load)
-        if load != taken.load and space.problem(
-            taken._replace(
-                load=Load(
-                    size + size // _GROWTH_DIVISOR, objects + objects // _GROWTH_DIVISOR, totals
-                )
+        load = taken.load.plus(groups[0].load)
+        if load != taken.load:  # an empty group always fits
+            grown_load = Load(
+                load.size + load.size // _GROWTH_DIVISOR,
+                load.objects + load.objects // _GROWTH_DIVISOR,
+                load.totals,
             )
-        ):
-            break
-        taken = taken._replace(slots=taken.slots | groups.pop(0).slots, load=load)
+            if space.problem(taken._replace(load=grown_load)):
+                break
+        added = groups.pop(0)
+        taken = taken._replace(slots=taken.slots | added.slots, load=load)
     return taken
+
+
+def _too_many_linked(group: Group) -> Problem:
+    """Return the problem of a group that has too many slots for a rebalance to move it."""
+    return Problem(
+        Rank.LINK,
+        group,
+        "more slots are linked than another shard lacks",
+        f"remove {_LINKED} between them",
+    )
 
 
 def _link_text(obstacle: Obstacle) -> str:
@@ -439,7 +536,8 @@ def _link_text(obstacle: Obstacle) -> str:
 
 
 def _problem_of(obstacle: Obstacle, space: Space) -> Problem:
-    """Return the problem of the one slot that an obstacle names."""
+    """Convert an obstacle into the problem of the one slot that it names. If the slot is neither
+    linked nor too large, the problem is an old lease."""
     reason, name, other, size = obstacle
     group = Group(1 << slot_of(name), space.source, moveroom.unmeasured(size), name)
     if reason == Reason.LINK:
