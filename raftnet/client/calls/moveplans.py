@@ -2,6 +2,9 @@
 
 A plan first gives each shard its share of the slots. For a rebalance, it then exchanges large slots
 for small ones until the data is even too. Only the difference from today's owners is moved.
+
+Shards are given by their numbers; `staying` lists those that remain in the store. A set of slots is
+an integer with one bit for each slot. A *load* is the size and memory that some slots' data needs.
 """
 
 from collections.abc import Callable, Collection, Iterable
@@ -13,9 +16,10 @@ from raftnet.wire.moves import Load, SlotLoad
 from raftnet.wire.shards import set_of, slots_in
 from raftnet.wire.slots import SLOTS
 
-# Two shards are uneven if their sizes differ by this part of the sum. Once anything has to move,
-# the second figure applies, so that a repeated rebalance finds nothing to do.
-_UNEVEN, _STILL_UNEVEN = 0.2, 0.04
+# Two shards are uneven if their sizes differ by this fraction of their sum. Once anything has to
+# move, the stricter second figure applies, so that a repeated rebalance finds nothing to do.
+_UNEVEN = 0.2
+_STILL_UNEVEN = 0.04
 _GAP_BYTES_MIN = 1024 * 1024  # a smaller difference is not worth a pause
 
 
@@ -25,44 +29,52 @@ class Group(NamedTuple):
     slots: int
     owner: int
     load: Load = Load()
-    name: bytes = b""  # in its largest slot
-    old_lease: bytes = b""  # as in SlotLoad
+    name: bytes = b""  # a queue or key in the group's largest slot, for messages
+    old_lease: bytes = b""  # a queue with a lease from before the cluster was sharded, or empty
 
 
-Plan = dict[Group, int]  # the new owners
-MayMove = Callable[[Group, int], bool]  # to that shard
+Plan = dict[Group, int]  # the new owner of each group
+MayMove = Callable[[Group, int], bool]  # whether the group may move to the shard with this number
 
 
 def group_of(slots: int, owner: int, rows: Collection[SlotLoad]) -> Group:
-    """Return these slots as one group. `rows` are those of them that are not empty."""
-    return Group(
-        slots,
-        owner,
-        reduce(Load.plus, (row.load for row in rows), Load()),
-        max([(row.load.size, row.name) for row in rows], default=(0, b""))[1],
-        max([row.old_lease for row in rows], default=b""),
-    )
+    """Return these slots as one group. `rows` has the load of each slot that is not empty."""
+    total_load = reduce(Load.plus, (row.load for row in rows), Load())
+    _, largest_name = max([(row.load.size, row.name) for row in rows], default=(0, b""))
+    old_lease = max([row.old_lease for row in rows], default=b"")  # empty only if no slot has one
+    return Group(slots, owner, total_load, largest_name, old_lease)
 
 
 def groups_of(slots: int, owner: int, rows: Iterable[SlotLoad]) -> list[Group]:
-    """Return the groups of a shard's slots, the highest first."""
-    linked: dict[int, list[SlotLoad]] = {}
+    """Divide a shard's slots into groups, and return these with the highest slots first. A slot
+    that has no row is empty, and forms its own group."""
+    rows_by_group: dict[int, list[SlotLoad]] = {}
     for row in rows:
-        if slots >> row.slot & 1:
-            linked.setdefault(row.group, []).append(row)
-    groups = [group_of(set_of(row.slot for row in some), owner, some) for some in linked.values()]
-    empty = slots - sum(group.slots for group in groups)
-    return sorted(groups + [Group(1 << slot, owner) for slot in slots_in(empty)], reverse=True)
+        if slots & (1 << row.slot):
+            rows_by_group.setdefault(row.group, []).append(row)
+    groups = []
+    empty_slots = slots
+    for linked_rows in rows_by_group.values():
+        linked_slots = set_of(row.slot for row in linked_rows)
+        groups.append(group_of(linked_slots, owner, linked_rows))
+        empty_slots -= linked_slots
+    groups += [Group(1 << slot, owner) for slot in slots_in(empty_slots)]
+    return sorted(groups, reverse=True)
 
 
 def surplus_of(groups: list[Group], staying: list[int]) -> dict[int, int]:
-    """Return how many slots each shard has above its share."""
-    counts = dict.fromkeys(sorted({*staying, *(group.owner for group in groups)}), 0)
+    """Return how many slots each shard has above its share; a negative number if it lacks slots.
+    A shard that is not staying has no share."""
+    owners = {group.owner for group in groups}
+    counts = dict.fromkeys(sorted(owners.union(staying)), 0)
     for group in groups:
         counts[group.owner] += group.slots.bit_count()
-    share, extra = divmod(SLOTS, len(staying))
-    for place, number in enumerate(sorted(staying, key=lambda number: -counts[number])):
-        counts[number] -= share + (place < extra)
+    share, remainder = divmod(SLOTS, len(staying))
+    fullest_first = sorted(staying, key=lambda number: -counts[number])
+    for number in staying:
+        counts[number] -= share
+    for number in fullest_first[:remainder]:  # these shards may keep one slot more
+        counts[number] -= 1
     return counts
 
 
@@ -73,41 +85,55 @@ def plan(
     may_move: MayMove,
     shares_data: bool,
 ) -> Plan:
-    """Return the moves that empty the shard `leaving`, or else those that even out all shards."""
-    surplus, owners = surplus_of(groups, staying), {group: group.owner for group in groups}
-    target = 0
+    """Return the moves that empty the shard `leaving` or, if that is None, give all shards the same
+    number of slots. With `shares_data`, the moves also even out the amount of data."""
+    surplus = surplus_of(groups, staying)
+    owners = {group: group.owner for group in groups}
+    target = 0  # of the last planned move; 0 while there is none
     for group in groups:
-        source, count = group.owner, group.slots.bit_count()
-        must_go = source not in staying
-        if leaving not in (None, source) or not must_go and surplus[source] < count:
+        source = group.owner
+        if leaving is not None and source != leaving:
             continue
-        targets = [
-            number
-            for number in staying
-            if (must_go or surplus[number] <= -count) and may_move(group, number)
-        ]
-        if targets:
-            if target not in targets or surplus[target] >= 0:  # runs of slots keep the map short
-                target = min(targets, key=surplus.__getitem__)
-            owners[group] = target
-            surplus[source] -= count
-            surplus[target] += count
+        count = group.slots.bit_count()
+        must_go = source not in staying
+        if not must_go and surplus[source] < count:
+            continue
+        targets = []
+        for number in staying:
+            lacks_as_many = surplus[number] <= -count
+            if (must_go or lacks_as_many) and may_move(group, number):
+                targets.append(number)
+        if not targets:
+            continue
+        # Keep the last target until it has its share, because runs of slots keep the map short.
+        if target not in targets or surplus[target] >= 0:
+            target = min(targets, key=surplus.__getitem__)
+        owners[group] = target
+        surplus[source] -= count
+        surplus[target] += count
     if shares_data:
-        uneven = _STILL_UNEVEN if target else _UNEVEN
-        while _exchange(owners, staying, uneven, may_move):
-            uneven = _STILL_UNEVEN
+        threshold = _UNEVEN
+        if target:
+            threshold = _STILL_UNEVEN
+        while _exchange(owners, staying, threshold, may_move):
+            threshold = _STILL_UNEVEN
     return {group: owner for group, owner in owners.items() if owner != group.owner}
 
 
-def _exchange(owners: Plan, staying: list[int], uneven: float, may_move: MayMove) -> bool:
-    """Let the smallest shard get a large group for as many of its smallest slots, if that makes it
-    more even with a larger shard. Returns whether there was such a group."""
+def _exchange(owners: Plan, staying: list[int], threshold: float, may_move: MayMove) -> bool:
+    """Change `owners` by one exchange that evens out the data. Return False if there is none.
 
-    def held(by: int, to: int) -> list[Group]:
+    The shard with the least data gets a large group from a larger shard, and gives the same number
+    of its smallest slots in return. Two shards count as even while their sizes differ by at most
+    the fraction `threshold` of their sum.
+    """
+
+    def movable(source: int, target: int) -> list[Group]:
+        """Return the groups that are planned for `source`, and could go to `target` instead."""
         return [
             group
             for group, owner in owners.items()
-            if owner == by and (to == group.owner or may_move(group, to))
+            if owner == source and (target == group.owner or may_move(group, target))
         ]
 
     sizes = dict.fromkeys(staying, 0)
@@ -116,22 +142,27 @@ def _exchange(owners: Plan, staying: list[int], uneven: float, may_move: MayMove
     small, *others = sorted(staying, key=sizes.__getitem__)
     for large in reversed(others):
         gap = sizes[large] - sizes[small]
-        if gap <= max(uneven * (sizes[large] + sizes[small]), _GAP_BYTES_MIN):
+        if gap <= max(threshold * (sizes[large] + sizes[small]), _GAP_BYTES_MIN):
             break
-        back = sorted(
-            (group for group in held(small, large) if group.slots.bit_count() == 1),
-            key=lambda group: (group.load.size, group.owner != large),
-        )
-        returned = [0, *accumulate(group.load.size for group in back)]
-        gaps = {
-            group: gap - 2 * (group.load.size - returned[count])
-            for group in held(large, small)
-            if (count := group.slots.bit_count()) <= len(back)
-        }
-        better = [group for group, left in gaps.items() if abs(left) < gap - gap // SLOTS]
-        if better:  # one that reverses the difference moves more than needed, so it comes last
-            best = min(better, key=lambda group: (gaps[group] < 0, abs(gaps[group])))
-            owners.update(dict.fromkeys(back[: best.slots.bit_count()], large))
+
+        # The single slots that the small shard can give in return, the smallest first. Among equal
+        # ones, a slot that is on the large shard today comes first, because it need not move.
+        returnable = [group for group in movable(small, large) if group.slots.bit_count() == 1]
+        returnable.sort(key=lambda group: (group.load.size, group.owner != large))
+        size_of_first = [0, *accumulate(group.load.size for group in returnable)]  # by their count
+
+        new_gaps = {}  # the gap after the exchange, for each group that narrows it noticeably
+        for group in movable(large, small):
+            count = group.slots.bit_count()
+            if count <= len(returnable):
+                new_gap = gap - 2 * (group.load.size - size_of_first[count])
+                if abs(new_gap) < gap - gap // SLOTS:
+                    new_gaps[group] = new_gap
+        if new_gaps:
+            # A group that reverses the difference moves more than needed, so it comes last.
+            best = min(new_gaps, key=lambda group: (new_gaps[group] < 0, abs(new_gaps[group])))
+            for group in returnable[: best.slots.bit_count()]:
+                owners[group] = large
             owners[best] = small
             return True
     return False
