@@ -19,16 +19,16 @@ LOG_PAGE = 10_000
 
 
 def status(address: str) -> Question[NodeStatus]:
-    """Ask the node at `address` for its status."""
+    """Ask the node at `address` for its status, and remember the addresses that it reports."""
     if address is not None:
         checked_address(address, "address")
 
     def read(caller: CallerState, body: bytes) -> NodeStatus:
-        found = requests.decode_status(body)
+        node_status = requests.decode_status(body)
         nodes = caller.client_state.nodes
-        nodes.reached(nodes.way_to(address), found.address)
-        nodes.learn_from(found)
-        return found
+        nodes.reached(nodes.way_to(address), node_status.address)
+        nodes.learn_from(node_status)
+        return node_status
 
     return Question(Kind.STATUS, b"", Kind.STATUS_REPLY, read, address)
 
@@ -37,10 +37,10 @@ def leader_status() -> Question[NodeStatus]:
     """Ask the leader for its status, and remember the members that it reports."""
 
     def read(caller: CallerState, body: bytes) -> NodeStatus:
-        found = requests.decode_status(body)
-        caller.known_members = [member.address for member in found.members]
-        caller.client_state.nodes.learn_from(found)
-        return found
+        node_status = requests.decode_status(body)
+        caller.known_members = [member.address for member in node_status.members]
+        caller.client_state.nodes.learn_from(node_status)
+        return node_status
 
     return Question(Kind.STATUS, b"", Kind.STATUS_REPLY, read, of_leader=True)
 
@@ -55,7 +55,8 @@ def statistics(
     after: QueueStatistics | None,
     fold_dead: bool = False,
 ) -> Steps[Statistics]:
-    """Ask the node at `address`, or the leader, for its statistics."""
+    """Ask the node at `address`, or the leader if that is None, for its statistics. The other
+    arguments select and order the queues, as in `Client.statistics`."""
     question = encode_question(queues, order, prefix, part, has_ready, after, fold_dead)
     if address is None:
         address = (yield leader_status()).address
@@ -81,25 +82,29 @@ def statistics(
 
 
 def log(from_index: int, limit: int | None, local: str | None) -> ItemSteps:
-    """Yield Items of committed entries, page by page, up to the commit index at the start."""
+    """Yield up to `limit` committed entries as Items, page by page. The log is read from
+    `from_index` up to the commit index of the first reply."""
     checked_integer(from_index, "from_index")
     limit = checked_limit(limit)
     if local is not None:
         checked_address(local, "local")
-    end = None
+    last_index = None
     while limit is None or limit > 0:
-        body = requests.encode_log(
-            local is not None, from_index, LOG_PAGE if limit is None else min(limit, LOG_PAGE)
-        )
+        count = LOG_PAGE
+        if limit is not None:
+            count = min(limit, LOG_PAGE)
+        body = requests.encode_log(local is not None, from_index, count)
         commit_index, next_index, entries = yield Question(
             Kind.LOG, body, Kind.LOG_REPLY, read_log, local
         )
-        end = commit_index if end is None else end
-        yield Items([entry for entry in entries if entry.index <= end])
-        if next_index > end or next_index <= from_index:
+        if last_index is None:
+            last_index = commit_index
+        yield Items([entry for entry in entries if entry.index <= last_index])
+        if next_index > last_index or next_index <= from_index:
             return
         from_index = next_index
-        limit = None if limit is None else limit - len(entries)
+        if limit is not None:
+            limit -= len(entries)
 
 
 def read_log(caller: CallerState, body: bytes) -> tuple[int, int, list[Entry]]:

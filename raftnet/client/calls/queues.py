@@ -1,4 +1,9 @@
-"""Operations on whole queues: listing, inspection, settings, purge and redrive."""
+"""Operations on whole queues: listing, inspection, settings, purge and redrive.
+
+A read with an address in `local` is answered by that node, and may be stale. With None, it is
+linearizable. To *redrive* is to move dead letters back to a queue. A purge or redrive may need
+several requests, which are called *pieces*.
+"""
 
 import contextlib
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -38,21 +43,27 @@ from raftnet.wire.queueresults import (
 QUEUES_PAGE = 1_000
 Names = list[tuple[bytes, int]]  # (name, ready messages)
 _LIMITS = MachineConfig()
-_LOOKED_AT_PER_MOVED = 10  # for a REDRIVE (protocol.md); at most purge_count_max in total
+# A REDRIVE examines at most this many times its limit, and at most purge_count_max (protocol.md).
+_LOOKED_AT_PER_MOVED = 10
 
 
 class Moved(int):
-    """How many messages were moved or removed. `left`: how many are in the queue now; `in_vain`: so
-    many of them, the first, were looked at and stay, and no more were looked at."""
+    """How many messages were moved or removed.
+
+    `left` is how many messages the queue still holds. If the operation stopped because it could
+    move nothing more, `in_vain` is how many messages at the head of the queue it examined and left
+    there. It did not examine the messages after those.
+    """
 
     left: int
     in_vain: int
 
     def __new__(cls, moved: int, left: int = 0, in_vain: int = 0) -> Self:
-        """All three numbers."""
-        made = super().__new__(cls, moved)
-        made.left, made.in_vain = left, in_vain
-        return made
+        """Return the integer `moved`, with the other two counts as attributes."""
+        result = super().__new__(cls, moved)
+        result.left = left
+        result.in_vain = in_vain
+        return result
 
 
 # --- listing
@@ -60,40 +71,47 @@ class Moved(int):
 
 def names(caller: CallerState, local: str | None) -> Steps[list[tuple[str, int]]]:
     """Return (name, ready messages) for each queue with messages or settings, sorted by name."""
-    found: Names = []
-    last = b""
+    rows: Names = []
+    after = b""
     while True:
-        some, last = yield from page(caller, last, QUEUES_PAGE, local)
-        if not last:
-            return [(name.decode("utf-8", "surrogateescape"), size) for name, size in found]
-        found += some
+        page_rows, after = yield from page(caller, after, QUEUES_PAGE, local)
+        if not after:
+            return [(name.decode("utf-8", "surrogateescape"), size) for name, size in rows]
+        rows += page_rows
 
 
 def page(
     caller: CallerState, after: str | bytes, limit: int, local: str | None
 ) -> Steps[tuple[Names, bytes]]:
-    """Return up to `limit` queues after the name `after`, possibly none, and the `after` of the
-    next page, which is empty at the end."""
+    """Return up to `limit` queues after the name `after`, and the `after` of the next page.
+
+    The listing has ended only when the returned `after` is empty. An earlier page may have no rows.
+    """
     command = commands.encode_queues(short_text(after, "after"), check_count(limit, "limit"))
-    _, found = yield read(command, _read_names, local)
-    if not found:  # a page may end early, so only an empty one is the last
+    _, rows = yield read(command, _read_names, local)
+    if not rows:  # a node may end a page early, so only an empty one is the last
         return [], b""
-    last = found[-1][0]
+    last_name, _ = rows[-1]
     # A single queue without ready messages may only be a marker for where to continue.
-    if found == [(last, 0)] and not _is_listed((yield from describe(caller, last, local))):
-        found = []
-    return found, last
+    if rows == [(last_name, 0)]:
+        description = yield from describe(caller, last_name, local)
+        if not _is_listed(description):
+            rows = []
+    return rows, last_name
 
 
 def _read_names(status: int, payload: bytes) -> tuple[bool, Names]:
     """Return whether more may follow, and the rows, like the other listings."""
-    found = commands.decode_queue_list(payload) if status == Status.OK else []
-    return bool(found), found
+    if status != Status.OK:
+        return False, []
+    rows = commands.decode_queue_list(payload)
+    return bool(rows), rows
 
 
-def _is_listed(found: Description) -> bool:
+def _is_listed(queue: Description) -> bool:
+    """Return whether a queue belongs in the listing: it has settings, messages or subscribers."""
     return bool(
-        found.configured or found.ready or found.leased or found.delayed or found.subscribers
+        queue.configured or queue.ready or queue.leased or queue.delayed or queue.subscribers
     )
 
 
@@ -121,20 +139,21 @@ def describe(caller: CallerState, queue: bytes, local: str | None) -> Steps[Desc
     command = queuecommands.encode_describe(queue)
 
     def ask(form: bytes) -> Question[Description]:
-        decode = (
-            queueresults.decode_describe_result
-            if form == command
-            else queueresults.decode_describe_with_result
-        )
+        decode: Callable[[bytes], Description]
+        if form == command:  # the older form
+            decode = queueresults.decode_describe_result
+        else:
+            decode = queueresults.decode_describe_with_result
         return read(form, lambda _, payload: _with_names(decode(payload)), local)
 
     return in_newest_form(caller, command, ask)
 
 
-def _with_names(found: Description) -> Description:
-    named = found._replace(settings=Settings(found.settings))
-    if isinstance(found, DescriptionWith):
-        return DescriptionWith.of(named, *found.added())
+def _with_names(description: Description) -> Description:
+    """Return the description with its settings as a Settings object, which knows their names."""
+    named = description._replace(settings=Settings(description.settings))
+    if isinstance(description, DescriptionWith):  # keep the fields that the newer form adds
+        return DescriptionWith.of(named, *description.added())
     return named
 
 
@@ -148,7 +167,9 @@ def leases(
 
 
 def _read_leases(status: int, payload: bytes) -> tuple[int, list[LeaseUnderWay]]:
-    return queueresults.decode_leases_result(payload) if status == Status.OK else (0, [])
+    if status != Status.OK:
+        return 0, []
+    return queueresults.decode_leases_result(payload)
 
 
 def inspect(
@@ -175,9 +196,11 @@ def _read_inspected(status: int, payload: bytes) -> tuple[int, Sequence[Inspecte
 def _read_with_time(
     caller: CallerState, command: bytes, result: Callable[[int, bytes], tuple], local: str | None
 ) -> Steps[tuple]:
-    """Run a read command whose result includes the time. Unless `local` is given it is sent as a
-    log entry, because a READ only sees the time of the last entry. A read token may send only the
-    READ."""
+    """Run a read command whose result includes the replicated time, and return the decoded result.
+
+    A READ only sees the time of the last log entry, so the command is normally sent as a new entry.
+    It is sent as a READ if `local` is given, or if the client's token may only read.
+    """
     nodes = caller.client_state.nodes
     if local is None and nodes.grant.role != Role.READ:
         try:
@@ -185,7 +208,7 @@ def _read_with_time(
         except NoAnswerError as error:  # executed or not, it changed nothing
             caller.newest = None
             raise NoAnswerError(
-                f"{error}; this request only reads, so it is safe to retry", True
+                f"{error}; this request only reads, so it is safe to retry", known=True
             ) from error
         except RefusedError as error:  # the role is not known before the first connection
             if error.code != ErrorCode.FORBIDDEN or nodes.grant.role != Role.READ:
@@ -217,11 +240,11 @@ def naming_newer_settings(
     except StateRefusedError:
         raise
     except RefusedError as error:
-        newer = [
-            name
-            for name in settings
-            if queuecommands.SETTING_SINCE.get(setting_value(name, settings[name])[0])
-        ]
+        newer = []  # the given settings that older nodes do not know
+        for name in settings:
+            number, _ = setting_value(name, settings[name])
+            if queuecommands.SETTING_SINCE.get(number):
+                newer.append(name)
         if error.code != ErrorCode.BAD_REQUEST or not newer:
             raise
         # a node reports an unknown setting as malformed
@@ -249,20 +272,23 @@ def purge(caller: CallerState, queue: bytes, leased: bool) -> Steps[Moved]:
     """Remove all messages that are not leased, and with `leased` the leased ones too."""
 
     def encode(limit: int) -> bytes:
-        return (
-            queuecommands.encode_purge_with(queue, limit, True)
-            if leased
-            else queuecommands.encode_purge(queue, limit)
-        )
+        if leased:
+            return queuecommands.encode_purge_with(queue, limit, leased=True)
+        return queuecommands.encode_purge(queue, limit)
 
-    return _in_pieces(caller, encode, _LIMITS.purge_count_max, None)
+    return _in_pieces(caller, encode, _LIMITS.purge_count_max, limit=None)
 
 
 def redrive(
     caller: CallerState, queue: bytes, to: str, limit: int | None, ids: Iterable[int] | None
 ) -> Steps[Moved]:
-    """Move dead letters to the queue `to`, or each back to its original queue."""
-    target = queue_name(to) if to else b""
+    """Move up to `limit` dead letters, or the messages in `ids`, to the queue `to`. If `to` is
+    empty, move each back to its original queue."""
+    target = b""
+    grouped_queue = b""
+    if to:
+        target = queue_name(to)
+        grouped_queue = queue
     if ids is not None:
         return (yield from _redrive_chosen(caller, queue, target, check_ids(ids)))
     moved = yield from _in_pieces(
@@ -270,14 +296,21 @@ def redrive(
         lambda limit: queuecommands.encode_redrive(queue, target, limit),
         _LIMITS.redrive_count_max,
         limit,
-        queue if to else b"",
+        grouped_queue,
     )
     if not moved.in_vain or moved.in_vain == moved.left:
         return moved
-    # Too many other messages are in front of those that are left.
-    most = moved + moved.left if limit is None else limit
+
+    # REDRIVE has stopped at a long run of messages that are not dead letters. The newer command
+    # REDRIVE_WITH can skip them.
+    if limit is None:
+        limit = moved + moved.left
     try:
-        return (yield from _continue_redrive(caller, queue, b"", (), most, moved))
+        return (
+            yield from _continue_redrive(
+                caller, queue, to=b"", ids=(), limit=limit, moved_before=moved
+            )
+        )
     except RefusedError as error:
         if error.code != ErrorCode.UNKNOWN_KIND:
             raise
@@ -285,54 +318,76 @@ def redrive(
 
 
 def _redrive_chosen(caller: CallerState, queue: bytes, to: bytes, ids: list[int]) -> Steps[Moved]:
+    """Redrive the messages with these ids, in batches that fit into one command."""
     moved = Moved(0)
-    for at in range(0, len(ids), _LIMITS.redrive_count_max):
-        some = ids[at : at + _LIMITS.redrive_count_max]
-        moved = yield from _continue_redrive(caller, queue, to, some, moved + len(some), moved)
+    for start in range(0, len(ids), _LIMITS.redrive_count_max):
+        batch = ids[start : start + _LIMITS.redrive_count_max]
+        moved = yield from _continue_redrive(
+            caller, queue, to, batch, limit=moved + len(batch), moved_before=moved
+        )
     return moved
 
 
 def _continue_redrive(
-    caller: CallerState, queue: bytes, to: bytes, ids: Sequence[int], most: int, before: int
+    caller: CallerState, queue: bytes, to: bytes, ids: Sequence[int], limit: int, moved_before: int
 ) -> Steps[Moved]:
-    """Redrive the messages in `ids`, or all dead letters, until `most` are moved or all were
-    examined."""
-    done, left, after = int(before), 0, b""
-    while done < most:
-        rest = len(ids) or min(most - done, _LIMITS.redrive_count_max)
-        command = queuecommands.encode_redrive_with(queue, to, rest, after, ids)
+    """Redrive the messages in `ids`, or all dead letters if it is empty, with REDRIVE_WITH.
+
+    Stops when `limit` messages are moved, or all were examined. Both `limit` and the result include
+    the `moved_before` messages of earlier requests.
+    """
+    done = int(moved_before)
+    left = 0
+    after = b""  # where the next request continues
+    while done < limit:
+        if ids:
+            count = len(ids)
+        else:
+            count = min(limit - done, _LIMITS.redrive_count_max)
+        command = queuecommands.encode_redrive_with(queue, to, count, after, ids)
         moved, left, after = yield from send_piece(
-            caller, command, _read_continued, done, bool(done or after)
+            caller, command, _read_continued, done, is_continuation=bool(done or after)
         )
         done += moved
         if not after:
             break
-    return Moved(done, left, left)
+    return Moved(done, left, in_vain=left)
 
 
 def _in_pieces(
     caller: CallerState,
     encode: Callable[[int], bytes],
-    piece: int,
+    piece_max: int,
     limit: int | None,
-    grouped: bytes = b"",
+    grouped_queue: bytes = b"",
 ) -> Steps[Moved]:
-    """Repeat a command until `limit` messages, or as many as the queue first held, are handled.
-    `grouped` names the queue if the command's result does not count its messages behind.
-    Only the first request can be resumed, because later ones depend on its result."""
+    """Repeat a purge or redrive until it has handled `limit` messages, or as many as the queue held
+    at the start. `encode(count)` returns the command for one piece of at most `piece_max` messages.
+
+    `grouped_queue` names the queue if the command's result does not count the messages that wait
+    for their turn in a group. DESCRIBE then counts them. Only the first request can be resumed,
+    because later ones depend on its result.
+    """
     done = left = in_vain = 0
     while limit is None or done < limit:
-        rest = piece if limit is None else min(piece, limit - done)
-        moved, left = yield from send_piece(caller, encode(rest), _read_moved, done, done > 0)
-        if not done:  # messages that arrive meanwhile must not keep the loop running
-            held = moved + left
-            if grouped and moved and left and moved != limit:
-                with contextlib.suppress(NoAnswerError):  # `left` then tells of the rest
-                    held += (yield from describe(caller, grouped, None)).behind
-            limit = held if limit is None else min(limit, held)
+        count = piece_max
+        if limit is not None:
+            count = min(piece_max, limit - done)
+        moved, left = yield from send_piece(
+            caller, encode(count), _read_moved, done, is_continuation=done > 0
+        )
+        if not done:  # fix the limit, so that new messages cannot keep the loop running
+            held_at_start = moved + left
+            if grouped_queue and moved and left and moved != limit:
+                # Without an answer the loop ends early, and the result's `left` shows that.
+                with contextlib.suppress(NoAnswerError):
+                    description = yield from describe(caller, grouped_queue, local=None)
+                    held_at_start += description.behind
+            if limit is None or held_at_start < limit:
+                limit = held_at_start
         done += moved
         if not moved:
-            in_vain = min(left, rest * _LOOKED_AT_PER_MOVED, _LIMITS.purge_count_max)
+            in_vain = min(left, count * _LOOKED_AT_PER_MOVED, _LIMITS.purge_count_max)
             break
     return Moved(done, left, in_vain)
 
@@ -344,21 +399,31 @@ def send_piece(
     done: int,
     is_continuation: bool,
 ) -> Steps[Result]:
-    """Send one request of several; `is_continuation` is false for the first."""
+    """Send one request of an operation that needs several, and return its result.
+
+    `is_continuation` is false for the first request, the only one that can be resumed. If a later
+    one gets no answer, the error says that `done` messages were already handled.
+    """
     try:
-        found = yield Command(command, result)
+        piece_result = yield Command(command, result)
     except NoAnswerError as error:
         if not is_continuation:
             raise
         raise NoAnswerError(f"stopped after {done} messages: {error}", error.known) from error
     if is_continuation:
         caller.newest = None
-    return found
+    return piece_result
 
 
 def _read_moved(status: int, payload: bytes) -> tuple[int, int]:
-    return queueresults.decode_moved_result(payload) if status == Status.OK else (0, 0)
+    """Return how many messages a PURGE or REDRIVE has moved, and how many are left."""
+    if status != Status.OK:
+        return 0, 0
+    return queueresults.decode_moved_result(payload)
 
 
 def _read_continued(status: int, payload: bytes) -> tuple[int, int, bytes]:
-    return queueresults.decode_redrive_with_result(payload) if status == Status.OK else (0, 0, b"")
+    """Return (moved, left, after) of a REDRIVE_WITH. `after` is empty if all were examined."""
+    if status != Status.OK:
+        return 0, 0, b""
+    return queueresults.decode_redrive_with_result(payload)

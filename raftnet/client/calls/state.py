@@ -21,21 +21,29 @@ NEWEST_AGAIN_S = 30.0  # how long older forms are used after the newest was refu
 
 
 class ClientState:
-    """State shared by all calls. `resumed` holds an earlier request until a call takes it."""
+    """State shared by all calls of one client.
+
+    A client can *resume* an earlier request whose outcome is unknown: it sends the request again in
+    the same session. The list `resumed` holds that request until a call takes it.
+    """
 
     def __init__(self, nodes: Nodes, resumed: Resumed | None = None) -> None:
         self.nodes = nodes
         self.routes = Routes(nodes)
+        # The resumed request's session may be on another shard, if its id has the mark.
         self.routes.is_needed = (
             resumed is not None
             and nodes.endpoint.redirect
             and resumed.session_id.startswith(SESSION_MARK)
         )
-        self.resumed = [] if resumed is None else [resumed]
+        self.resumed: list[Resumed] = []
+        if resumed is not None:
+            self.resumed.append(resumed)
         # The client whose ack, nack and extend its leased messages call. The reference is weak, so
         # that no cycle keeps the connections open.
         self.client: Callable[[], object | None] = lambda: None
-        # From loops with auto_ack=False, by id and delivery, so that a receipt can settle them.
+        # The messages that loops with auto_ack=False have yielded, by id and delivery, so that a
+        # receipt can settle them.
         self.handed_over = weakref.WeakValueDictionary[tuple[int, int], LeasedMessage]()
         self._newest_from = 0.0  # older forms are used until this time of `clock`
 
@@ -43,8 +51,11 @@ class ClientState:
 
     @property
     def takes_newest(self) -> bool:
-        """Whether to send the newest form of a command. Not for a request that others may resume
-        too, because a refusal would use up its sequence."""
+        """Whether to send the newest form of a command, which older nodes refuse.
+
+        This is false for a while after such a refusal. It is also false for a resumed request,
+        which others may resume too, because a refusal would use up its sequence number.
+        """
         return not self.resumed and clock() >= self._newest_from
 
     def newest_refused(self) -> None:
@@ -56,8 +67,11 @@ class ClientState:
     def take_resumed(
         self, marked: bytes, request_ids: Iterator[int]
     ) -> tuple[Resumed, ClientSession] | None:
-        """Return the earlier request and its session, or None if another call took it. Raises
-        MalformedError if `marked` belongs to a different request."""
+        """Return the earlier request and its session, or None if another call took it.
+
+        `marked` is the part of the command that must be the same as in the earlier request. Raises
+        MalformedError if it belongs to a different request.
+        """
         try:
             resumed = self.resumed.pop()
         except IndexError:
@@ -85,7 +99,7 @@ class CallerState:
         self.client_state = client_state
         self.read_index: int | None = None  # the newest read saw the log up to this entry
         self.known_members: list[str] = []  # addresses, as last reported by the leader
-        # A message was settled by its receipt, of which its consume() loop knows nothing.
+        # Whether a message was settled by its receipt, which its consume() loop does not notice.
         self.used_receipt = False
         # The newest request that can be resumed, as the fields of a Token.
         self.newest: tuple[bytes, int, bytes, float] | None = None

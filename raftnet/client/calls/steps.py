@@ -1,7 +1,10 @@
 """The requests that an operation passes to the client that runs it, without I/O.
 
-A generator yields one request at a time, is sent its result or thrown its error, and returns its
-own result. A request's `read` function raises MalformedError if the reply does not fit.
+An *operation* is a Command, a Question, or a generator of several of them (Steps). A generator
+yields one request at a time, is sent its result or thrown its error, and returns its own result. A
+request's `read` function decodes the reply, and raises MalformedError if the reply does not fit.
+
+Some commands have a newer *form*, which has more fields, and which older nodes refuse.
 """
 
 from collections.abc import Awaitable, Callable, Generator, Iterable
@@ -21,8 +24,8 @@ from raftnet.wire.requests import READ_LOCAL, READ_PARTIAL, Reply
 from raftnet.wire.shards import SET_BYTES
 from raftnet.wire.slots import Subject
 
-OPERATION_AT = 4  # offset in a command, after its length
-READ_AT = 1 + OPERATION_AT  # the same in the body of a READ
+OPERATION_AT = 4  # the offset of the operation's number in a command, after the length
+READ_AT = 1 + OPERATION_AT  # that offset in the body of a READ, which begins with its mode
 PAUSE = 0  # the kind of a Question that sends nothing
 
 Result = TypeVar("Result")
@@ -34,10 +37,11 @@ class Command(NamedTuple, Generic[Result]):
     """A command that is sent in a session, and executed exactly once."""
 
     command: bytes
-    read: Callable[[int, bytes], Result]  # (status, payload); the first id for an ENQUEUE
+    # Decodes the reply's (status, payload). For an ENQUEUE, the payload is the first message's id.
+    read: Callable[[int, bytes], Result]
     wait_s: float = 0.0  # how long it may wait at the node, added to the time limit
     marked: bytes | None = None  # the part that is the same on resumption; None: all of it
-    nodes: Nodes | None = None  # of the shard to send it to; None: routing.py decides
+    nodes: Nodes | None = None  # the shard to send it to; None: routing.py decides
     resumes: Resumes | None = None  # only for commands that are harmless if executed twice
 
 
@@ -45,8 +49,9 @@ class Question(NamedTuple, Generic[Result]):
     """A request that changes nothing, for the leader or for the node at `address`.
 
     A WATCH is special: `read` takes the event with the key's next value (core/exchange.py,
-    NextChange). The result is None without such an event within `wait_s`, which replaces the time
-    limit."""
+    NextChange). Its `wait_s` replaces the time limit, and its result is None if no such event
+    arrives in that time.
+    """
 
     kind: int
     body: bytes
@@ -67,7 +72,8 @@ class Items(NamedTuple):
 
 
 class OwnPart(str):
-    """The address of a shard's node, as `local`: a listing returns only that shard's names."""
+    """The address of a shard's node. If it is passed as `local`, a listing returns only the names
+    on that shard."""
 
 
 Request = Command[Any] | Question[Any]
@@ -82,10 +88,11 @@ def read(
     """Return the Question for a read command: linearizable, or from the node at the address
     `local`. `result` decodes the status and payload."""
     if local is not None and type(checked_address(local, "local")) is OwnPart:
-        whole = read(command, result, str(local))
-        return whole._replace(
+        # Ask for a partial READ, and decode its reply without the set of slots at its start.
+        plain = read(command, result, str(local))
+        return plain._replace(
             body=requests.encode_read(READ_LOCAL | READ_PARTIAL, command),
-            read=lambda caller, body: whole.read(caller, split_part(body)[1]),
+            read=lambda caller, body: plain.read(caller, split_part(body)[1]),
         )
 
     def read_reply(caller: CallerState, body: bytes) -> Result:
@@ -103,7 +110,8 @@ def read(
 
 
 def split_part(body: bytes) -> tuple[int, bytes]:
-    """Return the set of slots in the reply to a partial READ, and the reply without it."""
+    """Split the reply to a partial READ. Return the set of slots that the shard has listed, and the
+    reply as a plain READ would have got it. The set is 0 if the status is not OK."""
     index, status, payload = requests.decode_read_reply(body)
     if status != Status.OK:
         return 0, body
@@ -114,14 +122,16 @@ def split_part(body: bytes) -> tuple[int, bytes]:
 
 
 def pause(seconds: float) -> Question[None]:
-    """Return a request that only takes time."""
+    """Return a request that sends nothing, and makes the client sleep for this time."""
     return Question(PAUSE, b"", 0, lambda *_: None, wait_s=seconds)
 
 
 def shortened(command: Command[Result], began: float) -> Command[Result]:
-    """Return the command with the rest of a time limit that has run since `began` (by `clock`). A
+    """Return the command with its time limit reduced by the time since `began` (by `clock`). A
     command that waits at the node keeps its limit."""
-    return command if command.wait_s > 0 else command._replace(wait_s=min(began - clock(), 0.0))
+    if command.wait_s > 0:
+        return command
+    return command._replace(wait_s=min(began - clock(), 0.0))
 
 
 def read_id(_: int, payload: bytes) -> int:
@@ -154,11 +164,11 @@ async def follow(operation: Any, perform: Callable[[Any], Awaitable[Any]]) -> An
         request = next(operation)
         while True:
             try:
-                found = await perform(request)
+                result = await perform(request)
             except RaftnetError as error:
                 request = operation.throw(error)
             else:
-                request = operation.send(found)
+                request = operation.send(result)
     except StopIteration as end:
         return end.value
 
@@ -169,8 +179,12 @@ def in_newest_form(
     ask: Callable[[bytes], Request],
     newest: bytes | None = None,
 ) -> Steps[Any]:
-    """Send `ask(form)` with the newest form of a command, and return the result. Falls back to
-    `command` itself while some node does not know the newest form."""
+    """Send the newest form of a command, and return the result. If some node does not know that
+    form, send `command` itself instead.
+
+    `ask(form)` returns the request for one form. `newest` is derived from `command` unless it is
+    given.
+    """
     if newest is None:
         newest = queuecommands.newest_form(command)
     if newest != command and caller.client_state.takes_newest:
@@ -184,12 +198,14 @@ def in_newest_form(
 
 
 def needing_version_4(operation: Operation[Any], subject: str) -> Steps[Any]:
-    """`needing_version` for the most common case."""
+    """Run an operation that needs state version 4; see `needing_version`."""
     return needing_version(4, operation, subject)
 
 
 def needing_version(version: int, operation: Operation[Any], subject: str) -> Steps[Any]:
-    """Run an operation that older clusters refuse. The error then begins with `subject`."""
+    """Run an operation that needs this state version, and return its result. If an older cluster
+    refuses it, the error says so, and begins with the words in `subject`, such as "sharding
+    requires"."""
     try:
         if isinstance(operation, (Command, Question)):
             return (yield operation)
