@@ -2,6 +2,14 @@
 
 There is no controller. Every step can be repeated, and none is harmful if it arrives late, so a
 command may be interrupted anywhere and run again.
+
+- The *map* consists of the *list* of shards, and of one *row* for each slot, which names its owner.
+- A *view* is what one cluster knows about the store. Its `number` is 0 if the cluster is not a
+  shard.
+- The *master* (`map.first`) is the shard that has the master copy of the list and of the tokens.
+- The *home* is the cluster of the client's first address.
+- A *lost* shard was given up with `shards remove --accept-loss`. A *restored* shard was started
+  from a backup, and serves nothing until `shards sync` resumes it.
 """
 
 from collections.abc import Callable, Iterable
@@ -18,11 +26,13 @@ from raftnet.wire.requests import NodeStatus
 from raftnet.wire.shards import SHARDS_MAX, Shard, ShardMap, View
 from raftnet.wire.tokens import TokenRow
 
-LOOK_S = 4.0  # for each shard that a command can do without; a failover is shorter
+LOOK_S = 4.0  # the time limit for each shard that a command can do without; a failover is shorter
 NOT_SHARDED = "this cluster is not sharded: add a second cluster with `raftnet shards add ADDRESS`"
-ROUNDS = 5  # of a change that another command may overtake
+ROUNDS = 5  # the attempts at a change that another command may overtake
 _TOKENS_AT_ONCE = 1_000
-_LAST_OF_MASTER = (1 << 32) - 1  # a new master begins above every version of a lost one
+# The bits of the list's version that one master counts up. A new master increments the bits above
+# them, so that it begins above every version of a lost master.
+_MASTER_VERSION_BITS = (1 << 32) - 1
 _NEW_CLUSTER = "start a new cluster with empty data directories"
 
 
@@ -35,7 +45,7 @@ class ShardState(NamedTuple):
 
     @property
     def entry(self) -> Shard:
-        """Its entry in the list of shards, as it should be."""
+        """The entry that the list of shards should have for this shard."""
         return entry_of(self.leader)
 
     @property
@@ -55,6 +65,7 @@ def refusal(text: str) -> RefusedError:
 
 
 def _unfinished(number: int) -> str:
+    """Return the advice for a lost shard whose removal has not finished."""
     return (
         f"shard {number} is still being given up: run `raftnet shards remove {number} "
         "--accept-loss` again"
@@ -62,8 +73,12 @@ def _unfinished(number: int) -> str:
 
 
 class Store:
-    """One command's knowledge of the store. `problems` says why a shard is not among `shards`, and
-    `refusing` has those of them that are up but refuse the command."""
+    """One command's knowledge of the store.
+
+    `shards` has the state of each shard that has answered, by its number. `problems` says why a
+    shard is not among them. `refusing` has the numbers of those missing shards that are up, skip
+    refuse the command's credentials.
+    """
 
     def __init__(self, router: Router) -> None:
         self.router = router
@@ -73,7 +88,8 @@ class Store:
 
     @property
     def map(self) -> ShardMap:
-        """The newest list and rows that any shard has given."""
+        """The client's map, merged from all shards that have answered; the default map if it has
+        none."""
         return self.router.routes.map or ShardMap()
 
     def ask(self, nodes: Nodes, request: Any, limit_s: float | None = None) -> Steps[Any]:
@@ -92,7 +108,8 @@ class Store:
         return needing_version_4(self.router.view(nodes, limit_s, learns), "sharding requires")
 
     def state(self, nodes: Nodes, limit_s: float | None = None) -> Steps[ShardState]:
-        """Read a cluster's view and members. The view is merged only if it is of this store."""
+        """Read a cluster's view and its leader's status. The view is merged into the client's map
+        only if the cluster belongs to this store."""
         view = yield from self.view(nodes, limit_s, learns=False)
         if self.router.routes.map is None or view.map.store_id == self.map.store_id:
             self.router.routes.learn(view)
@@ -114,13 +131,22 @@ class Store:
     def look(
         self, elsewhere: Iterable[str] = (), needs_shards: bool = True, without: Iterable[int] = ()
     ) -> Steps[None]:
-        """Ask every shard but those in `without`; an unsharded cluster counts as shard 1.
-        `elsewhere` are addresses of shards that the list may not have."""
-        routes, self.shards, self.problems, self.refusing = self.router.routes, {}, {}, set()
+        """Ask all shards for their state, and fill `shards`, `problems` and `refusing` again.
+
+        `elsewhere` are addresses of shards that the list may not have. The shards in `without` are
+        not asked. An unsharded cluster is refused if `needs_shards`, and else counts as shard 1.
+        """
+        routes = self.router.routes
+        self.shards = {}
+        self.problems = {}
+        self.refusing = set()
         yield from self.find_map()
         try:
             if routes.home.shard not in {*without, *self.map.lost}:
-                home = yield from self.state(routes.home, LOOK_S if routes.map else None)
+                limit_s = None  # without a map, the command cannot do without the home
+                if routes.map:
+                    limit_s = LOOK_S
+                home = yield from self.state(routes.home, limit_s)
                 self.shards[home.view.number or 1] = home
         except NoAnswerError as error:
             if routes.map is None:
@@ -129,21 +155,26 @@ class Store:
                 self.leave_out(routes.home.shard, error)
         if routes.map is None and needs_shards:
             raise refusal(NOT_SHARDED)
+
         for address in elsewhere:
-            found = yield from self.state(routes.home.of_other_cluster([address]))
-            if not found.view.number or found.view.map.store_id != self.map.store_id:
+            shard = yield from self.state(routes.home.of_other_cluster([address]))
+            if not shard.view.number or shard.view.map.store_id != self.map.store_id:
                 raise refusal(
                     f"{address} is not a shard of this store: check the address, or use "
                     "`raftnet shards add`"
                 )
-            self.shards[found.view.number] = found
-        while left := set(self.map.in_use()).difference(
-            self.shards, self.problems, self.map.lost, without
-        ):
+            self.shards[shard.view.number] = shard
+
+        while True:  # each answer may add shards to the map
+            in_use = set(self.map.in_use())
+            unasked = in_use.difference(self.shards, self.problems, self.map.lost, without)
+            if not unasked:
+                break
+            number = min(unasked)
             try:
-                self.shards[min(left)] = yield from self.look_at(min(left))
+                self.shards[number] = yield from self.look_at(number)
             except (NoAnswerError, RefusedError) as error:
-                self.leave_out(min(left), error)
+                self.leave_out(number, error)
         self._refuse_strays()
         self.problems = {
             number: problem
@@ -152,17 +183,18 @@ class Store:
         }
 
     def look_at(self, number: int) -> Steps[ShardState]:
-        """Ask one shard at its listed addresses."""
+        """Return the state of one shard, from its listed addresses. A cluster with another id is
+        accepted there if it is a restored copy of that shard."""
         nodes = self.router.routes.nodes_of(number)
         try:
             return (yield from self.state(nodes, LOOK_S))
         except RefusedError as error:
             if error.code != ErrorCode.WRONG_CLUSTER:
                 raise
-            found = yield from self.state(nodes.of_other_cluster(nodes.servers), LOOK_S)
-            if (found.view.number, found.view.map.store_id) != (number, self.map.store_id):
+            shard = yield from self.state(nodes.of_other_cluster(nodes.servers), LOOK_S)
+            if (shard.view.number, shard.view.map.store_id) != (number, self.map.store_id):
                 raise
-            return found  # a restore has given it a new cluster id
+            return shard  # a restore has given it a new cluster id
 
     def leave_out(self, number: int, error: NoAnswerError | RefusedError) -> None:
         """Record that a shard has failed, so that the rest of the command does without it."""
@@ -201,41 +233,44 @@ class Store:
                     f"this needs shard {number}, which does not answer: {self.problems[number]}; "
                     "if it is lost for good, restore its backup or see `raftnet shards remove "
                     f"{number} --accept-loss`",
-                    True,
+                    known=True,
                 )
 
     def need(self, numbers: Iterable[int]) -> None:
-        """Raise an error unless these shards have answered, have joined and serve."""
+        """Raise an error unless these shards have answered, have joined the store, and serve
+        requests."""
         for number in numbers:
             self.need_answers([number])
             view = self.shards[number].view
             if view.is_restored or not view.number:
-                state = "was restored" if view.number else "has not joined yet"
+                state = "has not joined yet"
+                if view.number:
+                    state = "was restored"
                 raise refusal(f"shard {number} {state}: run `raftnet shards sync` first")
 
     def unsynced(self) -> list[str]:
         """Return a line about each shard that the last `sync` has left out, with what to do."""
-        lines = {
-            number: (
-                problem,
-                "with the secret file" if number in self.refusing else "when it is back",
-            )
-            for number, problem in self.problems.items()
-        }
-        lines |= {
-            number: ("it was restored from a backup", "with its address")
-            for number, shard in self.shards.items()
-            if shard.view.is_restored
-        }
-        return [
+        left_out = {}  # by shard: the problem, and how to run the sync again
+        for number, problem in self.problems.items():
+            if number in self.refusing:
+                left_out[number] = (problem, "with the secret file")
+            else:
+                left_out[number] = (problem, "when it is back")
+        for number, shard in self.shards.items():
+            if shard.view.is_restored:
+                left_out[number] = ("it was restored from a backup", "with its address")
+        lines = [
             f"shard {number} was not updated ({problem}): run `raftnet shards sync` {how}"
-            for number, (problem, how) in sorted(lines.items())
-        ] + [_unfinished(number) for number in sorted(self.map.lost & {*self.map.owners})]
+            for number, (problem, how) in sorted(left_out.items())
+        ]
+        lost_with_slots = self.map.lost & set(self.map.owners)
+        return lines + [_unfinished(number) for number in sorted(lost_with_slots)]
 
     # --- bringing shards up to date
 
     def look_and_sync(self, looks: bool = True) -> Steps[list[str]]:
-        """End a change with a sync, and return the result of `unsynced`."""
+        """Sync the shards after a change, and return a warning for each that was not updated. If
+        `looks` is false, the states from the last `look` are used."""
         try:
             if looks:
                 yield from self.look()
@@ -245,31 +280,36 @@ class Store:
         return self.unsynced()
 
     def sync(self) -> Steps[None]:
-        """Give the shards of the last `look` the newest list, rows and tokens."""
-        first = self.map.first
-        if first in self._serving():
-            yield from self.change_list(
-                {number: self.shards[number].entry for number in self._serving()}
-            )
+        """Give the shards of the last `look` the newest list, rows and tokens. Without the master,
+        only the map is sent."""
+        master = self.map.first
+        if master in self._serving():
+            entries = {number: self.shards[number].entry for number in self._serving()}
+            yield from self.change_list(entries)
         yield from self._for_each(self.send_map)
-        if first in self._serving():
-            yield from self.gather_tokens(first)
-            master = self.shards[first].nodes
-            yield from self._for_each(
-                lambda number: self._merge_tokens(master, self.shards[number].nodes), first
-            )
+        if master in self._serving():
+            yield from self.gather_tokens(master)
+            master_nodes = self.shards[master].nodes
+
+            def copy_tokens_to(number: int) -> Steps[None]:
+                return self._merge_tokens(master_nodes, self.shards[number].nodes)
+
+            yield from self._for_each(copy_tokens_to, skip=master)
 
     def _serving(self) -> list[int]:
+        """Return the numbers of the shards that have answered, without the restored ones."""
         return sorted(number for number, shard in self.shards.items() if not shard.view.is_restored)
 
-    def _for_each(self, update: Callable[[int], Steps[None]], but: int = 0) -> Steps[None]:
-        """Update each shard that serves, and leave out those that fail."""
+    def _for_each(self, update: Callable[[int], Steps[None]], skip: int = 0) -> Steps[None]:
+        """Run `update(number)` for each serving shard except `skip`, and leave out the shards that
+        fail."""
         for number in self._serving():
             try:
-                if number != but:
+                if number != skip:
                     yield from update(number)
             except (NoAnswerError, RefusedError) as error:
-                if getattr(error, "code", None) == ErrorCode.FORBIDDEN:  # as on every shard
+                # If the token lacks the right, every other shard would refuse it too.
+                if getattr(error, "code", None) == ErrorCode.FORBIDDEN:
                     raise RefusedError(
                         ErrorCode.FORBIDDEN,
                         "updating the shards needs an admin "
@@ -278,56 +318,66 @@ class Store:
                 self.leave_out(number, error)
 
     def change_list(self, entries: dict[int, Shard]) -> Steps[None]:
-        """Put these entries into the master copy of the list, which moves to another shard if the
-        master is among the lost ones. A removed shard stays removed, and a lost one lost."""
+        """Put these entries, by shard number, into the master copy of the list of shards.
+
+        If the entries mark the master as lost, the master copy moves to another shard. A removed
+        shard stays removed, and a lost one stays lost.
+        """
         for _ in range(ROUNDS):
-            master = self.map._replace(shards=self._with(entries)).first
-            if master != self.map.first and not self._with(entries)[self.map.first - 1].is_lost:
+            new_list = self._list_with(entries)
+            master = self.map._replace(shards=new_list).first
+            if master != self.map.first and not new_list[self.map.first - 1].is_lost:
                 raise refusal(
                     f"shard {self.map.first} now has the master copy of the list of "
                     "shards, so it cannot be removed"
                 )
             self.need_answers([master])
             yield from self.send_map(master)
-            if self._with(entries) == self.map.shards:
+            # The list is built again, because `send_map` may have read a newer map.
+            if self._list_with(entries) == self.map.shards:
                 return
-            yield from self._propose(master, self._with(entries))
+            yield from self._propose(master, self._list_with(entries))
         raise refusal("other commands keep changing the list of shards: run this one again")
 
-    def _with(self, entries: dict[int, Shard]) -> tuple[Shard, ...]:
+    def _list_with(self, entries: dict[int, Shard]) -> tuple[Shard, ...]:
         """Return the list of shards with these entries."""
         listed = list(self.map.shards)
         for number, entry in entries.items():
-            if not (old := listed[number - 1]).is_lost:
+            old = listed[number - 1]
+            if not old.is_lost:
                 listed[number - 1] = entry._replace(is_removed=entry.is_removed or old.is_removed)
         return tuple(listed)
 
     def _propose(self, master: int, listed: tuple[Shard, ...]) -> Steps[None]:
-        """The master takes a list only if no other has got its version first."""
+        """Send the master a new list of shards, with the next version. The master ignores the list
+        if another command has used that version first, so the caller must check the outcome."""
         old = self.map
-        new = old._replace(
-            shards=listed,
-            version=1 + (old.version if master == old.first else old.version | _LAST_OF_MASTER),
-        )
-        if not old.shards:
+        if master == old.first:
+            version = old.version + 1
+        else:
+            version = (old.version | _MASTER_VERSION_BITS) + 1
+        new = old._replace(shards=listed, version=version)
+        if not old.shards:  # the first list creates the store
             new = new._replace(store_id=self.shards[master].leader.cluster_id)
-        if new.first == master:  # or else the list has just changed
+        if new.first == master:  # otherwise the list has just changed
             yield from self.give_map(master, new)
 
     def send_map(self, number: int) -> Steps[None]:
-        """Give a shard the newest map, unless it has that."""
+        """Give a shard the newest map, unless that would change nothing there."""
         view = self.shards[number].view
         if not view.number or view.map.merged(self.map, number) != view.map:
             yield from self.give_map(number, self.map)
 
     def give_map(self, number: int, shard_map: ShardMap, resumes: bool = False) -> Steps[None]:
-        """Send a MAP, and read the shard's view again."""
+        """Send a shard this map, and read its view again. With `resumes`, a restored shard takes
+        the rows as they are, and serves again."""
         shard = self.shards[number]
         yield from self.ask(
             shard.nodes,
             Command(shards.encode_map_command(number, shard_map, resumes), lambda *_: None),
         )
-        self.shards[number] = shard._replace(view=(yield from self.view(shard.nodes)))
+        view = yield from self.view(shard.nodes)
+        self.shards[number] = shard._replace(view=view)
 
     # --- tokens
 
@@ -336,63 +386,78 @@ class Store:
         it was restored, was down during a revocation, or takes over from a lost shard."""
 
         def gather(number: int) -> Steps[None]:
-            if self.shards[number].view.number:  # or else its tokens are not the store's
+            if self.shards[number].view.number:  # a cluster that has not joined has its own tokens
                 yield from self._merge_tokens(self.shards[number].nodes, self.shards[master].nodes)
 
-        return self._for_each(gather, master)
+        return self._for_each(gather, skip=master)
 
     def revoke_elsewhere(self, name: str) -> Steps[None]:
         """Delete a token on all shards of the last `look` but the master."""
 
         def revoke(number: int) -> Steps[None]:
             nodes = self.shards[number].nodes
-            if ids := [row.id for row in (yield from self._tokens(nodes)) if row.name == name]:
-                yield from self._copy(nodes, 0, ids, [])
+            rows = yield from self._read_tokens(nodes)
+            ids = [row.id for row in rows if row.name == name]
+            if ids:
+                yield from self._copy_tokens(nodes, serial=0, revoked=ids, rows=[])
 
-        return self._for_each(revoke, self.map.first)
+        return self._for_each(revoke, skip=self.map.first)
 
     def _merge_tokens(self, source: Nodes, target: Nodes) -> Steps[None]:
-        """Give the target the source's new tokens and its revocations. A shard has revoked the
-        tokens that it lacks although its counter has reached their serial."""
+        """Give the target the source's new tokens and its revocations.
+
+        Each token has a serial number, and a shard's `token_serial` is the highest that it has
+        seen. So if a shard lacks a token with a serial up to that, the token was revoked.
+        """
         for _ in range(ROUNDS):  # an older sync may add a token meanwhile
-            its_serial = (yield from self.view(target)).token_serial
-            its_rows = yield from self._tokens(target)
-            serial = (yield from self.view(source)).token_serial
-            rows = yield from self._tokens(source)
-            revoked = sorted(
-                {row.id for row in its_rows if tokens.serial_of(row.id) <= serial}
-                - {row.id for row in rows}
-            )
-            new = sorted(
-                (row for row in rows if its_serial < tokens.serial_of(row.id) <= serial),
-                key=lambda row: row.id,
-            )
-            if not revoked and its_serial >= serial:
+            target_view = yield from self.view(target)
+            target_rows = yield from self._read_tokens(target)
+            source_view = yield from self.view(source)
+            source_rows = yield from self._read_tokens(source)
+            target_serial = target_view.token_serial
+            source_serial = source_view.token_serial
+
+            seen_by_source = {
+                row.id for row in target_rows if tokens.serial_of(row.id) <= source_serial
+            }
+            revoked = sorted(seen_by_source - {row.id for row in source_rows})
+            new_rows = [
+                row
+                for row in source_rows
+                if target_serial < tokens.serial_of(row.id) <= source_serial
+            ]
+            new_rows.sort(key=lambda row: row.id)
+            if not revoked and target_serial >= source_serial:
                 return
-            while len(new) > _TOKENS_AT_ONCE:
-                yield from self._copy(target, 0, revoked, new[:_TOKENS_AT_ONCE])
-                del new[:_TOKENS_AT_ONCE]
-            yield from self._copy(target, serial, revoked, new)
+
+            while len(new_rows) > _TOKENS_AT_ONCE:
+                batch = new_rows[:_TOKENS_AT_ONCE]
+                yield from self._copy_tokens(target, serial=0, revoked=revoked, rows=batch)
+                del new_rows[:_TOKENS_AT_ONCE]
+            yield from self._copy_tokens(target, source_serial, revoked, new_rows)
         raise refusal("its tokens keep changing")
 
-    def _copy(
+    def _copy_tokens(
         self, nodes: Nodes, serial: int, revoked: list[int], rows: list[TokenRow]
     ) -> Steps[None]:
+        """Send a TOKEN_COPY, which deletes the tokens with the ids `revoked` and adds `rows`. It
+        then raises the shard's token counter to `serial`; 0 raises it no further."""
         return self.ask(
             nodes, Command(tokens.encode_token_copy(serial, revoked, rows), lambda *_: None)
         )
 
-    def _tokens(self, nodes: Nodes) -> Steps[list[TokenRow]]:
+    def _read_tokens(self, nodes: Nodes) -> Steps[list[TokenRow]]:
+        """Return all tokens of a shard, read page by page."""
         rows: list[TokenRow] = []
-        more = True
-        while more:
-            more, page = yield from self.ask(
-                nodes,
-                read(
-                    tokens.encode_tokens(rows[-1].name if rows else ""),
-                    lambda _, payload: tokens.decode_tokens_result(payload),
-                ),
+        after = ""
+        has_more = True
+        while has_more:
+            if rows:
+                after = rows[-1].name
+            question = read(
+                tokens.encode_tokens(after), lambda _, payload: tokens.decode_tokens_result(payload)
             )
+            has_more, page = yield from self.ask(nodes, question)
             rows += page
         return rows
 
@@ -401,18 +466,19 @@ class Store:
     def add(self, addresses: list[str]) -> Steps[int]:
         """Make the cluster at these addresses a shard without slots, and return its number."""
         yield from self.look(needs_shards=False)
-        first = self.map.first
+        master = self.map.first
         if self.map.shards:
-            self.need([first])
-        new = yield from self._candidate(addresses, self.shards[first])
-        for _ in range(ROUNDS):
+            self.need([master])
+        new = yield from self._candidate(addresses, self.shards[master])
+        for _ in range(ROUNDS):  # propose a list with the new cluster until the map has it
+            # An unsharded cluster has no list yet, and becomes shard 1.
             listed = self.map.shards or (self.shards[1].entry,)
             ids = [shard.cluster_id for shard in listed]
             if new.leader.cluster_id in ids:
                 break
             if len(listed) == SHARDS_MAX:
                 raise refusal(f"all {SHARDS_MAX} numbers for shards are used up")
-            yield from self._propose(first, (*listed, new.entry))
+            yield from self._propose(master, (*listed, new.entry))
         else:
             raise refusal("other commands keep changing the list of shards: run this one again")
         number = ids.index(new.leader.cluster_id) + 1
@@ -424,21 +490,24 @@ class Store:
         yield from self.sync()
         return number
 
-    def _candidate(self, addresses: list[str], first: ShardState) -> Steps[ShardState]:
-        """Return the state of a cluster that may join, or has joined."""
-        nodes = first.nodes.of_other_cluster(addresses)
+    def _candidate(self, addresses: list[str], master: ShardState) -> Steps[ShardState]:
+        """Return the state of the cluster at these addresses. Raises RefusedError unless it may
+        join this store, or has already joined it."""
+        nodes = master.nodes.of_other_cluster(addresses)
         view = yield from self.view(nodes, learns=False)
         if view.number and view.map.store_id != self.map.store_id:
             raise refusal(
                 f"{addresses[0]} is shard {view.number} of another store: " + _NEW_CLUSTER
             )
-        if view.number in self.map.lost or view.number > len(self.map.shards) > 0 and self.map.lost:
+        # A shard that the list lacks may have been added by a master that was then lost.
+        is_unlisted = view.number > len(self.map.shards) > 0
+        if view.number in self.map.lost or (is_unlisted and self.map.lost):
             raise refusal(
                 f"{addresses[0]} was shard {view.number}, which was given up as lost: "
                 + _NEW_CLUSTER
             )
         new = yield from self.state(nodes)
-        if new.leader.cluster_id == first.leader.cluster_id:
+        if new.leader.cluster_id == master.leader.cluster_id:
             raise refusal(
                 f"{addresses[0]} is a node of the original cluster: pass the address of "
                 "a separate, empty cluster"
@@ -448,7 +517,7 @@ class Store:
                 f"{addresses[0]} is a restored copy of shard {view.number}: run `raftnet "
                 f"shards sync {addresses[0]}`"
             )
-        if not (view.number or view.is_empty):
+        if not view.number and not view.is_empty:
             raise refusal(
                 f"{addresses[0]} holds queues, keys or schedules, but a new shard must "
                 f"be empty: {_NEW_CLUSTER}"
