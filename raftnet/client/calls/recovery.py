@@ -1,7 +1,8 @@
 """Recovery: letting restored shards serve again, and giving up lost ones (design.md, Sharding).
 
 Both need an answer from every other shard, and restoring.py decides the owners. As in store.py, a
-command may be interrupted anywhere and run again.
+command may be interrupted anywhere and run again. That module also explains the terms. A shard's
+*counters* are the numbers from which it takes message ids, deliveries and key versions.
 """
 
 from collections.abc import Callable
@@ -25,7 +26,7 @@ _CLOCK_BEHIND = (
 
 
 class _Overtaken(Exception):
-    """A shard's map or parcel has changed since the look."""
+    """A shard's map or parcel has changed since this command read its view."""
 
 
 class Recovery:
@@ -33,16 +34,19 @@ class Recovery:
     `now` returns Unix time. `losses` gets a line for each kind of loss that was accepted."""
 
     def __init__(self, store: Store, elsewhere: list[str], now: Callable[[], float]) -> None:
-        self._store, self._elsewhere, self._now = store, elsewhere, now
+        self._store = store
+        self._elsewhere = elsewhere
+        self._now = now
         self.losses: list[str] = []
 
     def resume(self, accepts_loss: bool) -> Steps[None]:
-        """Let the restored shards serve again."""
+        """Let the restored shards serve again. If slots have moved since a backup, this raises
+        RefusedError unless `accepts_loss`."""
         store = self._store
         yield from store.look(self._elsewhere)
         if any(shard.view.is_restored for shard in store.shards.values()):
-            yield from self._check_survivors([])
-            yield from self._settle(accepts_loss)
+            yield from self._check_survivors(giving_up=[])
+            yield from self._assign_owners(accepts_loss)
 
     def give_up(self, numbers: list[int]) -> Steps[None]:
         """Mark these shards as lost, and give their slots to the others."""
@@ -53,94 +57,107 @@ class Recovery:
                 raise refusal(f"there is no shard {number}: `raftnet shards` lists the shards")
             yield from self._check_is_gone(number)
         yield from self._check_survivors(numbers)
-        master = min(
-            (number for number in store.shards if not store.map.shards[number - 1].is_removed),
-            default=0,
-        )
-        if not master:
+        survivors = [
+            number for number in store.shards if not store.map.shards[number - 1].is_removed
+        ]
+        if not survivors:
             raise refusal("no shard would be left: restore one from a backup instead")
-        if not store.shards[master].view.number:
+        master = min(survivors)
+        if not store.shards[master].view.number:  # it is listed, but has not joined yet
             yield from store.send_map(master)
-        yield from store.gather_tokens(master)  # before it can create a token
+        yield from store.gather_tokens(master)  # before a new master can create a token
         store.need_answers(list(store.problems.keys() - {*numbers}))
-        yield from store.change_list(
-            {
-                number: store.map.shards[number - 1]._replace(cluster_id=LOST_ID, is_removed=True)
-                for number in numbers
-            }
-        )
-        yield from self._settle(True)
+        lost_entries = {
+            number: store.map.shards[number - 1]._replace(cluster_id=LOST_ID, is_removed=True)
+            for number in numbers
+        }
+        yield from store.change_list(lost_entries)
+        yield from self._assign_owners(accepts_loss=True)
 
     # --- checks
 
     def _check_is_gone(self, number: int) -> Steps[None]:
         """Raise an error if any node of the shard answers, even without a leader."""
         store = self._store
-        found = store.shards[number].leader.address if number in store.shards else ""
+        live_address = ""
+        if number in store.shards:
+            live_address = store.shards[number].leader.address
         for address in store.map.shards[number - 1].addresses:
-            found = found or (yield from self._answer_of(address, number))
-        if found:
+            if not live_address:
+                live_address = yield from self._probe(address, number)
+        if live_address:
             raise refusal(
-                f"shard {number} still answers at {found}: if it works, remove it "
+                f"shard {number} still answers at {live_address}: if it works, remove it "
                 "without --accept-loss; if not, restore it from that node's data "
                 "directory, or stop all of its nodes for good"
             )
 
-    def _answer_of(self, address: str, number: int) -> Steps[str]:
-        """Return the address if a node of the shard runs there, or else ""."""
+    def _probe(self, address: str, number: int) -> Steps[str]:
+        """Return the address if a node of the shard `number` runs there, or else "". A node that is
+        not ready counts as such a node. Raises RefusedError if a node there refuses the client's
+        token."""
         store = self._store
         nodes = store.router.routes.home.of_other_cluster([address])
-        nodes.nobody = None
+        nodes.nobody = None  # do not report an outage
         question = read(
-            shards.encode_shards(), lambda _, payload: shards.decode_view(payload), address
+            shards.encode_shards(), lambda _, payload: shards.decode_view(payload), local=address
         )
         try:
             view = yield from store.ask(nodes, question, LOOK_S / 2)
         except RaftnetError as error:
             endpoint = nodes.endpoint
-            is_refused = isinstance(error.__cause__, TokenTooNewError) or (
-                getattr(error, "code", None) == ErrorCode.UNAUTHENTICATED
+            code = getattr(error, "code", None)
+            is_refused = (
+                isinstance(error.__cause__, TokenTooNewError) or code == ErrorCode.UNAUTHENTICATED
             )
             if is_refused and endpoint.credentials and not endpoint.secret_key:
                 raise refusal(
                     f"a node at {address} refuses this token, and may belong to shard "
                     f"{number}: use the secret file (--secret FILE)"
                 ) from error
-            return address if getattr(error, "code", None) == ErrorCode.NOT_READY else ""
-        return address if (view.number, view.map.store_id) == (number, store.map.store_id) else ""
+            if code == ErrorCode.NOT_READY:
+                return address
+            return ""
+        if view.number == number and view.map.store_id == store.map.store_id:
+            return address
+        return ""
 
-    def _check_survivors(self, numbers: list[int]) -> Steps[None]:
-        """Raise an error unless all other shards answer, and can take part."""
+    def _check_survivors(self, giving_up: list[int]) -> Steps[None]:
+        """Raise an error unless all shards except those in `giving_up` answer, and can take part in
+        the recovery."""
         store = self._store
-        if silent := sorted(store.problems.keys() - store.refusing - {*numbers}):
-            both = ",".join(map(str, sorted({*numbers, *silent})))
+        unreachable = sorted(store.problems.keys() - store.refusing - {*giving_up})
+        if unreachable:
+            first = unreachable[0]
+            all_missing = ",".join(map(str, sorted({*giving_up, *unreachable})))
             raise NoAnswerError(
-                f"this needs shard {silent[0]}, which does not answer: {store.problems[silent[0]]}"
+                f"this needs shard {first}, which does not answer: {store.problems[first]}"
                 "; if it was restored, add its new address to the command; if it is lost for good, "
-                f"see `raftnet shards remove {both} --accept-loss`",
-                True,
+                f"see `raftnet shards remove {all_missing} --accept-loss`",
+                known=True,
             )
-        store.need_answers(store.refusing - {*numbers})
+        store.need_answers(store.refusing - {*giving_up})
         for number, shard in store.shards.items():
             if shard.view.is_restored:
                 yield from self._check_original_is_gone(number)
-            if (numbers or store.map.lost) and not shard.knows_losses:
+            if (giving_up or store.map.lost) and not shard.knows_losses:
                 raise refusal(
                     f"shard {number} has an older state version than this needs: upgrade "
                     "raftnet on all of its nodes (`status` shows their versions)"
                 )
-        if numbers or store.map.lost:
-            self._number_by_clock()
+        if giving_up or store.map.lost:
+            self._number_by_clock()  # raises now, before any change, if the clock is unusable
 
     def _check_original_is_gone(self, number: int) -> Steps[None]:
-        """Two clusters must never be the same shard."""
+        """Raise an error if the cluster from which a shard was restored still answers. Two clusters
+        must never be the same shard."""
         store = self._store
         listed = store.map.shards[number - 1]
         if listed.cluster_id == store.shards[number].leader.cluster_id:
             return
         nodes = store.router.routes.home.of_other_cluster(listed.addresses)
         nodes.pin(listed.cluster_id)
-        nodes.nobody = None
+        nodes.nobody = None  # do not report an outage
         try:
             status = yield from store.ask(
                 nodes,
@@ -171,14 +188,15 @@ class Recovery:
 
     # --- new owners
 
-    def _settle(self, accepts_loss: bool) -> Steps[None]:
-        """Give every slot an owner, starting from the last look."""
+    def _assign_owners(self, accepts_loss: bool) -> Steps[None]:
+        """Give every slot an owner, starting from the last `look`. Try again if a shard changes
+        meanwhile."""
         store = self._store
         if store.map.lost:
             yield from self._look_at_removed()
         for _ in range(ROUNDS):
             with suppress(_Overtaken):
-                return (yield from self._decide(accepts_loss))
+                return (yield from self._try_assigning(accepts_loss))
             yield pause(_PAUSE_S)
         raise refusal(
             "slots are moving between other shards: run this again when `raftnet shards` "
@@ -186,37 +204,41 @@ class Recovery:
         )
 
     def _look_at_removed(self) -> Steps[None]:
-        """A removed shard that is still running could install a parcel of a lost one."""
+        """Add the removed shards that still answer to `store.shards`, because they could install a
+        parcel of a lost shard."""
         store = self._store
         for number, listed in enumerate(store.map.shards, 1):
             if not listed.is_lost and number not in store.shards:
                 with suppress(NoAnswerError, RefusedError):
-                    found = yield from store.look_at(number)
-                    if found.view.number and found.knows_losses:
-                        store.shards[number] = found
+                    shard = yield from store.look_at(number)
+                    if shard.view.number and shard.knows_losses:
+                        store.shards[number] = shard
 
-    def _views(self) -> Steps[dict[int, View]]:
+    def _read_views(self) -> Steps[dict[int, View]]:
         """Read the views of all shards again."""
         store = self._store
         for number, shard in list(store.shards.items()):
-            store.shards[number] = shard._replace(view=(yield from store.view(shard.nodes)))
-        if set(store.map.in_use()) - store.map.lost - store.shards.keys():
+            view = yield from store.view(shard.nodes)
+            store.shards[number] = shard._replace(view=view)
+        unknown_shards = set(store.map.in_use()) - store.map.lost - store.shards.keys()
+        if unknown_shards:
             raise refusal("a shard was added meanwhile: run this again")
         return {number: shard.view for number, shard in store.shards.items()}
 
-    def _decide(self, accepts_loss: bool) -> Steps[None]:
+    def _try_assigning(self, accepts_loss: bool) -> Steps[None]:
+        """Make one attempt to choose the slots' owners and to tell the shards. Raises _Overtaken if
+        a shard changes meanwhile."""
         store = self._store
         if store.map.lost:
             for number in list(store.shards):  # from now on they refuse the lost shards
                 yield from store.send_map(number)
-        first = yield from self._views()
-        views = yield from self._views()
+        # Two equal readings show that no move is in progress.
+        earlier_views = yield from self._read_views()
+        views = yield from self._read_views()
         newest = store.map
-        if (
-            restoring.differ(first, views)
-            or newest.lost
-            and any(view.map.shards != newest.shards for view in views.values())
-        ):
+        if restoring.differ(earlier_views, views):
+            raise _Overtaken
+        if newest.lost and any(view.map.shards != newest.shards for view in views.values()):
             raise _Overtaken
         restored = [number for number, view in views.items() if view.is_restored]
         if not restored and not newest.lost:  # another command has resumed them
@@ -234,43 +256,45 @@ class Recovery:
             yield from store.give_map(number, maps[number], resumes=True)
 
     def _take_over(self, views: dict[int, View], maps: dict[int, ShardMap]) -> Steps[None]:
-        """Raise the counters of all shards, and give each its new slots."""
+        """Raise the counters of all shards, and give each shard its new slots from `maps`."""
         highest = 0
-        for number, view in views.items():
-            highest = max(highest, (yield from self._send(number, Takeover(0, 0, view.map))))
+        for number, view in views.items():  # an empty TAKE_OVER only reads the counters
+            shard_highest = yield from self._send_take_over(
+                number, Takeover(counter=0, entry=0, seen=view.map)
+            )
+            highest = max(highest, shard_highest)
         counter = self._number_by_clock()
         if counter < highest:
             counter = highest + counters.NUMBERS_PER_DAY
             self.losses.append(_CLOCK_BEHIND)
-        for number, view in views.items():
-            new, label = maps[number], view.parcel
-            entry = label.entry if label and label.target in new.lost else 0
-            yield from self._send(
-                number,
-                Takeover(
-                    counter,
-                    entry,
-                    view.map,
-                    tuple(
-                        (slot, new.epochs[slot])
-                        for slot, owner in enumerate(view.map.owners)
-                        if owner != number == new.owners[slot]
-                    ),
-                ),
-            )
-        yield from self._views()
 
-    def _send(self, number: int, takeover: Takeover) -> Steps[int]:
-        """Send a TAKE_OVER, and return the highest of the shard's counters."""
+        for number, view in views.items():
+            new_map = maps[number]
+            parcel_entry = 0  # identifies the parcel that the shard takes back, if there is one
+            if view.parcel and view.parcel.target in new_map.lost:
+                parcel_entry = view.parcel.entry
+            gained_rows = tuple(
+                (slot, new_map.epochs[slot])
+                for slot, old_owner in enumerate(view.map.owners)
+                if old_owner != number and new_map.owners[slot] == number
+            )
+            yield from self._send_take_over(
+                number, Takeover(counter, parcel_entry, view.map, gained_rows)
+            )
+        yield from self._read_views()
+
+    def _send_take_over(self, number: int, takeover: Takeover) -> Steps[int]:
+        """Send a TAKE_OVER, and return the highest of the shard's counters. Raises _Overtaken if
+        the shard's map or parcel has changed."""
+
+        def read_highest(status: int, payload: bytes) -> int | None:
+            if status != Status.OK:
+                return None
+            return shards.decode_take_over_result(payload)
+
         store = self._store
         highest = yield from store.ask(
-            store.shards[number].nodes,
-            Command(
-                shards.encode_take_over(takeover),
-                lambda status, payload: (
-                    shards.decode_take_over_result(payload) if status == Status.OK else None
-                ),
-            ),
+            store.shards[number].nodes, Command(shards.encode_take_over(takeover), read_highest)
         )
         if highest is None:
             raise _Overtaken

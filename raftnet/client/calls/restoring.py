@@ -3,6 +3,10 @@
 A slot belongs to the first of: the shard that was not restored and claims it; the target of a
 parcel that can still be installed; the shard with the newest copy, in a backup or in a parcel for a
 lost shard; a shard where it starts empty. The same views always give the same owners.
+
+A *view* is what one shard knows about the store, and a *parcel* is the data of an unfinished move.
+A map has one *row* for each slot: (slot, owner, epoch). The *epoch* rises with each move, so the
+row with the higher epoch is the newer one.
 """
 
 from collections import defaultdict
@@ -12,13 +16,15 @@ from raftnet.wire.shards import ShardMap, View, set_of
 from raftnet.wire.slots import SLOTS
 from raftnet.wire.text.shards import describe_slots
 
-# The lost cluster may have packed a slot once more, and a client may have seen that row.
+# A reassigned slot's epoch rises by two, because the lost cluster may have packed the slot once
+# more, and a client may have seen that row.
 _EPOCH_STEP = 2
 _LISTED_MAX = 60  # characters; a longer list of slots is only counted
 
 
 class _Copy(NamedTuple):
-    """The data of a slot on one shard. The greatest one wins."""
+    """The data of a slot on the shard `number`. Copies compare as tuples, and the greatest one
+    wins."""
 
     is_served: bool
     epoch: int
@@ -27,92 +33,123 @@ class _Copy(NamedTuple):
 
 
 def differ(first: dict[int, View], second: dict[int, View]) -> bool:
-    """Return whether a move went on between two looks. The views of one look are not of one moment,
-    so a slot that moves meanwhile could seem to have no owner."""
+    """Return whether a move has advanced between two readings of all shards' views. The shards are
+    not read at the same moment, so a slot that moves meanwhile could seem to have no owner."""
 
-    def rows(views: dict[int, View]) -> dict[int, tuple]:
+    def progress(views: dict[int, View]) -> dict[int, tuple]:
         return {
             number: (view.map.version, view.map.epochs, view.parcel, view.is_restored)
             for number, view in views.items()
         }
 
-    return rows(first) != rows(second)
+    return progress(first) != progress(second)
 
 
 def plan(views: dict[int, View], newest: ShardMap) -> tuple[dict[int, ShardMap], list[str]]:
-    """Return the new map of each shard, and a text for each kind of loss. `newest` is the merge of
-    all maps."""
+    """Return the new map of each shard, and a text for each kind of loss. `views` has each shard's
+    view by its number, and `newest` is the merge of all their maps."""
     restored = [number for number, view in sorted(views.items()) if view.is_restored]
-    heirs = (
-        restored[:1]
-        if not newest.lost
-        else [number for number in sorted(views) if not newest.shards[number - 1].is_removed]
-    )
-    on_their_way, copies = _on_their_way(views, newest), _copies(views, newest.lost)
+    # The heirs get the slots of which no copy is left.
+    if newest.lost:
+        heirs = [number for number in sorted(views) if not newest.shards[number - 1].is_removed]
+    else:
+        heirs = restored[:1]
+    in_transit = _slots_in_transit(views, newest)
+    copies = _copies(views, newest.lost)
     rows: dict[int, list[tuple[int, int, int]]] = {number: [] for number in views}
+    # The slots of each kind of loss, by a text that has {} in their place.
     losses: defaultdict[str, list[int]] = defaultdict(list)
+
     for slot in range(SLOTS):
         best = max(copies[slot], default=None)
-        owner, epoch = newest.owners[slot], newest.epochs[slot]
+        owner = newest.owners[slot]
+        epoch = newest.epochs[slot]
         if best and best.is_served:
-            owner, epoch = best.number, best.epoch
-        elif slot not in on_their_way:
-            if best or owner not in restored:
-                owner = best.number if best else heirs[slot % len(heirs)]
-            if not best:
-                losses[f"shard {owner} starts empty in {{}}"].append(slot)
-            elif best.is_in_parcel:
-                losses[
-                    f"shard {owner} takes back {{}} from an unfinished move: if the lost shard "
-                    "served them, messages may be delivered again"
-                ].append(slot)
-            elif best.epoch < epoch:
-                losses[f"shard {owner} has only the backup's data in {{}}"].append(slot)
+            owner = best.number
+            epoch = best.epoch
+        elif slot not in in_transit:
+            if best:
+                owner = best.number
+            elif owner not in restored:
+                owner = heirs[slot % len(heirs)]
+            loss = _describe_loss(owner, best, epoch)
+            if loss:
+                losses[loss].append(slot)
             epoch += _EPOCH_STEP
+
         for number, view in views.items():
-            is_awaited = slot in on_their_way and number == owner
-            rows[number].append(
-                (slot, on_their_way[slot], epoch - 1) if is_awaited else (slot, owner, epoch)
-            )
-            had_it = view.is_restored and view.map.owners[slot] == number
-            if had_it and (owner != number or is_awaited):
+            # A parcel's target keeps the row from before the move, until it installs the parcel.
+            awaits_parcel = slot in in_transit and number == owner
+            if awaits_parcel:
+                rows[number].append((slot, in_transit[slot], epoch - 1))
+            else:
+                rows[number].append((slot, owner, epoch))
+            is_in_backup = view.is_restored and view.map.owners[slot] == number
+            if is_in_backup and (owner != number or awaits_parcel):
                 losses[f"shard {number} deletes its outdated copy of {{}}"].append(slot)
-    return (
-        {number: newest.with_rows(its) for number, its in rows.items()},
-        [text.format(_counted(slots)) for text, slots in losses.items()],
-    )
+
+    maps = {number: newest.with_rows(shard_rows) for number, shard_rows in rows.items()}
+    loss_texts = [text.format(_counted(slots)) for text, slots in losses.items()]
+    return maps, loss_texts
 
 
-def _on_their_way(views: dict[int, View], newest: ShardMap) -> dict[int, int]:
-    """Return the source of each slot that is in a parcel that can still be installed."""
-    return {
-        slot: label.source
-        for view in views.values()
-        if (label := view.parcel)
-        and label.target in views
-        and all(
-            newest.epochs[slot] == epoch > views[label.target].map.epochs[slot]
+def _describe_loss(owner: int, best: _Copy | None, newest_epoch: int) -> str:
+    """Return what is lost if `owner` continues with the best copy of a slot, or "" if nothing is.
+    The text has {} in the place of the slots."""
+    if not best:
+        return f"shard {owner} starts empty in {{}}"
+    if best.is_in_parcel:
+        return (
+            f"shard {owner} takes back {{}} from an unfinished move: if the lost shard "
+            "served them, messages may be delivered again"
+        )
+    if best.epoch < newest_epoch:
+        return f"shard {owner} has only the backup's data in {{}}"
+    return ""
+
+
+def _slots_in_transit(views: dict[int, View], newest: ShardMap) -> dict[int, int]:
+    """Return the source shard of each slot that is in a parcel that can still be installed."""
+    sources = {}
+    for view in views.values():
+        label = view.parcel
+        if not label or label.target not in views:
+            continue
+        # The parcel must be the newest move of all its slots, and its target must not have it yet.
+        target_epochs = views[label.target].map.epochs
+        can_be_installed = all(
+            epoch == newest.epochs[slot] and epoch > target_epochs[slot]
             for slot, epoch in label.rows
         )
-        for slot, _ in label.rows
-    }
+        if can_be_installed:
+            for slot, _ in label.rows:
+                sources[slot] = label.source
+    return sources
 
 
 def _copies(views: dict[int, View], lost: set[int]) -> list[list[_Copy]]:
-    """Return the copies of each slot."""
+    """Return the copies of each slot: on the shards that claim it, and in parcels for lost
+    shards."""
     copies: list[list[_Copy]] = [[] for _ in range(SLOTS)]
     for number, view in views.items():
         for slot, owner in enumerate(view.map.owners):
             if owner == view.number:
-                copies[slot].append(_Copy(not view.is_restored, view.map.epochs[slot], number))
+                is_served = not view.is_restored
+                copies[slot].append(_Copy(is_served, view.map.epochs[slot], number))
         if view.parcel is not None and view.parcel.target in lost:
             for slot, epoch in view.parcel.rows:
-                copies[slot].append(_Copy(False, epoch - 1, number, True))
+                # The label has the epoch after the move, but the data is from before it.
+                copy = _Copy(is_served=False, epoch=epoch - 1, number=number, is_in_parcel=True)
+                copies[slot].append(copy)
     return copies
 
 
 def _counted(slots: list[int]) -> str:
+    """Return a text such as "3 slots", followed by their numbers if that list is short."""
     listed = describe_slots(set_of(slots))
-    return f"{len(slots)} slot{'s' * (len(slots) > 1)}" + (
-        f" ({listed})" if len(listed) <= _LISTED_MAX else ""
-    )
+    text = f"{len(slots)} slot"
+    if len(slots) > 1:
+        text += "s"
+    if len(listed) <= _LISTED_MAX:
+        text += f" ({listed})"
+    return text
