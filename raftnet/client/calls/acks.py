@@ -6,9 +6,9 @@ a request are independent, so a stale receipt does not affect the lease. If the 
 acknowledgements are repeated in a new one, which is harmless. After MOVED, they and the lease are
 routed like single calls.
 
-While any is unconfirmed, the next call of the loop's thread or task waits for it, unless that call
-is for another shard. So does closing the client.
-blocking/acks.py and aio/acks.py add the I/O.
+An acknowledgement is *confirmed* when its reply has arrived. While any is unconfirmed, the next
+call of the loop's thread or task waits for it, unless that call is for another shard. So does
+closing the client. blocking/acks.py and aio/acks.py add the I/O.
 """
 
 import abc
@@ -32,7 +32,8 @@ from raftnet.wire.queueresults import Outcome
 from raftnet.wire.requests import Reply
 from raftnet.wire.slots import FIRST_SHARD, slot_of, subjects_of
 
-_RECEIPT = struct.Struct(">QQ")
+# For speed, an ACK of one message and its usual result are prepared in advance.
+_RECEIPT = struct.Struct(">QQ")  # message id, delivery
 _ACK_OF_ONE = queuecommands.encode_ack([(0, 0)])[: -_RECEIPT.size]  # without its receipt
 _ONE_DONE = Status.OK, queueresults.encode_outcomes_result([Outcome.DONE])
 
@@ -46,8 +47,11 @@ class Confirm(NamedTuple):
 
 
 class AckPipeline(abc.ABC):
-    """The unconfirmed acknowledgements of one loop; false if there are none, and in a forked
-    child. Their messages stay in `held`. `say` gets a line if some cannot be confirmed."""
+    """The unconfirmed acknowledgements of one loop.
+
+    The object is false if there are none, and always in a forked child. Their messages stay in
+    `held` until they are confirmed. `say` gets a warning if some cannot be confirmed.
+    """
 
     def __init__(
         self, client: Any, held: HeldLeases, say: Callable[[str], None], queue: bytes
@@ -58,13 +62,16 @@ class AckPipeline(abc.ABC):
         self._say = say
         self._process = this_process()
         self._unsent: list[LeasedMessage] = []
-        self._sent: dict[int, list[LeasedMessage]] = {}  # by sequence
-        self._leases: dict[int, list[Reply]] = {}  # by sequence: where the reply goes
-        self._moved: list[LeasedMessage] = []  # refused with MOVED
-        self._maybe_settled: set[int] = set()  # deliveries for which STALE is no news
-        # A thread or task is identified by its list of what must precede its next call.
+        self._sent: dict[int, list[LeasedMessage]] = {}  # by the sequence number of their ACK
+        # For the sequence number of each lease in flight, the list that receives its reply.
+        self._leases: dict[int, list[Reply]] = {}
+        self._moved: list[LeasedMessage] = []  # their ACK was refused with MOVED
+        # Deliveries that may be settled already, so that STALE does not mean a lost lease.
+        self._maybe_settled: set[int] = set()
+        # Each thread or task has a list `unsettled` of functions that must run before its next
+        # call. That list also identifies it. `_owner` is the list of the one that runs the loop.
         self._owner: list[Any] = []
-        self._registered: list[Any] | None = None  # the list that contains `_settle`
+        self._registered: list[Any] | None = None  # the `unsettled` list that contains `_settle`
 
     def __bool__(self) -> bool:
         return bool(self._unsent or self._sent or self._moved) and self._process == this_process()
@@ -82,23 +89,28 @@ class AckPipeline(abc.ABC):
         """Return whether the caller runs the loop, and has nothing else that must be sent first.
         The messages of a stream must be enqueued before their source is acknowledged."""
         unsettled = self._client._caller.unsettled
-        return (
-            unsettled is self._owner
-            and len(unsettled) == (unsettled is self._registered)
-            and self._process == this_process()
-        )
+        if unsettled is not self._owner:
+            return False
+        count = len(unsettled)
+        if unsettled is self._registered:  # one entry is this pipeline's own `_settle`
+            return count == 1 and self._process == this_process()
+        return count == 0 and self._process == this_process()
 
     def is_apart_from(self, command: bytes) -> bool:
         """Return whether a command, without its length, concerns only other shards. It cannot see
         the effect of the acknowledgements, and need not wait for them."""
         routes = self._client._routes
-        slots = [] if routes.map is None else list(map(slot_of, subjects_of(command)))
+        if routes.map is None:
+            return False
+        slots = list(map(slot_of, subjects_of(command)))
+        # The numbers above FIRST_SHARD stand for subjects that have no single owner.
         return bool(slots) and all(
             slot <= FIRST_SHARD and routes.owner_of(slot) is not self._shard() for slot in slots
         )
 
     def add(self, message: LeasedMessage, maybe_settled: bool = False) -> None:
-        """Take a finished message. `post`, `confirm` or `finish` must follow."""
+        """Queue the acknowledgement of a finished message. `post`, `confirm` or `finish` must
+        follow. `maybe_settled` says that the program itself may have settled the message."""
         if maybe_settled:
             self._maybe_settled.add(message.delivery)
         self._unsent.append(message)
@@ -110,7 +122,7 @@ class AckPipeline(abc.ABC):
 
     @abc.abstractmethod
     def confirm(self, lease: Command[Any] | None = None, resumes: Resumes | None = None) -> Any:
-        """Perform a Confirm."""
+        """Wait for all acknowledgements, and return the result of `lease` (see Confirm)."""
 
     @abc.abstractmethod
     def finish(self, limit_s: float = math.inf) -> Any:
@@ -133,14 +145,17 @@ class AckPipeline(abc.ABC):
         lease: Command[Any] | None = None,
         replies: list[Reply] | None = None,
     ) -> None:
-        """Submit the new acknowledgements, and then the lease, whose reply is put in `replies`."""
+        """Submit the new acknowledgements to the session, and then the lease, whose reply is put in
+        `replies`. Also make the next call of the loop's thread or task wait for them."""
         if self._registered is not self._owner:
             self._unregister()
             self._registered = self._owner
             self._owner.append(self._settle)
             self._client._pipelines.add(self)
-        if messages := self._unsent[:]:  # another thread may add to the list
-            count = len(messages)  # a call between the next two lines could be interrupted
+        messages = self._unsent[:]  # a copy, because another thread may add to the list
+        if messages:
+            # Count first: a call between the two statements after this could be interrupted.
+            count = len(messages)
             self._sent[session.submit(_encode_ack(messages))] = messages
             del self._unsent[:count]
         if lease is not None and replies is not None:
@@ -148,22 +163,27 @@ class AckPipeline(abc.ABC):
 
     def _read(self, session: ClientSession) -> None:
         """Process the replies that have arrived. Raises RefusedError or MalformedError."""
-        results = {
-            sequence: result
-            for reply in session.take_answers()
-            for sequence, result in enumerate(reply.results or (), reply.first_sequence)
-        }
+        results = {}  # (status, payload) by sequence number
+        for reply in session.take_answers():
+            for sequence, result in enumerate(reply.results or (), reply.first_sequence):
+                results[sequence] = result
+
+        # Each lease gets its result as a reply of its own. The other results are those of ACKs.
         for sequence in self._leases.keys() & results.keys():
-            self._leases.pop(sequence).append(Reply(sequence, 1, None, [results.pop(sequence)]))
+            replies = self._leases.pop(sequence)
+            replies.append(Reply(sequence, 1, None, [results.pop(sequence)]))
         for sequence, result in results.items():
             messages = self._sent[sequence]
             if result == _ONE_DONE and len(messages) == 1:
-                self._note(messages[0], False)
-            elif result[0] == Status.MOVED:
-                self._moved += messages
+                self._note_confirmed(messages[0], is_stale=False)
             else:
-                for message, outcome in zip(messages, _outcomes(*result, len(messages))):
-                    self._note(message, outcome == Outcome.STALE)
+                status, payload = result
+                if status == Status.MOVED:
+                    self._moved += messages
+                else:
+                    outcomes = _outcomes(status, payload, len(messages))
+                    for message, outcome in zip(messages, outcomes):
+                        self._note_confirmed(message, outcome == Outcome.STALE)
             del self._sent[sequence]
         if not session.unanswered and (self._sent or self._leases):
             raise MalformedError("unexpected reply: it has no result for an acknowledgement")
@@ -174,12 +194,14 @@ class AckPipeline(abc.ABC):
 
         def read(status: int, payload: bytes) -> None:
             for message, outcome in zip(messages, _outcomes(status, payload, len(messages))):
-                self._note(message, outcome == Outcome.STALE)
+                self._note_confirmed(message, outcome == Outcome.STALE)
             del self._moved[: len(messages)]
 
         return Command(_encode_ack(messages), read)
 
-    def _note(self, message: LeasedMessage, is_stale: bool) -> None:
+    def _note_confirmed(self, message: LeasedMessage, is_stale: bool) -> None:
+        """Record a message's confirmed acknowledgement. Report a stale receipt as a lost lease,
+        unless the message may have been settled before."""
         message.note_end(is_stale)
         if message.delivery in self._maybe_settled:
             self._maybe_settled.remove(message.delivery)
@@ -187,17 +209,21 @@ class AckPipeline(abc.ABC):
             self._held.report_lost(message)
 
     def _forget_session(self, was_interrupted: bool = False) -> None:
-        """Have the unanswered acknowledgements sent again, in a new session."""
-        messages = [message for some in (self._moved, *self._sent.values()) for message in some]
+        """Mark the unanswered acknowledgements as unsent, so that a new session repeats them.
+        `was_interrupted` says that an exception such as Ctrl-C has ended the old session."""
+        messages = []
+        for batch in (self._moved, *self._sent.values()):
+            messages += batch
         self._moved = []
-        if was_interrupted:  # a second acknowledgement will find them stale
+        if was_interrupted:  # if they were executed, the repeat will find their receipts stale
             self._maybe_settled.update(message.delivery for message in messages + self._unsent)
         self._unsent[:0] = messages
         self._sent.clear()
         self._leases.clear()
 
     def _give_up(self, error: RaftnetError) -> None:
-        """Let the leases of the messages end whose acknowledgements failed."""
+        """Give up the acknowledgements that have failed with this error, and report them. Their
+        messages are no longer held, so the leases expire."""
         messages, self._unsent = self._unsent, []
         if not self:
             self._unregister()
@@ -206,9 +232,12 @@ class AckPipeline(abc.ABC):
         self._report(messages, error)
 
     def _stop_waiting(self) -> None:
-        """Leave the acknowledgements that are in flight to themselves."""
+        """Stop waiting for the acknowledgements in flight, and report them as unconfirmed."""
         self._unregister()
-        self._report([message for some in list(self._sent.values()) for message in some], NO_ANSWER)
+        in_flight = []
+        for batch in list(self._sent.values()):
+            in_flight += batch
+        self._report(in_flight, NO_ANSWER)
 
     def _report(self, messages: list[LeasedMessage], why: object) -> None:
         if messages:
@@ -219,6 +248,8 @@ class AckPipeline(abc.ABC):
             )
 
     def _unregister(self) -> None:
+        """Undo the registration of `_submit`, so that later calls no longer wait for this
+        pipeline."""
         registered, self._registered = self._registered, None
         if registered is not None:
             registered.remove(self._settle)
@@ -227,7 +258,10 @@ class AckPipeline(abc.ABC):
 
 def is_moved(reply: Reply) -> bool:
     """Return whether a request got the status MOVED, so that nothing of it was executed."""
-    return reply.results is not None and reply.results[0][0] == Status.MOVED
+    if reply.results is None:
+        return False
+    status, _ = reply.results[0]
+    return status == Status.MOVED
 
 
 def fail_next_call(error: RaftnetError) -> None:
@@ -236,7 +270,7 @@ def fail_next_call(error: RaftnetError) -> None:
     if isinstance(error, NoAnswerError) and error.problem:
         raise NoAnswerError(
             f"the request timed out and was not executed; last error: {error.problem}",
-            True,
+            known=True,
             problem=error.problem,
         ) from error
 
@@ -248,8 +282,9 @@ def _encode_ack(messages: list[LeasedMessage]) -> bytes:
 
 
 def _outcomes(status: int, payload: bytes, count: int) -> list[int]:
+    """Return the outcomes of an ACK of `count` receipts. Raises RefusedError or MalformedError."""
     check_status(status, payload)
-    found = queueresults.decode_outcomes_result(payload)
-    if len(found) != count:
-        raise MalformedError(f"the reply has {len(found)} outcomes for {count} receipts")
-    return found
+    outcomes = queueresults.decode_outcomes_result(payload)
+    if len(outcomes) != count:
+        raise MalformedError(f"the reply has {len(outcomes)} outcomes for {count} receipts")
+    return outcomes

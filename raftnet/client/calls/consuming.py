@@ -1,9 +1,10 @@
 """The requests of a consume() loop over the messages of a queue.
 
-By default a message is acknowledged when the next one is asked for, unless its `with` block is open
-or the program gives it back. With `auto_ack` off the program settles every message, and the loop
-waits while `prefetch` of them are unsettled. The caller extends the leases in `held`, and calls
-`leave` when the loop ends, however that happens: a closed generator cannot send anything.
+A message's *turn* lasts from when the loop yields it until the program asks for the next message.
+By default a message is acknowledged at the end of its turn, unless its `with` block is open or the
+program gives it back. With `auto_ack` off the program settles every message, and the loop waits
+while `prefetch` of them are unsettled. The caller extends the leases in `held`, and calls `leave`
+when the loop ends, however that happens: a closed generator cannot send anything.
 
 The loop does not wait for the acknowledgement of a quick job (acks.py), whether the next turn or
 the end of its `with` block sends it. It does wait if the lease is old enough to be in doubt, so
@@ -74,20 +75,22 @@ class ConsumeLoop:
         self._caller = caller
         self._queue = queue
         self._prefetch = prefetch
-        self._wait_s = None if wait_s is None else milliseconds(wait_s, "wait_s") / 1000
+        self._wait_s: float | None = None
+        if wait_s is not None:
+            self._wait_s = milliseconds(wait_s, "wait_s") / 1000
         self._consumer = consumer
         self._stopped = stopped
         self._say = say
         self._auto_ack = auto_ack
         self._ending = ending
         self._retries = RetryRule(caller.client_state.routes, say)
-        self._began = False  # a node has answered
-        self._told_stuck = False
+        self._was_answered = False  # whether any node has answered this loop
+        self._has_warned = False  # whether the warning about a full prefetch was given
         self._acks: AckPipeline
         self._current: LeasedMessage | None = None  # the message whose turn it is
-        self._quick_until = 0.0  # by `clock`: for the current job
-        self._fresh_until = 0.0  # the same for the leases of the current batch
-        self._is_drained = False  # the last lease got less than it asked for
+        self._quick_until = 0.0  # by `clock`: until then, the current job counts as quick
+        self._fresh_until = 0.0  # by `clock`: until then, the batch's leases are not in doubt
+        self._is_drained = False  # whether the last lease got fewer messages than it asked for
 
     @property
     def extension_pause_s(self) -> float:
@@ -101,23 +104,30 @@ class ConsumeLoop:
         `held`, for FULL_WAIT_S at most."""
         # The batch size doubles after each success. It starts at 1 so that a message that crashes
         # every consumer affects no others: each lease that expires counts as an attempt.
-        count, self._acks = 1, acks
+        batch_size = 1
+        self._acks = acks
         acks.own()
         while True:
-            room = self._prefetch if self._auto_ack else (yield from self._wait_for_room())
+            if self._auto_ack:
+                room = self._prefetch
+            else:
+                room = yield from self._wait_for_room()
             if self._stopped():
                 break
-            found = yield from self._lease(min(count, room))
-            if not found and self._wait_s is not None:
+            messages = yield from self._lease(min(batch_size, room))
+            if not messages and self._wait_s is not None:
                 return
-            for message in found:
-                if acks and not (self._stopped() or self._may_go_on() and acks.post()):
-                    yield from self._confirm()
+            for message in messages:
+                # Before the next job starts, earlier acknowledgements must at least be sent.
+                if acks and not self._stopped():
+                    is_posted = self._may_skip_confirming() and acks.post()
+                    if not is_posted:
+                        yield from self._confirm()
                 if self._stopped():
                     break
                 if not message.lost:
                     yield from self._turn(message)
-            count = min(2 * count, self._prefetch)
+            batch_size = min(2 * batch_size, self._prefetch)
         yield from self._confirm()
 
     def leave(self) -> Steps[None] | None:
@@ -126,13 +136,17 @@ class ConsumeLoop:
         return self.held.leave()
 
     def _turn(self, message: LeasedMessage) -> LoopSteps[None]:
+        """Yield one message to the program. Afterwards acknowledge it, if that is the loop's
+        task."""
         message._yielded = True
         if not self._auto_ack:
             message._handed_over = True
             self._caller.client_state.handed_over[message.id, message.delivery] = message
         else:
-            self._current, message._ack_in_loop = message, self._ack_after_block
-            self._quick_until, self._caller.used_receipt = clock() + QUICK_S, False
+            self._current = message
+            message._ack_in_loop = self._ack_after_block
+            self._quick_until = clock() + QUICK_S
+            self._caller.used_receipt = False
         yield Items([message])
         self._end_turn()
         self._acks.own()  # another thread or task may have asked for this turn
@@ -142,7 +156,8 @@ class ConsumeLoop:
             self._acks.add(message, self._is_maybe_settled(message))
             return
         yield from self._retrying(lambda: self._ending(message))
-        self.held.drop(message)  # if nobody answered, it may be gone: it is not given back
+        # Without an answer the message may be settled anyway, so it must not be given back.
+        self.held.drop(message)
         if message.lost and not self._is_maybe_settled(message):
             self.held.report_lost(message)
 
@@ -155,114 +170,137 @@ class ConsumeLoop:
             self._current._ack_in_loop = None
             self._current = None
 
-    def _may_go_on(self) -> bool:
+    def _may_skip_confirming(self) -> bool:
         """Return whether the program may continue before the acknowledgements are confirmed."""
         now = clock()
         return now < self._quick_until and now < self._fresh_until and self._acks.is_usable()
 
     def _ack_after_block(self, message: LeasedMessage) -> bool:
-        """Send the acknowledgement at the end of a `with` block, unless it must be waited for."""
-        if not self._may_go_on():
+        """Send the acknowledgement at the end of a `with` block, without waiting for the reply. If
+        the reply must be waited for, send nothing and return False."""
+        if not self._may_skip_confirming():
             return False
         self._acks.add(message, self._is_maybe_settled(message))
         self._acks.post()
         return True
 
     def _confirm(self) -> LoopSteps[None]:
+        """Wait until all pipelined acknowledgements are confirmed, or the loop is stopped."""
         if self._acks:
             yield from self._retrying(Confirm)
 
     def claim(self, message: LeasedMessage) -> bool:
-        """Return whether the loop has to acknowledge a message whose turn is over, and mark it."""
+        """Return whether the loop has to acknowledge a message whose turn is over. If so, mark it
+        as acknowledged by the loop. The program keeps a message whose `with` block is open, or that
+        it is giving back."""
         if message.settled or not self._auto_ack:
             return False
-        message._auto_acked = True  # first: another thread may be entering its block just now
+        # Set the mark before the check, because another thread may be entering the block right now.
+        message._auto_acked = True
         if message._in_block or message._settled_by not in ("", "ack"):
             message._auto_acked = False
         return message._auto_acked
 
     def _wait_for_room(self) -> Generator[Items, None, int]:
-        """Return how many more messages may be out, once that is at least one."""
+        """Wait until fewer than `prefetch` messages are unsettled, or the loop is stopped. Return
+        how many more may be leased. Warn once if the program seems not to settle its messages."""
         stuck_at = clock() + self.lease_s
-        while (room := self._prefetch - len(self.held)) <= 0 and not self._stopped():
+        while True:
+            room = self._prefetch - len(self.held)
+            if room > 0 or self._stopped():
+                return room
             yield Items([None])
             if (
-                not self._told_stuck
+                not self._has_warned
                 and clock() > stuck_at
                 and len(self.held) >= self._prefetch
                 and not any(message._in_block for message in self.held.messages())
             ):
-                self._told_stuck = True
+                self._has_warned = True
                 self._say(
                     f"consume(auto_ack=False) has been blocked for {self.lease_s:g} s "
                     f"because {self._prefetch} messages (the prefetch limit) are "
                     "unacknowledged: call ack() or nack() on each, or use `with message:`"
                 )
-        return room
 
     def _lease(self, count: int) -> LoopSteps[list[LeasedMessage]]:
+        """Lease up to `count` messages, add them to `held`, and return them. Returns an empty list
+        if none arrives within `wait_s`, or the loop is stopped."""
         if self._is_drained and self._wait_s != 0 and not self._acks.has_unsent:
             yield from self._confirm()  # a lease that does not wait would probably be wasted
-        end = None if self._wait_s is None else clock() + self._wait_s
+        deadline = None
+        if self._wait_s is not None:
+            deadline = clock() + self._wait_s
         while True:
             now = clock()
-            left = dequeues.WAIT_PIECE_S if end is None else max(end - now, 0.0)
+            if deadline is None:
+                left_s = dequeues.WAIT_PIECE_S
+            else:
+                left_s = max(deadline - now, 0.0)
             # A wait adds to the time limit, so the first request does not wait. Nor does one that
             # follows acknowledgements, whose replies would have to wait too.
-            waits = self._began and not (self._acks and self._acks.is_usable())
-            found = yield from self._retrying(
-                functools.partial(
-                    leases.lease_once,
-                    self._caller,
-                    self._queue,
-                    self.lease_s,
-                    count,
-                    min(left, dequeues.WAIT_PIECE_S) if waits else 0.0,
-                    self._consumer,
-                    self._after_acks,
-                )
+            wait_s = 0.0
+            if self._was_answered and not (self._acks and self._acks.is_usable()):
+                wait_s = min(left_s, dequeues.WAIT_PIECE_S)
+            lease = functools.partial(
+                leases.lease_once,
+                self._caller,
+                self._queue,
+                self.lease_s,
+                count,
+                wait_s,
+                self._consumer,
+                self._after_acks,
             )
-            if found or self._stopped() or not left:
-                for message in found or ():
+            result = yield from self._retrying(lease)  # None if the loop was stopped
+            messages = result or []
+            if messages or self._stopped() or not left_s:
+                for message in messages:
                     self.held.add(message)
                 self._fresh_until = now + self.extend_every_s
-                self._is_drained = len(found or ()) < count
-                return found or []
+                self._is_drained = len(messages) < count
+                return messages
 
     def _after_acks(self, lease: Command) -> Command | Confirm:
+        """Return the step that sends a lease. If acknowledgements are unconfirmed and the lease
+        does not wait, it follows them in their session."""
         lease = lease._replace(resumes=self._resumes)
-        follows = self._acks and self._acks.is_usable() and not lease.wait_s
-        return Confirm(lease, self._resumes) if follows else lease
+        if self._acks and self._acks.is_usable() and not lease.wait_s:
+            return Confirm(lease, self._resumes)
+        return lease
 
     def _resumes(self, error: NoAnswerError, shard: Nodes) -> bool:
+        """Return whether to keep asking this shard for the outcome of a request that has timed out.
+        The DESCRIBE is not sent; it only tells the retry rule which queue is concerned."""
         return not self._stopped() and self._retries.resumes(
             encode_describe(self._queue), error, shard
         )
 
-    def _retrying(self, operation: Callable[[], Any]) -> LoopSteps[Any]:
-        """Retry an operation and return its result, or None if the loop is stopped first."""
+    def _retrying(self, make_operation: Callable[[], Any]) -> LoopSteps[Any]:
+        """Run the operation that `make_operation` returns, and again after each transient error.
+        Return its result, or None if the loop is stopped first."""
         pause_s = 0.0
         while True:
-            asked = operation()
+            operation = make_operation()
             try:
-                found = (
-                    (yield from asked)
-                    if isinstance(asked, Generator)
-                    else (yield asked._replace(resumes=self._resumes))
-                )
+                if isinstance(operation, Generator):
+                    result = yield from operation
+                else:
+                    result = yield operation._replace(resumes=self._resumes)
             except (NoAnswerError, RefusedError) as error:
                 if not is_transient(error):
                     raise
                 if self._stopped():
                     return None
-                if not self._began and isinstance(error, NoAnswerError):
+                if not self._was_answered and isinstance(error, NoAnswerError):
                     raise
                 pause_s = self._retries.pause_after(error, pause_s)
             else:
-                self._began = True
-                return found
-            self._began, until = True, clock() + pause_s
-            while clock() < until:
+                self._was_answered = True
+                return result
+            retry_at = clock() + pause_s
+            self._was_answered = True  # a refusal is an answer too
+            while clock() < retry_at:
                 yield Items([None])
                 if self._stopped():
                     return None

@@ -2,6 +2,8 @@
 
 No I/O. The loop, the thread or task that extends leases, and the threads that settle messages use
 it at once, without a lock: each change is one operation on a dict or one assignment.
+
+A *round* is one call of `extensions`, with the replies to its commands.
 """
 
 import weakref
@@ -25,6 +27,7 @@ class HeldLeases:
         self.on_change: Callable[[], None] = lambda: None  # called in any thread
         self._lease_s = lease_s
         self._say = say
+        # Both dicts are by (id, delivery). `_of_loop` keeps the messages alive until the loop ends.
         # A message that outlives its loop is held only as long as the program refers to it.
         self._held = weakref.WeakValueDictionary[tuple[int, int], LeasedMessage]()
         self._of_loop: dict[tuple[int, int], LeasedMessage] = {}
@@ -37,7 +40,12 @@ class HeldLeases:
 
     def messages(self) -> list[LeasedMessage]:
         """Return the held messages, oldest first."""
-        return [message for ref in self._held.valuerefs() if (message := ref()) is not None]
+        messages = []
+        for reference in self._held.valuerefs():
+            message = reference()
+            if message is not None:
+                messages.append(message)
+        return messages
 
     def add(self, message: LeasedMessage) -> None:
         """Hold a message that was just leased."""
@@ -53,41 +61,48 @@ class HeldLeases:
         self.on_change()
 
     def leave(self) -> Steps[None] | None:
-        """End the loop. Return the operation that gives back all messages but those that the
-        program has to settle or that are being acknowledged, or None if there are none."""
-        found = [
+        """End the loop. Return the operation that gives its messages back, or None if there are
+        none. Messages that the program has to settle, or that are being acknowledged, stay held."""
+        to_give_back = [
             message
             for message in self.messages()
             if not (message._in_block or message._handed_over or message.settled)
         ]
-        for message in found:
+        for message in to_give_back:
             message._auto_acked = False
             self.drop(message)
         self._of_loop.clear()
-        return _give_back(found) if found else None
+        if not to_give_back:
+            return None
+        return _give_back(to_give_back)
 
     def extensions(self) -> list[Command[None]]:
         """Return the commands that extend all leases. Call it several times within a lease."""
         if not self.has_failed:  # a retry comes too soon to show that an ack was given up
             self._drop_abandoned()
         self.has_failed = False
-        messages, stale_before, self._stale = self.messages(), self._stale, set()
+        messages = self.messages()
+        stale_before, self._stale = self._stale, set()
         return [
-            self._extension(messages[at : at + _RECEIPTS_MAX], stale_before)
-            for at in range(0, len(messages), _RECEIPTS_MAX)
+            self._extension(messages[start : start + _RECEIPTS_MAX], stale_before)
+            for start in range(0, len(messages), _RECEIPTS_MAX)
         ]
 
     def extension_failed(self, error: RaftnetError) -> None:
         """Stop extending the leases if the token or the cluster is gone. After other errors the
         next round tries again. The loop's own next request raises the error."""
         self.has_failed = True
-        if is_shut_out(error) and (messages := self.messages()):
+        if not is_shut_out(error):
+            return
+        messages = self.messages()
+        if messages:
             self._say(f"leases are no longer extended: {error}")
             for message in messages:
                 self.drop(message)
 
     def _drop_abandoned(self) -> None:
-        """Let a lease end if the program's ack or nack got no answer: nobody will send another."""
+        """Stop extending the messages that the program has been settling since the previous round.
+        Their ack or nack has got no answer, and nobody will send another."""
         settling = [message for message in self.messages() if message._settled_by]
         for message in settling:
             if message.receipt in self._settling:
@@ -95,6 +110,8 @@ class HeldLeases:
         self._settling = {message.receipt for message in settling}
 
     def _extension(self, messages: list[LeasedMessage], stale_before: set[str]) -> Command[None]:
+        """Return the command that extends these leases. A lease counts as lost if its receipt is
+        stale, and is also in `stale_before`, the stale receipts of the previous round."""
         receipts = [message.receipt for message in messages]
         extend = leases.extend(receipts, self._lease_s)
 
@@ -108,12 +125,14 @@ class HeldLeases:
         return Command(extend.command, read)
 
     def _note_lost(self, receipts: set[str]) -> None:
+        """Mark the unsettled messages with these receipts as lost, and report each of them."""
         lost = [
             message
             for message in self.messages()
             if message.receipt in receipts and not message.settled
         ]
-        for message in reversed(lost):  # a loop that sees one lost must not start the next
+        # Mark the newest first, so that a loop that skips a lost message cannot start the next one.
+        for message in reversed(lost):
             message.note_end(lost=True)
         for message in lost:
             self.report_lost(message)
@@ -133,8 +152,11 @@ def lost_text(message: LeasedMessage, lease_s: float) -> str:
 
 
 def _give_back(messages: list[LeasedMessage]) -> Steps[None]:
-    """Count an attempt only for a message that the program saw: it may have ended the loop."""
-    if seen := [message for message in messages if message._yielded]:
-        yield leases.nack(seen, 0.0, "")
-    if unseen := [message for message in messages if not message._yielded]:
+    """Return the messages to their queue. Only a message that the program has seen uses up an
+    attempt, because it may have caused the loop's end."""
+    seen = [message for message in messages if message._yielded]
+    if seen:
+        yield leases.nack(seen, delay_s=0.0, reason="")
+    unseen = [message for message in messages if not message._yielded]
+    if unseen:
         yield from leases.release(unseen)

@@ -54,21 +54,18 @@ class RetryRule:
     def __init__(self, routes: Routes, say: Callable[[str], None]) -> None:
         self._routes = routes
         self._say = say
-        self._reported = ("", 0.0)  # the last problem, and when
+        self._reported = ("", 0.0)  # the last reported line, and its time by `clock`
 
     def resumes(self, command: bytes, error: NoAnswerError, shard: Nodes) -> bool:
-        """Return whether to keep asking this shard for the outcome of a command. Not if its queue
-        now has another shard, because the old one may never answer again."""
-        if (
-            error.known
-            or not error.problem
-            or any(
-                self._routes.owner_of(slot_of(subject)) is not shard
-                for subject in subjects_of(command[OPERATION_AT:])
-            )
-        ):
+        """Return whether to keep asking this shard for the outcome of a command, and if so report
+        the outage. Returns False if the command's queue has another shard by now, because the old
+        one may never answer again."""
+        if error.known or not error.problem:  # certainly not executed, or not a timeout
             return False
-        self.pause_after(error, 0.0)
+        for subject in subjects_of(command[OPERATION_AT:]):
+            if self._routes.owner_of(slot_of(subject)) is not shard:
+                return False
+        self.pause_after(error, last_pause_s=0.0)  # only for its report
         return True
 
     def pause_after(self, error: NoAnswerError | RefusedError, last_pause_s: float) -> float:
@@ -76,14 +73,17 @@ class RetryRule:
         if isinstance(error, RefusedError):
             self.report(f"{error}; retrying")
             return min(max(2 * last_pause_s, PAUSE_S_MIN), PAUSE_S_MAX)
-        if not is_shut_out(error.__cause__):  # else the next request raises that
-            problem = f"cluster unavailable ({error.problem})" if error.problem else error
-            self.report(f"{problem}; retrying")
+        if is_shut_out(error.__cause__):  # the next request raises that error
+            return 0.0
+        if error.problem:
+            self.report(f"cluster unavailable ({error.problem}); retrying")
+        else:
+            self.report(f"{error}; retrying")
         return 0.0
 
     def report(self, text: str) -> None:
-        """Say a line, unless it has just been said."""
-        last, when = self._reported
-        if text != last or clock() > when + _REPEAT_S:
+        """Pass a line to `say`, unless it repeats the last line within _REPEAT_S."""
+        last_text, reported_at = self._reported
+        if text != last_text or clock() > reported_at + _REPEAT_S:
             self._reported = text, clock()
             self._say(text)
