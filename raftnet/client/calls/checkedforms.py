@@ -10,6 +10,8 @@ no checksum of its request. So a command with a key is sent in a form with a ful
 Rules: `plain_reply` converts the reply back, so the command's own reader decodes it. Replies in the
 plain form are accepted unchecked, because raftnet 0.3.0 stores those. A key's version looks like
 the result of a plain ENQUEUE, so the final DESCRIBE marks a reply as not being of that kind.
+
+A *piece* is a command without its length, so its first byte is the number of its operation.
 """
 
 import struct
@@ -26,15 +28,18 @@ from raftnet.wire.requests import REQUEST_HEAD_BYTES, Reply
 _COMMAND_BYTES_MAX = WireConfig().request_bytes_max - REQUEST_HEAD_BYTES
 _OPERATIONS_MAX = MachineConfig().execute_operations_max
 _CHANGE_KEYS = select(lambda row: row.memory in (Memory.PUTS, Memory.DELETES))
-_FILL_REPLY = select(lambda row: row.memory is Memory.TAKES)  # so a DESCRIBE might not fit
+# These operations may fill the whole reply, so that the result of a DESCRIBE might not fit.
+_FILL_REPLY = select(lambda row: row.memory is Memory.TAKES)
 _COUNT = struct.Struct(">I")
 _COUNT_AND_FIRST_ID = struct.Struct(">IQ")
 _ID_BYTES = 8
-_FOUR_OUTCOMES = queueresults.encode_outcomes_result(bytes(4))  # as long as an id
+# The result of settling four receipts. It has the length of an id, and must not be taken for one.
+_FOUR_OUTCOMES = queueresults.encode_outcomes_result(bytes(4))
 
 
 def checked_form(command: bytes) -> bytes:
-    """Return the command to send. It is unchanged if its other form would be too large."""
+    """Return the form of a command whose stored reply can be checked, or the command itself if that
+    form would be too large."""
     piece = command[OPERATION_AT:]
     if piece[0] in LISTS:
         form = _checked_transaction(piece)
@@ -42,15 +47,20 @@ def checked_form(command: bytes) -> bytes:
         form = commands.encode_execute([command, _describe(piece)])
     else:
         form = _listing_ids(piece)
-    return form if len(form) <= _COMMAND_BYTES_MAX else command
+    if len(form) > _COMMAND_BYTES_MAX:
+        return command
+    return form
 
 
 def plain_reply(command: bytes, reply: Reply) -> Reply:
     """Return the reply that the command would have got, given a reply to either of its forms.
     Raises MalformedError if the reply belongs to a different command."""
-    if not reply.results or reply.results[0][0] != Status.OK:
+    if not reply.results:
         return reply
-    piece, payload = command[OPERATION_AT:], reply.results[0][1]
+    status, payload = reply.results[0]
+    if status != Status.OK:
+        return reply
+    piece = command[OPERATION_AT:]
     if piece[0] in LISTS:
         payload = _plain_transaction(piece, payload)
     elif piece[0] == Operation.ENQUEUE:
@@ -61,9 +71,6 @@ def plain_reply(command: bytes, reply: Reply) -> Reply:
     return Reply(reply.first_sequence, reply.count, results=[(Status.OK, payload)])
 
 
-# --- A `piece` is a command without its length.
-
-
 def _listing_ids(piece: bytes) -> bytes:
     """Return the command for a piece, with ENQUEUE_WITH in the place of ENQUEUE."""
     if piece[0] != Operation.ENQUEUE:
@@ -72,8 +79,13 @@ def _listing_ids(piece: bytes) -> bytes:
 
 
 def _first_id(enqueue: bytes, payload: bytes) -> bytes:
-    """Return the result of an ENQUEUE. A list must have a new id for each of its messages."""
-    if len(payload) == _ID_BYTES and payload != _FOUR_OUTCOMES:
+    """Return the result of a plain ENQUEUE, which is the first id, given the stored result of
+    either form.
+
+    Raises MalformedError unless a result of ENQUEUE_WITH lists a new id for each message of
+    `enqueue`.
+    """
+    if len(payload) == _ID_BYTES and payload != _FOUR_OUTCOMES:  # already in the plain form
         return payload
     _, offset = take_name(enqueue)
     (count,), _ = take(_COUNT, enqueue, offset)
@@ -87,24 +99,30 @@ def _first_id(enqueue: bytes, payload: bytes) -> bytes:
 
 
 def _checked_transaction(transaction: bytes) -> bytes:
+    """Return the transaction with its enqueues as ENQUEUE_WITH. If it changes keys, add a final
+    DESCRIBE, provided that there is room for it."""
     conditions, pieces = transactions.decode_list(transaction)
     forms = [_listing_ids(piece) for piece in pieces]
-    keys = [take_name(piece)[0] for piece in pieces if piece[0] in _CHANGE_KEYS]
-    has_room = len(pieces) < _OPERATIONS_MAX and _FILL_REPLY.isdisjoint(
-        piece[0] for piece in pieces
-    )
-    if keys and has_room:
+    changed_keys = [take_name(piece)[0] for piece in pieces if piece[0] in _CHANGE_KEYS]
+    operations = (piece[0] for piece in pieces)
+    has_room = len(pieces) < _OPERATIONS_MAX and _FILL_REPLY.isdisjoint(operations)
+    if changed_keys and has_room:
         # A queue with the name of the key has the same shard, and needs the same rights.
-        forms.append(queuecommands.encode_describe(keys[0]))
+        forms.append(queuecommands.encode_describe(changed_keys[0]))
     if transaction[0] == Operation.EXECUTE:
         return commands.encode_execute(forms)
     return transactions.encode_transact(conditions, forms)
 
 
 def _plain_transaction(transaction: bytes, payload: bytes) -> bytes:
+    """Return the result that the plain transaction would have got, given the stored result of
+    either form. Raises MalformedError if that result belongs to a different transaction."""
     _, pieces = transactions.decode_list(transaction)
     results = commands.decode_execute_result(payload)
-    is_marked = bool(results) and _is_description(results[-1][1])
+    is_marked = False  # by a final DESCRIBE
+    if results:
+        _, last_result = results[-1]
+        is_marked = _is_description(last_result)
     if is_marked:
         results.pop()
     if len(results) != len(pieces):
@@ -130,7 +148,7 @@ def _is_description(result: bytes) -> bool:
 
 
 def _describe(configure: bytes) -> bytes:
-    """Return the oldest command that shows all settings of a CONFIGURE."""
+    """Return the oldest form of DESCRIBE that shows all settings that this CONFIGURE changes."""
     queue, settings = queuecommands.decode_configure(configure)
     command = queuecommands.encode_describe(queue)
     if any(setting in queuecommands.SETTING_SINCE for setting in settings):
@@ -142,10 +160,10 @@ def _check_settings(configure: bytes, payload: bytes) -> None:
     """Raise MalformedError unless the queue had these settings after the stored command."""
     _, settings = queuecommands.decode_configure(configure)
     _, result = commands.decode_execute_result(payload)[-1]
-    description = (
-        queueresults.decode_describe_result(result)
-        if _is_description(result)
-        else queueresults.decode_describe_with_result(result)
-    )
-    if not settings.items() <= description.settings.items():
+    if _is_description(result):
+        description = queueresults.decode_describe_result(result)
+    else:  # the newer form
+        description = queueresults.decode_describe_with_result(result)
+    has_all_settings = settings.items() <= description.settings.items()
+    if not has_all_settings:
         raise MalformedError("the reply has different settings")

@@ -26,17 +26,18 @@ from raftnet.wire import commands
 from raftnet.wire.commands import Status
 
 _LIMITS = MachineConfig()
-WAIT_PIECE_S = _LIMITS.wait_ms_max / 1000  # longer waits are split; each piece queues up last
-_PIECE = _LIMITS.dequeue_count_max  # messages that one request may take
+# A longer wait is split into several requests, each of which joins the end of the waiters' line.
+WAIT_PIECE_S = _LIMITS.wait_ms_max / 1000
+_PIECE = _LIMITS.dequeue_count_max  # the most messages that one request may take
 # A reply of this size may have no room for another message. Each message adds _COUNTED_BYTES.
 _FULL_BYTES = WireConfig().result_bytes_max - WireConfig().message_bytes_max
 _COUNTED_BYTES = 24
 
-# Arguments: count, wait, and the total wanted by this and later requests. The total identifies
-# the request when it is resumed.
+# A function that takes one batch of messages. Its arguments are the count, the wait, and the total
+# wanted by this and later requests. The total identifies the request when it is resumed.
 Take = Callable[[int, Time, int], Steps[list]]
 # Aliases for annotations inside `take`, where Command[...] would be evaluated in every call.
-_Found = list | None
+_Found = list | None  # None for the status CANCELLED, which does not mean that the queue is empty
 _Asked = Command[_Found]
 
 _encode = functools.lru_cache(commands.encode_dequeue)  # calls in a loop repeat the command
@@ -44,21 +45,26 @@ _encode = functools.lru_cache(commands.encode_dequeue)  # calls in a loop repeat
 
 def dequeue(queue: bytes, wait_s: Time) -> Steps[Message | None]:
     """Dequeue the first message, or return None if none arrives."""
-    found: _Found = None
+    messages: _Found = None
     if wait_s == 0:  # a fast path of `take`, without waits and counts
-        command = _encode(queue, 1, 0)
-        while found is None:
-            found = yield Command(command, _read_one, 0.0, command)
+        command = _encode(queue, 1, 0)  # one message, no wait
+        while messages is None:
+            messages = yield Command(command, _read_one, 0.0, command)
     else:
-        found = yield from _dequeue(queue, 1, wait_s, 1)
-    return found[0] if found else None
+        messages = yield from _dequeue(queue, count=1, wait_s=wait_s, wanted=1)
+    if messages:
+        return messages[0]
+    return None
 
 
 def _read_one(status: int, payload: bytes) -> _Found:
-    found = read_messages(status, payload)
-    if len(found) > 1:
-        raise MalformedError(f"the reply has {len(found)} messages, but only 1 was requested")
-    return None if status == Status.CANCELLED else found
+    """Return the result of a DEQUEUE of one message as a list, or None if it was cancelled."""
+    messages = read_messages(status, payload)
+    if len(messages) > 1:
+        raise MalformedError(f"the reply has {len(messages)} messages, but only 1 was requested")
+    if status == Status.CANCELLED:
+        return None
+    return messages
 
 
 def dequeue_many(queue: bytes, count: int, wait_s: Time) -> Steps[list[Message]]:
@@ -77,6 +83,8 @@ def dequeue_pieces(caller: CallerState, queue: bytes, count: int | None, wait_s:
 
 
 def _dequeue(queue: bytes, count: int, wait_s: Time, wanted: int) -> Steps[list[Message]]:
+    """Dequeue up to `count` messages. `wanted` is the total of this and later requests (see
+    Take)."""
     return take(
         functools.partial(_encode, queue, count),
         _encode(queue, wanted, 0),
@@ -95,74 +103,94 @@ def take(
     caller: CallerState | None = None,
     pause_s: float = 0.0,
 ) -> Steps[list]:
-    """Take up to `count` messages with the command `encode(wait_ms)`, in its newest form if
-    `caller` is given. One request covers the whole wait, to keep its position among the waiters.
-    If the node ends it early, the next request follows after `pause_s`."""
+    """Dequeue or lease up to `count` messages, and return them; [] if none arrives in `wait_s`.
+
+    `encode(wait_ms)` returns the command, which is sent in its newest form if `caller` is given.
+    `read_taken` decodes its result, and `marked` is as in Command. One request covers as much of
+    the wait as it can, to keep its position among the waiters. If the node ends the wait early, the
+    next request follows after `pause_s`.
+    """
 
     def read_some(status: int, payload: bytes) -> _Found:
-        found = read_taken(status, payload)
-        if len(found) > count:
+        messages = read_taken(status, payload)
+        if len(messages) > count:
             raise MalformedError(
-                f"the reply has {len(found)} messages, but the request was for {count}"
+                f"the reply has {len(messages)} messages, but the request was for {count}"
             )
-        return None if status == Status.CANCELLED else found
+        if status == Status.CANCELLED:
+            return None
+        return messages
 
     def ask(form: bytes) -> _Asked:
-        return Command(form, read_some, piece, marked)
+        return Command(form, read_some, request_wait_s, marked)
 
     wait_s = to_seconds(wait_s, "wait_s")
-    end = clock() + wait_s
-    left = float(wait_s)
+    deadline = clock() + wait_s
+    left_s = float(wait_s)
     while True:
-        piece = min(max(left, 0.0), WAIT_PIECE_S) if left else 0.0
-        command = encode(round(piece * 1000))
-        if caller is None:
-            found = yield Command(command, read_some, piece, marked)
+        if left_s:
+            request_wait_s = min(max(left_s, 0.0), WAIT_PIECE_S)
         else:
-            found = yield from in_newest_form(caller, command, ask)
-        if found is None and not piece:
+            request_wait_s = 0.0
+        command = encode(round(request_wait_s * 1000))
+        if caller is None:
+            messages = yield Command(command, read_some, request_wait_s, marked)
+        else:
+            messages = yield from in_newest_form(caller, command, ask)
+        if messages is None and not request_wait_s:
             continue  # the lease ended before the reply came: the queue may not be empty
-        # no messages: the connection was down for too long, or one piece of the wait is over
-        if found or wait_s <= 0:
-            return found or []
-        left = end - clock()
-        if left <= 0:
+        if messages or wait_s <= 0:
+            return messages or []
+
+        # No messages: the connection was down for too long, or one piece of the wait is over.
+        left_s = deadline - clock()
+        if left_s <= 0:
             return []
         if pause_s:
-            yield pause(min(pause_s, left))
-            left -= pause_s
+            yield pause(min(pause_s, left_s))
+            left_s -= pause_s
 
 
 def pieces(
     caller: CallerState, queue: bytes, take_some: Take, count: int | None, wait_s: Time
 ) -> ItemSteps:
-    """Yield batches until the queue gives no more or `count` is reached. Without `count`, stop
-    after as many messages as the queue held, because more may keep arriving."""
-    takes_all = may_have_groups = count is None
-    expected = 0
+    """Yield batches of messages until the queue is empty or `count` is reached.
+
+    Without `count`, stop after about as many messages as the queue held, because more may keep
+    arriving. Only the first request waits for messages.
+    """
+    takes_all = count is None
+    may_have_groups = takes_all
+    expected = 0  # how many of the messages that were ready at the start are not taken yet
     if count is None:
-        expected = (yield size(queue)).messages
+        queue_size = yield size(queue)
+        expected = queue_size.messages
         left = max(expected, _PIECE)
     else:
         left = check_count(count)
     while left:
         asked = min(left, _PIECE)
-        found = yield from take_some(asked, wait_s, COUNT_MAX if takes_all else left)
-        if found:
-            yield Items([found])
-        size_found = sum([len(message.data) + _COUNTED_BYTES for message in found])
-        expected -= len(found)
-        # A short reply usually ends the queue. But replies are smaller while memory is full, and
-        # the next message of a group is ready once the caller has acknowledged.
-        if not found or (
-            len(found) < asked
-            and size_found < _FULL_BYTES
-            and expected <= 0
-            and not any(message.group for message in found)
-        ):
+        if takes_all:
+            wanted = COUNT_MAX
+        else:
+            wanted = left
+        messages = yield from take_some(asked, wait_s, wanted)
+        if messages:
+            yield Items([messages])
+        if not messages:  # none were taken, or the caller has emptied the list
             return
-        left -= len(found)
+
+        # A short reply usually means that the queue is empty. But replies are smaller while memory
+        # is full, and the next message of a group is ready once the caller has acknowledged.
+        reply_bytes = sum([len(message.data) + _COUNTED_BYTES for message in messages])
+        expected -= len(messages)
+        is_short = len(messages) < asked and reply_bytes < _FULL_BYTES
+        if is_short and expected <= 0 and not any(message.group for message in messages):
+            return
+        left -= len(messages)
         wait_s = 0.0
         if not left and may_have_groups:  # the size has counted only the ready messages
-            rest, may_have_groups = (yield from describe(caller, queue, None)), False
-            left = rest.ready + rest.behind if rest.groups else 0
+            description = yield from describe(caller, queue, local=None)
+            may_have_groups = False
+            if description.groups:
+                left = description.ready + description.behind

@@ -1,4 +1,9 @@
-"""Enqueues. `queue` is always the queue's name as bytes."""
+"""Enqueues. `queue` is always the queue's name as bytes.
+
+A delay may be given as a datetime, a *due time*. The real delay then shrinks whenever the call is
+repeated. So such a command also has a *marked* form (steps.py, Command), with a constant from
+`fixed_delay` as its delay, by which a resumed call recognizes it.
+"""
 
 import functools
 from collections.abc import Callable, Iterable, Sequence
@@ -40,11 +45,14 @@ def enqueue(
     data = message_data(message)
     if _is_plain(priority, delay_s, ttl_s) and dedup is None and group is None and not keep_s:
         return Command(_encoder(queue)(data), read_id)
-    ids, fixed = None if dedup is None else [dedup], fixed_delay(delay_s)
-    command = encode_enqueue(queue, [data], priority, delay_s, ttl_s, ids, group, keep_s)
-    marked = (
-        encode_enqueue(queue, [data], priority, fixed, ttl_s, ids, group, keep_s) if fixed else None
-    )
+    dedup_ids = None
+    if dedup is not None:
+        dedup_ids = [dedup]
+    fixed_s = fixed_delay(delay_s)
+    command = encode_enqueue(queue, [data], priority, delay_s, ttl_s, dedup_ids, group, keep_s)
+    marked = None
+    if fixed_s:  # the delay is a due time
+        marked = encode_enqueue(queue, [data], priority, fixed_s, ttl_s, dedup_ids, group, keep_s)
     return Command(
         command, lambda status, payload: read_enqueued(1, status, payload)[0], marked=marked
     )
@@ -64,12 +72,15 @@ def enqueue_batch(
     messages = list(messages)
     if not messages:
         return Enqueued([])
-    count, fixed, options = len(messages), fixed_delay(delay_s), (ttl_s, dedup, group, keep_s)
-    command = encode_enqueue(queue, messages, priority, delay_s, *options)
-    marked = encode_enqueue(queue, messages, priority, fixed, *options) if fixed else None
-    if command[OPERATION_AT] == Operation.ENQUEUE:
+    count = len(messages)
+    fixed_s = fixed_delay(delay_s)
+    command = encode_enqueue(queue, messages, priority, delay_s, ttl_s, dedup, group, keep_s)
+    marked = None
+    if fixed_s:  # the delay is a due time
+        marked = encode_enqueue(queue, messages, priority, fixed_s, ttl_s, dedup, group, keep_s)
+    if command[OPERATION_AT] == Operation.ENQUEUE:  # its result has only the first id
         return (yield Command(command, lambda _, payload: Enqueued([], read_ids(payload, count))))
-    return (yield Command(command, functools.partial(read_enqueued, count), 0.0, marked))
+    return (yield Command(command, functools.partial(read_enqueued, count), marked=marked))
 
 
 def encode_enqueue(
@@ -85,7 +96,7 @@ def encode_enqueue(
     """Return the oldest command that has these options: ENQUEUE, ENQUEUE_WITH or SEND."""
     data = [message_data(message) for message in messages]
     is_plain = _is_plain(priority, delay_s, ttl_s)
-    ids = check_dedup_ids(dedup, len(data))
+    dedup_ids = check_dedup_ids(dedup, len(data))
     if group is not None or keep_s:
         command = jobs.encode_send(
             jobs.Send(
@@ -94,12 +105,12 @@ def encode_enqueue(
                 priority,
                 milliseconds(delay_s, "delay_s"),
                 milliseconds(ttl_s, "ttl_s"),
-                ids,
+                dedup_ids,
                 group_name(group),
                 bounded_milliseconds(keep_s, "keep_s", "ttl_ms_max"),
             )
         )
-    elif is_plain and ids is None:
+    elif is_plain and dedup_ids is None:
         command = commands.encode_enqueue(queue, data)
     else:
         command = queuecommands.encode_enqueue_with(
@@ -108,7 +119,7 @@ def encode_enqueue(
             priority,
             milliseconds(delay_s, "delay_s"),
             milliseconds(ttl_s, "ttl_s"),
-            ids,
+            dedup_ids,
         )
     check_request_bytes(len(command))
     return command
@@ -129,18 +140,23 @@ def stream_encoder(
 
     if _is_plain(priority, delay_s, ttl_s) and group is None and not keep_s:
         return enqueue_encoder(queue)
-    # With a due time, later messages need a shorter delay.
-    return encode if fixed_delay(delay_s) else queuecommands.alike_encoder(encode(b""))
+    if fixed_delay(delay_s):  # with a due time, later messages need a shorter delay
+        return encode
+    # Otherwise only the body differs, so the command of an empty message serves as a template.
+    return queuecommands.alike_encoder(encode(b""))
 
 
 def _is_plain(priority: int, delay_s: Delay, ttl_s: Time) -> bool:
     """Return whether a plain ENQUEUE is enough. Raises MalformedError for an invalid option."""
+    # A fast path for the defaults. It checks the types, because other false values may be invalid.
     if (
         not (priority or delay_s or ttl_s)
         and type(priority) is int
         and type(delay_s) is type(ttl_s) is float
-    ):  # the defaults
+    ):
         return True
-    delay_ms, ttl_ms = milliseconds(delay_s, "delay_s"), milliseconds(ttl_s, "ttl_s")
-    # A due time that has passed keeps the form of its command, whose reply a resumed call reads.
+    delay_ms = milliseconds(delay_s, "delay_s")
+    ttl_ms = milliseconds(ttl_s, "ttl_s")
+    # A due time is never plain, even after it has passed. A resumed call must use the same form of
+    # the command as the first call, whose reply it reads.
     return not (check_priority(priority) or delay_ms or ttl_ms or fixed_delay(delay_s))

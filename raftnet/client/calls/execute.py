@@ -19,21 +19,16 @@ _LEASE_VERBS: tuple[Verb | Literal["extend"], ...] = ("ack", "nack", "release", 
 def execute(caller: CallerState, operations: list[dict], when: list[dict] | None) -> Steps[list]:
     """Run all operations if all conditions in `when` hold, and return a value for each."""
     command, readers = encode_list(operations, when)
-    newest = marked = command
+    marked = command  # identifies the transaction when it is resumed
     if any(fixed_delay(operation.get("delay")) for operation in operations):
-        marked, _ = encode_list(
-            [
-                one | {"delay": fixed} if (fixed := fixed_delay(one.get("delay"))) else one
-                for one in operations
-            ],
-            when,
-        )
+        marked, _ = encode_list(_with_fixed_delays(operations), when)
+    newest = command
     if any("lease" in operation for operation in operations):
+        # A lease has a newer form, and its messages must know their client and queue.
         newest, _ = encode_list(operations, when, newest=True)
-        readers = [
-            _reader_of_lease(caller, operation) if "lease" in operation else reader
-            for operation, reader in zip(operations, readers, strict=True)
-        ]
+        for index, operation in enumerate(operations):
+            if "lease" in operation:
+                readers[index] = _reader_of_lease(caller, operation)
 
     def ask(form: bytes) -> Command[list]:
         return Command(form, read, marked=marked)
@@ -45,13 +40,26 @@ def execute(caller: CallerState, operations: list[dict], when: list[dict] | None
         return outcomes
 
     steps = in_newest_form(caller, command, ask, newest)
-    settings = {
-        name: value
-        for operation in operations
-        if "configure" in operation
-        for name, value in normalized(operation["settings"]).items()
-    }
-    return queues.naming_newer_settings(steps, settings) if settings else steps
+    settings: dict[str, object] = {}
+    for operation in operations:
+        if "configure" in operation:
+            settings.update(normalized(operation["settings"]))
+    if settings:
+        return queues.naming_newer_settings(steps, settings)
+    return steps
+
+
+def _with_fixed_delays(operations: list[dict]) -> list[dict]:
+    """Return the operations with a constant in the place of each delay that is a datetime. The real
+    delay would differ when the call is repeated."""
+    fixed_operations = []
+    for operation in operations:
+        fixed_s = fixed_delay(operation.get("delay"))
+        if fixed_s:
+            fixed_operations.append(operation | {"delay": fixed_s})
+        else:
+            fixed_operations.append(operation)
+    return fixed_operations
 
 
 def _reader_of_lease(caller: CallerState, operation: dict) -> Reader:
@@ -65,12 +73,11 @@ def _note_settled(caller: CallerState, operation: dict, outcome: Any) -> None:
     for verb in _LEASE_VERBS:
         if verb in operation:
             delay = operation.get("delay", 0.0)
-            ending = (
-                None
-                if verb == "extend"
-                else checked_ending(
-                    verb, None if delay == "backoff" else delay, operation.get("reason", "")
-                )
-            )
+            if verb == "extend":
+                ending = None  # the lease continues
+            else:
+                if delay == "backoff":
+                    delay = None
+                ending = checked_ending(verb, delay, operation.get("reason", ""))
             messages = leases.messages_of(caller, operation[verb])
             note_outcomes(messages, outcome, ending)
