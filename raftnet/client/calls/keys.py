@@ -23,7 +23,7 @@ from raftnet.wire.kvcommands import Condition, ConditionKind
 from raftnet.wire.slots import INDEX_BITS, INDEX_MASK
 
 KEYS_PAGE = 1_000
-_LOG_PAGE = 100  # entries; the first one would be enough
+_LOG_PAGE = 100  # the log entries that `time_left_ms` reads; the first one would be enough
 
 
 def get(key: str | bytes, local: str | None) -> Question[KeyItem | None]:
@@ -53,6 +53,8 @@ def cas(key: str | bytes, old: str | bytes | None, new: str | bytes, ttl_s: Time
 
 
 def _value_of(value: str | bytes, parameter: str) -> bytes:
+    """Return a value as bytes. If it is invalid, the error begins with the name of its
+    parameter."""
     try:
         return message_data(value, "value")
     except MalformedError as error:
@@ -67,13 +69,14 @@ def delete(key: str | bytes, condition: Condition | dict) -> Command[int | None]
 
 def pages(prefix: str | bytes, local: str | None) -> ItemSteps:
     """Yield Items of (key, version, value) for all keys with the prefix, page by page."""
-    after, more = b"", True
-    while more:
-        more, items = yield page(prefix, after, KEYS_PAGE, local)
+    after = b""
+    has_more = True
+    while has_more:
+        has_more, items = yield page(prefix, after, KEYS_PAGE, local)
         if not items:
             return
         yield Items(items)
-        after = items[-1][0]
+        after, _, _ = items[-1]
 
 
 def page(
@@ -92,18 +95,25 @@ def page(
 def time_left_ms(
     key: str | bytes, expires_ms: int, index: int, wait_s: float, routes: Routes
 ) -> Steps[int | None]:
-    """Return the remaining life of a key that was read at `index`. Reads do not advance the time of
-    an idle cluster, so this sends a request and takes its timestamp from the log. Returns None for
-    a token that may not do both."""
+    """Return the milliseconds until a key expires. It was read at `index`, and expires at the
+    replicated time `expires_ms`.
+
+    Reads do not advance the time of an idle cluster, so this sends a request and takes its
+    timestamp from the log. Returns None if the key never expires, or if the time cannot be read, as
+    with a token that may not do both. `wait_s` is added to each request's time limit.
+    """
     name = key_name(key)
-    grant, nodes = routes.home.grant, routes.nodes_of((index >> INDEX_BITS) + 1)
+    grant = routes.home.grant
+    # A read's index has the shard's number minus one in its high bits, and a log index below them.
+    nodes = routes.nodes_of((index >> INDEX_BITS) + 1)
+    log_index = index & INDEX_MASK
     if not expires_ms or grant.prefix or grant.role == Role.READ:
         return None
     try:
         yield Command(kvcommands.encode_kv_get(name), lambda status, _: status, wait_s, nodes=nodes)
         _, _, entries = yield Question(
             Kind.LOG,
-            requests.encode_log(False, (index & INDEX_MASK) + 1, _LOG_PAGE),
+            requests.encode_log(False, log_index + 1, _LOG_PAGE),  # False: not a local read
             Kind.LOG_REPLY,
             read_log,
             wait_s=wait_s,
@@ -114,11 +124,15 @@ def time_left_ms(
             raise
         return None
     stamps = [batch_stamp(entry.payload) for entry in entries if entry.kind == EntryKind.BATCH]
-    return max(expires_ms - stamps[-1], 0) if stamps else None
+    if not stamps:
+        return None
+    return max(expires_ms - stamps[-1], 0)
 
 
 def _read_item(status: int, payload: bytes) -> KeyItem | None:
-    return KeyItem(*kvcommands.decode_kv_get_result(payload)) if status == Status.OK else None
+    if status != Status.OK:
+        return None
+    return KeyItem(*kvcommands.decode_kv_get_result(payload))
 
 
 def _read_version(_: int, payload: bytes) -> int:
@@ -126,8 +140,13 @@ def _read_version(_: int, payload: bytes) -> int:
 
 
 def _read_deleted(status: int, payload: bytes) -> int | None:
-    return kvcommands.decode_version_result(payload) if status == Status.OK else None
+    if status != Status.OK:
+        return None
+    return kvcommands.decode_version_result(payload)
 
 
 def _read_page(status: int, payload: bytes) -> tuple[bool, list[tuple[bytes, int, bytes]]]:
-    return kvcommands.decode_kv_list_result(payload) if status == Status.OK else (False, [])
+    """Return whether more keys follow, and the rows (key, version, value)."""
+    if status != Status.OK:
+        return False, []
+    return kvcommands.decode_kv_list_result(payload)

@@ -1,4 +1,9 @@
-"""Leases: taking, extending and settling them. The last two return an outcome for each receipt."""
+"""Leases: taking, extending and settling them. The last two return an outcome for each receipt.
+
+An *Ending* (values/endings.py) says how a lease is settled: a verb such as "nack", with its delay
+and reason. The *program* is the user's code, as opposed to a consume() loop or a pool. A command's
+*marked* form is the part that stays the same when the call is resumed (steps.py, Command).
+"""
 
 import functools
 from collections.abc import Callable
@@ -50,15 +55,18 @@ def lease(
 ) -> Steps[list[LeasedMessage]]:
     """Lease up to `count` messages in one request."""
     check_count(count)
-    return _taking(caller, queue, lease_s, consumer)(count, wait_s, count)
+    take = _batch_taker(caller, queue, lease_s, consumer)
+    return take(count, wait_s, count)  # there is no later request, so the total is `count` too
 
 
 def lease_one(
     caller: CallerState, queue: bytes, lease_s: Time, wait_s: Time
 ) -> Steps[LeasedMessage | None]:
     """Lease the first message, or return None if none arrives."""
-    found = yield from lease(caller, queue, lease_s, 1, wait_s, None)
-    return found[0] if found else None
+    messages = yield from lease(caller, queue, lease_s, count=1, wait_s=wait_s, consumer=None)
+    if messages:
+        return messages[0]
+    return None
 
 
 def lease_once(
@@ -72,10 +80,13 @@ def lease_once(
 ) -> Steps[list[LeasedMessage]]:
     """Lease with a single wait of at most WAIT_PIECE_S, for a loop that retries by itself. Returns
     [] if the wait ends without a message, for any reason. `wrap` makes the step for a command."""
-    name, lease_ms = consumer_name(consumer), milliseconds(lease_s, "lease_s")
+    name = consumer_name(consumer)
+    lease_ms = milliseconds(lease_s, "lease_s")
     command = queuecommands.encode_lease(queue, lease_ms, count, round(wait_s * 1000), name)
     read = reader(caller, queue, lease_s)
-    return in_newest_form(caller, command, lambda form: wrap(Command(form, read, wait_s, command)))
+    return in_newest_form(
+        caller, command, lambda form: wrap(Command(form, read, wait_s, marked=command))
+    )
 
 
 def lease_pieces(
@@ -87,23 +98,29 @@ def lease_pieces(
     consumer: str | None,
 ) -> ItemSteps:
     """Lease up to `count` messages, or all, and yield Items with one list per request."""
-    return dequeues.pieces(caller, queue, _taking(caller, queue, lease_s, consumer), count, wait_s)
+    return dequeues.pieces(
+        caller, queue, _batch_taker(caller, queue, lease_s, consumer), count, wait_s
+    )
 
 
-def _taking(
+def _batch_taker(
     caller: CallerState, queue: bytes, lease_s: Time, consumer: str | None
 ) -> dequeues.Take:
+    """Return a function that leases one batch of messages with these options (see
+    dequeues.Take)."""
     lease_s = to_seconds(lease_s, "lease_s")
     lease_ms = milliseconds(lease_s, "lease_s")
     name = consumer_name(consumer)
-    given = b"" if consumer is None else name
+    # The default name must not be marked, because a process that resumes the request has another.
+    marked_name = b""
+    if consumer is not None:
+        marked_name = name
 
     def take(count: int, wait_s: Time, wanted: int) -> _Leasing:
         def encode(wait_ms: int) -> bytes:
             return queuecommands.encode_lease(queue, lease_ms, count, wait_ms, name)
 
-        # a process that resumes the request has a different default name
-        marked = queuecommands.encode_lease(queue, lease_ms, wanted, 0, given)
+        marked = queuecommands.encode_lease(queue, lease_ms, wanted, 0, marked_name)  # no wait
         return dequeues.take(encode, marked, reader(caller, queue, lease_s), count, wait_s, caller)
 
     return take
@@ -123,11 +140,14 @@ def reader(
 
 def consumer_name(name: str | None) -> bytes:
     """Return the label of a lease. The default names this process."""
-    return default_consumer().encode() if name is None else short_text(name, "consumer")
+    if name is None:
+        return default_consumer().encode()
+    return short_text(name, "consumer")
 
 
 def messages_of(caller: CallerState, receipts: Receipts) -> Receipts:
-    """Replace each receipt by its message, if a loop with auto_ack=False has yielded that."""
+    """Return the receipts, each replaced by its message if a loop with auto_ack=False has yielded
+    that message. If a plain receipt remains, note that in `caller.used_receipt`."""
     receipts = as_messages(receipts, caller.client_state.handed_over)
     caller.used_receipt |= has_plain_receipt(receipts)
     return receipts
@@ -138,11 +158,10 @@ def ack_of_program(
 ) -> Command[list[Outcome]]:
     """Acknowledge messages at the program's request, and notify their consume() loops."""
     receipts = messages_of(caller, receipts)
-    command = (
-        ack(receipts)
-        if result is None
-        else _command(encode_ack_with(receipts, result), receipts, ACK)
-    )
+    if result is None:
+        command = ack(receipts)
+    else:
+        command = _command(encode_ack_with(receipts, result), receipts, ACK)
     note_settling(receipts, "ack")
     return command
 
@@ -174,18 +193,26 @@ def ack_results(messages: list[LeasedMessage], results: list[JobResult]) -> Comm
     command = commands.encode_execute(acks)
     check_request_bytes(len(command))
     readers = [functools.partial(_read_outcomes, message, ACK) for message in messages]
-    return Command(
-        command,
-        lambda _, payload: [outcome for (outcome,) in decode_outcomes(payload, list(readers))],
-    )
+
+    def read(_: int, payload: bytes) -> list[Outcome]:
+        # Each acknowledgement has one receipt, so its result is a list of one outcome.
+        return [outcome for (outcome,) in decode_outcomes(payload, list(readers))]
+
+    return Command(command, read)
 
 
 def nack(receipts: Receipts, delay_s: Delay | None, reason: str) -> Command[list[Outcome]]:
-    """Give the messages back to their queue. The delivery counts as an attempt."""
+    """Give the messages back to their queue. The delivery counts as an attempt. If `delay_s` is
+    None, the queue's backoff applies."""
     ending = checked_ending("nack", delay_s, reason)
-    delay_ms = None if delay_s is None else milliseconds(delay_s, "delay_s")
+    delay_ms = None
+    if delay_s is not None:
+        delay_ms = milliseconds(delay_s, "delay_s")
     command = queuecommands.encode_nack(parse_receipts(receipts), delay_ms, reason_text(reason))
-    marked = nack(receipts, fixed, reason).command if (fixed := fixed_delay(delay_s)) else None
+    marked = None
+    fixed_s = fixed_delay(delay_s)
+    if fixed_s:  # the delay is a datetime, so the command differs when the call is repeated
+        marked = nack(receipts, fixed_s, reason).command
     return _command(command, receipts, ending)._replace(marked=marked)
 
 
@@ -193,17 +220,23 @@ def release(receipts: Receipts, delay_s: Delay = 0.0, reason: str = "") -> Steps
     """Give the messages back without counting an attempt. An older cluster gets a nack with
     `reason` instead."""
     # Not in_newest_form: after a refusal it would also avoid forms that the cluster does know.
-    return _or_else(release_command(receipts, delay_s, reason), nack(receipts, delay_s, reason))
+    return _with_fallback(
+        release_command(receipts, delay_s, reason), nack(receipts, delay_s, reason)
+    )
 
 
 def release_command(
     receipts: Receipts, delay_s: Delay = 0.0, reason: str = ""
 ) -> Command[list[Outcome]]:
-    """Return a release alone, which an older cluster refuses."""
+    """Return the RELEASE command, without the fallback of `release`. An older cluster refuses
+    it."""
     command = queuecommands.encode_release(
         parse_receipts(receipts), milliseconds(delay_s, "delay_s")
     )
-    marked = release_command(receipts, fixed).command if (fixed := fixed_delay(delay_s)) else None
+    marked = None
+    fixed_s = fixed_delay(delay_s)
+    if fixed_s:  # the delay is a datetime, so the command differs when the call is repeated
+        marked = release_command(receipts, fixed_s).command
     ending = checked_ending("release", delay_s, reason)
     return _command(command, receipts, ending)._replace(marked=marked)
 
@@ -218,7 +251,11 @@ def refund(receipts: Receipts) -> Command[list[Outcome]]:
     )
 
 
-def _or_else(newer: Command[list[Outcome]], older: Command[list[Outcome]]) -> Steps[list[Outcome]]:
+def _with_fallback(
+    newer: Command[list[Outcome]], older: Command[list[Outcome]]
+) -> Steps[list[Outcome]]:
+    """Send the command `newer`, or `older` if the cluster is too old for it, and return the
+    outcomes."""
     try:
         return (yield newer)
     except RefusedError as error:
@@ -238,8 +275,11 @@ def reject(receipts: Receipts, reason: str) -> Steps[list[Outcome]]:
 def settle(
     caller: CallerState, receipts: Receipts, ending: Ending, given: Delay | None = None
 ) -> Operation[list[Outcome]]:
-    """Send any Ending. `given` is its delay as the program passed it, possibly a due time."""
-    verb, delay_s, reason = ending.verb, given or ending.delay_s, ending.reason
+    """Return the operation that settles the messages as `ending` says. `given` is the delay as the
+    program passed it, possibly a datetime, and replaces the delay in `ending`."""
+    verb = ending.verb
+    delay_s = given or ending.delay_s
+    reason = ending.reason
     if verb == "ack":
         return ack(receipts)
     if verb == "nack":
@@ -254,10 +294,11 @@ def extend(receipts: Receipts, lease_s: Time) -> Command[list[Outcome]]:
     command = queuecommands.encode_extend(
         parse_receipts(receipts), milliseconds(lease_s, "lease_s")
     )
-    return _command(command, receipts, None)
+    return _command(command, receipts, ending=None)
 
 
 def _command(command: bytes, receipts: Receipts, ending: Ending | None) -> Command[list[Outcome]]:
+    """Return the request for a command about these receipts. `ending` is None for an extension."""
     check_request_bytes(len(command))
     return Command(command, functools.partial(_read_outcomes, receipts, ending))
 
@@ -265,10 +306,14 @@ def _command(command: bytes, receipts: Receipts, ending: Ending | None) -> Comma
 def _read_outcomes(
     receipts: Receipts, ending: Ending | None, _: int, payload: bytes
 ) -> list[Outcome]:
-    found = queueresults.decode_outcomes_result(payload)
-    count = len(receipts) if isinstance(receipts, list) else 1
-    if len(found) != count or max(found) > max(Outcome):
-        raise MalformedError(f"the reply has {len(found)} outcomes for {count} receipts")
-    outcomes = list(map(Outcome, found))
+    """Return the outcome for each receipt, and record it on those receipts that are messages."""
+    codes = queueresults.decode_outcomes_result(payload)
+    if isinstance(receipts, list):
+        count = len(receipts)
+    else:
+        count = 1
+    if len(codes) != count or max(codes) > max(Outcome):
+        raise MalformedError(f"the reply has {len(codes)} outcomes for {count} receipts")
+    outcomes = list(map(Outcome, codes))
     note_outcomes(receipts, outcomes, ending)
     return outcomes

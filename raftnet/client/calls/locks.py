@@ -18,13 +18,14 @@ from raftnet.errors import LockError, MalformedError, StateRefusedError
 from raftnet.wire.commands import Status
 from raftnet.wire.kvcommands import Condition, ConditionKind
 
-# The share of the time to live that must be left after each attempt to take a lock. The first is
+# The fraction of the time to live that must be left after each attempt to take a lock. The first is
 # strict, as one renewal is cheap; the others allow for a slow network.
 _SHARES_LEFT = (0.9, 0.5, 0.5, 0.5, 0.5)
 
 
 class LockClaim:
-    """One owner's claim to a lock. `number` is for fencing; `sure_until` is a time of `clock`."""
+    """One owner's claim to a lock. `number` is the fencing number. `sure_until` is the time, by
+    `clock`, until which the lock cannot have expired."""
 
     def __init__(self, key: str | bytes, owner: str, ttl_s: float) -> None:
         if not bounded_milliseconds(ttl_s, "ttl_s", "ttl_ms_max"):
@@ -47,18 +48,23 @@ class LockClaim:
         return clock() < self.sure_until and wall_clock() < self._sure_until_wall
 
     def take(self) -> Steps[bool]:
-        """Return True if it is ours now, with most of its time to live left, and False if somebody
-        else has it. Raises LockError if the cluster always answers too slowly for `ttl_s`."""
+        """Try to acquire the lock. Return True if this owner has it, with most of its time to live
+        left, and False if another owner has it.
+
+        If the reply was so slow that too little time is left, the lock is renewed. Raises LockError
+        if the cluster always answers too slowly for `ttl_s`.
+        """
         is_ours = False
         for share in _SHARES_LEFT:
-            is_ours = is_ours and (yield from self._try_to_renew())
+            if is_ours:
+                is_ours = yield from self._try_to_renew()
             if not is_ours:
                 is_ours = yield from self._create()
             if not is_ours:
                 return False
             if self.is_sure and self.sure_until - clock() > share * self._ttl_s:
                 return True
-        with contextlib.suppress(StateRefusedError):  # it has expired already
+        with contextlib.suppress(StateRefusedError):  # the lock may have expired already
             yield self.release()
         raise LockError(
             f"ttl_s {self._ttl_s:g} is too short for the lock {self.key!r}, because "
@@ -66,8 +72,10 @@ class LockClaim:
         )
 
     def _create(self) -> Steps[bool]:
-        sent = clock()
-        sent_wall = wall_clock()
+        """Create the lock's key if it is absent. Return whether this owner has the lock
+        afterwards."""
+        sent_at = clock()
+        sent_at_wall = wall_clock()
         try:
             self.number = yield keys.put(self.key, self.owner, self._ttl_s, ABSENT)
         except StateRefusedError as error:
@@ -75,14 +83,16 @@ class LockClaim:
                 raise
             if error.value != self._ours.value:
                 return False
-            # An earlier request took it, and its answer was lost: the time left is unknown.
-            self.number, self.sure_until = error.version or 0, 0.0
+            # An earlier request took the lock, and its answer was lost: the time left is unknown.
+            self.number = error.version or 0
+            self.sure_until = 0.0
         else:
-            self.sure_until = sent + self._ttl_s
-            self._sure_until_wall = sent_wall + self._ttl_s
+            self.sure_until = sent_at + self._ttl_s
+            self._sure_until_wall = sent_at_wall + self._ttl_s
         return True
 
     def _try_to_renew(self) -> Steps[bool]:
+        """Renew the lock. Return False if this owner no longer has it."""
         try:
             yield self.renew()
         except StateRefusedError as error:
@@ -93,14 +103,14 @@ class LockClaim:
 
     def renew(self) -> Command[int]:
         """Renew the lock. A StateRefusedError means that it is lost."""
-        sent = clock()
-        sent_wall = wall_clock()
+        sent_at = clock()
+        sent_at_wall = wall_clock()
         put = keys.put(self.key, self.owner, self._ttl_s, self._ours)
 
         def read(status: int, payload: bytes) -> int:
             version = put.read(status, payload)
-            self.sure_until = sent + self._ttl_s
-            self._sure_until_wall = sent_wall + self._ttl_s
+            self.sure_until = sent_at + self._ttl_s
+            self._sure_until_wall = sent_at_wall + self._ttl_s
             return version
 
         return put._replace(read=read)

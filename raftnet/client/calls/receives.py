@@ -1,5 +1,10 @@
-"""Leases with options, and settling them (protocol.md, Leases with options). A cluster below state
-version 5 gets an ordinary lease instead, and has no late receipts."""
+"""Leases with options, and settling them (protocol.md, Leases with options).
+
+With the option BATCH, a lease may take several messages of one group. With LATE, each message comes
+with its *past* (its original queue and its history), and its receipt is a *late receipt*, which can
+still settle the message after the lease has ended. A cluster below state version 5 gets an ordinary
+lease instead, and has no late receipts.
+"""
 
 from typing import Any, NamedTuple
 
@@ -30,8 +35,8 @@ def lease_batches(
     caller: CallerState, queue: bytes, lease_s: Time, count: int, wait_s: Time, consumer: str | None
 ) -> Steps[list[LeasedMessage]]:
     """Lease up to `count` messages, of which several may be of one group."""
-    found = yield from receive(caller, queue, lease_s, count, wait_s, consumer, BATCH)
-    return [each.message for each in found]
+    batch = yield from receive(caller, queue, lease_s, count, wait_s, consumer, BATCH)
+    return [received.message for received in batch]
 
 
 def receive(
@@ -43,9 +48,11 @@ def receive(
     consumer: str | None,
     options: int,
 ) -> Steps[list[Received]]:
-    """Lease up to `count` messages with these options."""
+    """Lease up to `count` messages. `options` has the bits LATE and BATCH, which an older cluster
+    lacks."""
     lease_s = to_seconds(lease_s, "lease_s")
-    lease_ms, name = milliseconds(lease_s, "lease_s"), leases.consumer_name(consumer)
+    lease_ms = milliseconds(lease_s, "lease_s")
+    name = leases.consumer_name(consumer)
     read_messages = leases.reader(caller, queue, lease_s)
 
     def encode(wait_ms: int, consumer_name: bytes = name) -> bytes:
@@ -56,32 +63,30 @@ def receive(
         if not (messages and options & LATE):
             return list(map(Received, messages))
         now_ms, pasts = receives.decode_pasts(payload)
-        return [Received(*pair, now_ms) for pair in zip(messages, pasts, strict=True)]
+        return [
+            Received(message, past, now_ms) for message, past in zip(messages, pasts, strict=True)
+        ]
 
     check_count(count)
+    # The default name must not be marked, because a process that resumes the request has another.
+    marked_name = b""
+    if consumer is not None:
+        marked_name = name
     try:
-        return (
-            yield from dequeues.take(
-                encode,
-                encode(0, b"" if consumer is None else name),
-                read,
-                count,
-                wait_s,
-                pause_s=_PAUSE_S,
-            )
-        )
+        marked = encode(wait_ms=0, consumer_name=marked_name)
+        return (yield from dequeues.take(encode, marked, read, count, wait_s, pause_s=_PAUSE_S))
     except RefusedError as error:
         if not _may_be_too_old(error):
             raise
-    return list(
-        map(Received, (yield from leases.lease(caller, queue, lease_s, count, wait_s, consumer)))
-    )
+    messages = yield from leases.lease(caller, queue, lease_s, count, wait_s, consumer)
+    return list(map(Received, messages))
 
 
 def settle(command: Settle) -> Steps[list[Outcome]]:
-    """Return the outcome for each receipt. On an older cluster, all are STALE."""
+    """Send a SETTLE, and return the outcome for each receipt. On an older cluster, all are
+    STALE."""
     try:
-        found = yield Command(
+        codes = yield Command(
             receives.encode_settle(command),
             lambda _, payload: queueresults.decode_outcomes_result(payload),
         )
@@ -89,9 +94,10 @@ def settle(command: Settle) -> Steps[list[Outcome]]:
         if not _may_be_too_old(error):
             raise
         return [Outcome.STALE] * len(command.receipts)
-    return list(map(Outcome, found))
+    return list(map(Outcome, codes))
 
 
 def _may_be_too_old(error: RefusedError) -> bool:
-    """An older leader forbids a token all operations that it does not know."""
+    """Return whether the refusal may mean that the cluster lacks the operation. That includes
+    FORBIDDEN, because an older leader forbids a token all operations that it does not know."""
     return is_too_old(error) or error.code == ErrorCode.FORBIDDEN

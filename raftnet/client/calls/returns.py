@@ -6,6 +6,7 @@ message with the highest priority, so that it is delivered next again. It loses 
 job any more.
 """
 
+from collections.abc import Callable
 from functools import partial
 
 from raftnet.client.calls import enqueues, leases
@@ -20,7 +21,7 @@ from raftnet.wire.operations import Operation, select
 from raftnet.wire.requests import Reply
 
 _TAKING = select(lambda row: row.takes)
-_FIRST = MachineConfig().priorities - 1
+_HIGHEST_PRIORITY = MachineConfig().priorities - 1
 _PIECE_BYTES = WireConfig().message_bytes_max  # a request has room for twice this
 _PIECE_COUNT = MachineConfig().redrive_count_max
 _REASON = "the call that leased it was cancelled"
@@ -33,42 +34,55 @@ def takes(command: bytes) -> bool:
 
 def queue_of(command: bytes) -> str:
     """Return the name of the queue that the command takes from, for display."""
-    at = OPERATION_AT + 1
-    return command[at + 1 : at + 1 + command[at]].decode("utf-8", "backslashreplace")
+    length = command[OPERATION_AT + 1]  # the name follows the operation, after a byte of length
+    start = OPERATION_AT + 2
+    return command[start : start + length].decode("utf-8", "backslashreplace")
 
 
 def can_adopt(request: Command, taken: Command) -> bool:
-    """Return whether `request` may use the result of `taken`: the two are equal, or `taken`
-    dequeues no more messages from the same queue."""
+    """Return whether `request` may use the result of the cancelled command `taken`. It may if the
+    two are equal, or if both dequeue from the same queue, and `taken` asks for no more messages
+    than `request`."""
     if request.marked is None:
         return False
     if request.marked == taken.marked:
         return True
-    if not request.command[OPERATION_AT] == taken.command[OPERATION_AT] == Operation.DEQUEUE:
+    are_dequeues = request.command[OPERATION_AT] == taken.command[OPERATION_AT] == Operation.DEQUEUE
+    if not are_dequeues:
         return False
     queue, count, _ = commands.decode_dequeue(request.command[OPERATION_AT:])
-    its_queue, its_count, _ = commands.decode_dequeue(taken.command[OPERATION_AT:])
-    return queue == its_queue and its_count <= count
+    taken_queue, taken_count, _ = commands.decode_dequeue(taken.command[OPERATION_AT:])
+    return queue == taken_queue and taken_count <= count
 
 
 def give_back(taken: Command, payload: bytes) -> Steps[None]:
-    """Return the messages of a result to their queue, in order."""
+    """Return the messages that a dequeue or lease took to their queue, in order. `payload` is the
+    result of the command `taken`."""
     if taken.command[OPERATION_AT] != Operation.DEQUEUE:
-        found = read_leased(Status.OK, payload)
-        yield from leases.release([message.receipt for message in found], 0.0, _REASON)
+        leased = read_leased(Status.OK, payload)
+        receipts = [message.receipt for message in leased]
+        yield from leases.release(receipts, delay_s=0.0, reason=_REASON)
         return
     queue, _, _ = commands.decode_dequeue(taken.command[OPERATION_AT:])
     messages = commands.decode_messages(payload)
-    put_first = partial(_move_in, messages[0][0]) if (yield from _is_topic(queue)) else _put_first
-    piece: list[str | bytes] = []
-    size = 0
-    for _, message in messages:
-        if len(piece) == _PIECE_COUNT or piece and size + len(message) > _PIECE_BYTES:
-            yield put_first(queue, piece)
-            piece, size = [], 0
-        piece.append(message)
-        size += len(message)
-    yield put_first(queue, piece)
+    put_back: Callable[[bytes, list[str | bytes]], Command] = _put_first
+    is_topic = yield from _is_topic(queue)
+    if is_topic:
+        first_id, _ = messages[0]
+        put_back = partial(_move_in, first_id)
+
+    # Enqueue the bodies in batches that fit into one request.
+    batch: list[str | bytes] = []
+    batch_bytes = 0
+    for _, body in messages:
+        would_be_too_large = batch and batch_bytes + len(body) > _PIECE_BYTES
+        if len(batch) == _PIECE_COUNT or would_be_too_large:
+            yield put_back(queue, batch)
+            batch = []
+            batch_bytes = 0
+        batch.append(body)
+        batch_bytes += len(body)
+    yield put_back(queue, batch)
 
 
 def give_back_reply(taken: Command, reply: Reply) -> Steps[None]:
@@ -79,8 +93,9 @@ def give_back_reply(taken: Command, reply: Reply) -> Steps[None]:
 
 
 def _is_topic(queue: bytes) -> Steps[bool]:
+    """Return whether the queue has subscribers. An older cluster has no topics."""
     try:
-        found = yield Command(
+        description = yield Command(
             queuecommands.newest_form(queuecommands.encode_describe(queue)),
             lambda _, payload: queueresults.decode_describe_with_result(payload),
         )
@@ -88,21 +103,28 @@ def _is_topic(queue: bytes) -> Steps[bool]:
         if not is_too_old(error):
             raise
         return False
-    return found.subscribers > 0
+    return description.subscribers > 0
 
 
 def _put_first(queue: bytes, messages: list[str | bytes]) -> Command:
-    return Command(enqueues.encode_enqueue(queue, messages, _FIRST), lambda status, _: status)
+    """Return the command that enqueues the messages with the highest priority."""
+    return Command(
+        enqueues.encode_enqueue(queue, messages, _HIGHEST_PRIORITY), lambda status, _: status
+    )
 
 
 def _move_in(first_id: int, topic: bytes, messages: list[str | bytes]) -> Command:
-    """Return messages to a topic's own queue. An enqueue would publish them again, so one
-    transaction puts them into a temporary queue and redrives them from there."""
-    temporary = b"%b/returned-%d" % (topic[:200], first_id)  # within a token's prefix
+    """Return the command that puts messages back into a topic's own queue.
+
+    An enqueue would publish them again, so one transaction puts them into a temporary queue and
+    redrives them from there. `first_id` makes that queue's name unique.
+    """
+    # The name begins with the topic's, to be within a token's prefix. It is cut to fit the suffix.
+    temporary = b"%b/returned-%d" % (topic[:200], first_id)
     return Command(
         commands.encode_execute(
             [
-                enqueues.encode_enqueue(temporary, messages, _FIRST),
+                enqueues.encode_enqueue(temporary, messages, _HIGHEST_PRIORITY),
                 queuecommands.encode_redrive(temporary, topic, len(messages)),
             ]
         ),
