@@ -1,8 +1,9 @@
 """Cancelling jobs that may be running (docs/internals/details.md, Stopping a job).
 
-A leased message cannot be removed, so it gets the key `QUEUE/stop/ID`, which pools read. Whoever
-then finds the message gone cancels its children, and replaces that key with `QUEUE/stopped/ID`, for
-a run that has lost its lease. Every function here can safely be repeated.
+A leased message cannot be removed, so it gets a *stop request*: the key `QUEUE/stop/ID`, which
+pools read. The client or pool that then finds the message gone cancels its children. It also
+replaces that key with `QUEUE/stopped/ID`, which stops a run that has lost its lease. Every function
+here can safely be repeated.
 """
 
 from collections import defaultdict
@@ -26,7 +27,7 @@ from raftnet.wire.jobs import JOB_QUEUE_BYTES_MAX
 from raftnet.wire.queueresults import Outcome
 from raftnet.wire.reservedkeys import JobKeys
 
-_STOPPED_S = 3600
+_STOPPED_S = 3600  # the time to live of the key `QUEUE/stopped/ID`
 
 
 def cancel_running(caller: CallerState, queue: str, ids: Iterable[int] | int) -> Steps[IdOutcomes]:
@@ -38,65 +39,69 @@ def cancel_running(caller: CallerState, queue: str, ids: Iterable[int] | int) ->
         )
     outcomes, gone = yield from _cancel_or_request(caller, queue, ids)
     yield from _conclude(caller, gone)
-    unknown = {job.result: job.id for job in gone if outcomes[job.id] == "unknown"}
-    for key in sorted((yield from workflows.existing(caller, list(unknown)))):
-        item = yield keys.get(key, None)
-        if item and JobOutcome.of(item.value) == ("failed", b"purged"):  # by purge --leased
-            outcomes[unknown[key]] = "stopping"
+    # A job that `purge --leased` has removed is unknown to its queue, but may still be running.
+    unknown_ids = {job.result: job.id for job in gone if outcomes[job.id] == "unknown"}
+    result_keys = yield from workflows.existing(caller, list(unknown_ids))
+    for key in sorted(result_keys):
+        item = yield keys.get(key, local=None)
+        if item and JobOutcome.of(item.value) == ("failed", b"purged"):
+            outcomes[unknown_ids[key]] = "stopping"
     return outcomes
 
 
 def _cancel_or_request(
     caller: CallerState, queue: str, ids: Iterable[int] | int
 ) -> Steps[tuple[IdOutcomes, list[JobKeys]]]:
-    """Return the outcomes, and the jobs that are no longer in the queue."""
+    """Cancel the messages that are not leased, and store a stop request for each leased one.
+    Return the outcome for each id, and the jobs that are no longer in the queue."""
     outcomes = yield from messages.cancel(caller, queue_name(queue), ids)
     gone = _gone(queue, outcomes)
-    if leased := [id for id, word in outcomes.items() if word == "leased"]:
-        yield from workflows.execute_all(
-            caller, [{"put": JobKeys(queue, id).stop, "value": "", "ttl": KEPT_S} for id in leased]
-        )
-        # A pool that has given a message back by now may not read the requests again.
-        gone += _gone(queue, (yield from messages.cancel(caller, queue_name(queue), leased)))
+    leased = [id for id, outcome in outcomes.items() if outcome == "leased"]
+    if leased:
+        requests = [{"put": JobKeys(queue, id).stop, "value": "", "ttl": KEPT_S} for id in leased]
+        yield from workflows.execute_all(caller, requests)
+        # Cancel again: a pool that has given a message back by now may not read the requests again.
+        second_outcomes = yield from messages.cancel(caller, queue_name(queue), leased)
+        gone += _gone(queue, second_outcomes)
     outcomes |= dict.fromkeys(leased, "stopping")
     return outcomes, gone
 
 
 def _gone(queue: str, outcomes: IdOutcomes) -> list[JobKeys]:
-    return [JobKeys(queue, id) for id, word in outcomes.items() if word != "leased"]
+    """Return the jobs that are no longer in the queue after a cancel with these outcomes."""
+    return [JobKeys(queue, id) for id, outcome in outcomes.items() if outcome != "leased"]
 
 
 def _conclude(caller: CallerState, gone: list[JobKeys]) -> Steps[None]:
-    """Cancel the descendants of removed jobs, and close their requests. A parent is always removed
-    before its children, or it would see them fail."""
-    families, seen = [gone], set(gone)
-    while families:
-        for queue, ids in (yield from _child_ids(caller, families.pop(), seen)).items():
-            families.append((yield from _cancel_or_request(caller, queue, ids))[1])
-    yield from workflows.execute_all(
-        caller,
-        [
-            operation
-            for job in gone
-            for operation in (
-                {"put": job.stopped, "value": "", "ttl": _STOPPED_S},
-                {"delete": job.stop},
-            )
-        ],
-    )
+    """Cancel the descendants of removed jobs, and replace those jobs' stop requests with the key
+    `stopped`. A parent is always removed before its children, or it would see them fail."""
+    parent_lists = [gone]  # removed jobs whose children are not cancelled yet
+    seen = set(gone)
+    while parent_lists:
+        children = yield from _child_ids(caller, parent_lists.pop(), seen)
+        for queue, ids in children.items():
+            _, gone_children = yield from _cancel_or_request(caller, queue, ids)
+            parent_lists.append(gone_children)
+    operations: list[dict] = []
+    for job in gone:
+        operations.append({"put": job.stopped, "value": "", "ttl": _STOPPED_S})
+        operations.append({"delete": job.stop})
+    yield from workflows.execute_all(caller, operations)
 
 
 def _child_ids(
     caller: CallerState, jobs: list[JobKeys], seen: set[JobKeys]
 ) -> Steps[dict[str, list[int]]]:
-    """Return the ids of the children that are not in `seen`, by queue, and add them to it."""
+    """Return the ids of these jobs' children, by queue. Children that are in `seen` are left out,
+    and the others are added to it."""
     ids_by_queue = defaultdict(list)
     existing_keys = yield from workflows.existing(caller, [job.steps for job in jobs])
     for job in jobs:
         if job.steps not in existing_keys:
             continue
-        head_item = yield keys.get(job.steps, None)
-        for child in (yield from stepreader.read_unread_children(job, head_item)):
+        head_item = yield keys.get(job.steps, local=None)
+        children = yield from stepreader.read_unread_children(job, head_item)
+        for child in children:
             if child not in seen:
                 seen.add(child)
                 ids_by_queue[child.queue].append(child.id)
@@ -107,36 +112,37 @@ def _child_ids(
 
 
 def requested(queue: str) -> Steps[set[int]]:
-    """Return the ids of the messages that have an open request."""
+    """Return the ids of the queue's messages that have a stop request."""
     prefix = queue_name(queue) + reservedkeys.STOP.folder_bytes
-    names = [
-        key[len(prefix) :] for key, _, value in (yield from list_keys(prefix)) if not value
-    ]  # a key with a value belongs to the user's program
-    return {
-        int(name) for name in names if name.isdigit() and name[:1] != b"0" and int(name) <= U64_MAX
-    }
+    rows = yield from list_keys(prefix)
+    ids = set()
+    for key, _, value in rows:
+        if value:  # a key with a value belongs to the user's program
+            continue
+        digits = key[len(prefix) :]
+        if digits.isdigit() and not digits.startswith(b"0") and int(digits) <= U64_MAX:
+            ids.add(int(digits))
+    return ids
 
 
 def carry_out(caller: CallerState, queue: str, ids: Sequence[int]) -> Steps[None]:
-    """Complete the requests for those of the messages that are not leased."""
+    """Complete the stop requests of these messages, except for the messages that are still
+    leased."""
     outcomes = yield from messages.cancel(caller, queue_name(queue), ids)
     yield from _conclude(caller, _gone(queue, outcomes))
 
 
 def remove_leased(caller: CallerState, leased: list[LeasedMessage]) -> Steps[list[Outcome]]:
-    """End the leases of one queue's stopped jobs. Call `carry_out` next."""
+    """Release and cancel the stopped jobs of one queue, and return each release's outcome. If one
+    of the leases is lost, the messages are only released. Call `carry_out` next."""
+    operations: list[dict] = [
+        {"release": leased, "delay": CANCELLED.delay_s},
+        {"cancel": leased[0].queue, "ids": [message.id for message in leased]},
+    ]
     try:
-        return (
-            yield from execute(
-                caller,
-                [
-                    {"release": leased, "delay": CANCELLED.delay_s},
-                    {"cancel": leased[0].queue, "ids": [message.id for message in leased]},
-                ],
-                None,
-            )
-        )[0]
+        release_outcomes, _ = yield from execute(caller, operations, when=None)
+        return release_outcomes
     except RefusedError as error:
-        if error.status != Status.ABORTED:  # else a lease has been lost
+        if error.status != Status.ABORTED:  # ABORTED means that a lease has been lost
             raise
     return (yield leases.release_command([*leased], CANCELLED.delay_s or 0))

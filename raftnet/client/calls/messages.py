@@ -1,4 +1,8 @@
-"""Operations on single messages: listing, searching, cancelling and promoting them."""
+"""Operations on single messages: listing, searching, cancelling and promoting them.
+
+A *position* (wire/listings.py) is a point in the order of a listing, and a *cursor* is its text for
+users. A message is *behind* while it waits for its turn in a group.
+"""
 
 import re
 from collections.abc import Callable, Iterable, Sequence
@@ -53,7 +57,7 @@ STATES = {
     "all": sum(State),
 }
 _LIMITS = MachineConfig()
-_CURSOR = re.compile(
+_CURSOR = re.compile(  # state.number.place, and the group in hexadecimal if there is one
     r"(ready|delayed|leased|behind)\.([0-9]{1,20})\.([0-9]{1,20})"
     r"(?:\.((?:[0-9a-f]{2}){1,255}))?"
 )
@@ -92,70 +96,105 @@ def listing(
     requests_max: int | None,
     group: str | bytes | None = None,
 ) -> Steps[tuple[int, MessagePage]]:
-    """Return the replicated time and up to `limit` messages. Queue.inspect has the arguments."""
+    """Return the replicated time in ms and up to `limit` messages, read with at most `requests_max`
+    requests. Queue.inspect explains the other arguments."""
     if state is not None and (not isinstance(state, str) or state not in STATES):
         raise MalformedError(f"state must be one of {', '.join(STATES)}, not {shown(state)}")
     if id is not None and after is not None:
         raise MalformedError("id selects one message, so it cannot be combined with after")
     check_count(limit, "limit")
-    query = Query(
-        queue,
-        STATES[state or "all"],
-        0 if id is None else check_ids([id])[0],
-        short_text(b"" if find is None else find, "find"),
-        START,
-        WHOLE_BODY if preview is None else check_count(preview, "preview"),
-        ALL_EVENTS if preview is None else 1,
-    )
-    requests = U64_MAX if requests_max is None else check_count(requests_max, "requests_max")
+    query = _first_query(queue, state, id, find, preview)
+    requests = U64_MAX
+    if requests_max is not None:
+        requests = check_count(requests_max, "requests_max")
     if after is not None:
-        query = query._replace(after=(yield from _position(query, after, local, state)))
+        position = yield from _position(query, after, local, state)
+        query = query._replace(after=position)
     if state is None and id is None and find is None and group is None:
+        # Without any selection, list only one state: that of the position, or else "ready".
         query = query._replace(states=STATES[_state_name(query.after)])
-    name = b"" if group is None else group_name(group)
-    is_whole = query.after == START and not (query.id or query.find or name)
-    found = MessagePage()
+    wanted_group = b""
+    if group is not None:
+        wanted_group = group_name(group)
+    lists_whole_states = query.after == START and not (query.id or query.find or wanted_group)
+
+    result = MessagePage()
     for _ in range(requests):
-        query = query._replace(limit=min(limit - len(found), _LIMITS.shown_count_max))
-        page = yield from _page_of_group(query, name, local) if name else _page(query, local)
-        found += page.messages
-        found.waiting, found.counts = (
-            page.waiting,
-            page.counts._replace(
-                scheduled=page.counts.scheduled + page.waiting,
-                retrying=page.counts.retrying - page.waiting,
-            ),
+        query = query._replace(limit=min(limit - len(result), _LIMITS.shown_count_max))
+        if wanted_group:
+            page = yield from _page_of_group(query, wanted_group, local)
+        else:
+            page = yield from _page(query, local)
+        result += page.messages
+        result.waiting = page.waiting
+        # The node counts the waiting messages as retrying, but the result counts them as scheduled.
+        result.counts = page.counts._replace(
+            scheduled=page.counts.scheduled + page.waiting,
+            retrying=page.counts.retrying - page.waiting,
         )
-        # Do not search all delayed messages for more retries than there are.
-        total = sum(count for name, count in found.by_state.items() if STATES[name] & query.states)
-        is_last = page.following == START or is_whole and total == len(found) == len(page.messages)
-        found.after = None if is_last else cursor_of(page.following)
-        if is_last or len(found) == limit:
+
+        # Stop if one page has all messages that the counts promise. That avoids searching all
+        # delayed messages for more retries than there are.
+        total = sum(count for name, count in result.by_state.items() if STATES[name] & query.states)
+        has_all = lists_whole_states and total == len(result) == len(page.messages)
+        if page.following == START or has_all:
+            result.after = None
+            break
+        result.after = cursor_of(page.following)
+        if len(result) == limit:
             break
         query = query._replace(after=page.following)
-    return page.now_ms, found
+    return page.now_ms, result
+
+
+def _first_query(
+    queue: bytes, state: str | None, id: int | None, find: str | bytes | None, preview: int | None
+) -> Query:
+    """Check these arguments of `listing`, and return the query that begins at the start."""
+    states = STATES[state or "all"]
+    message_id = 0  # any message
+    if id is not None:
+        message_id = check_ids([id])[0]
+    if find is None:
+        find = b""
+    text = short_text(find, "find")
+    if preview is None:
+        return Query(queue, states, message_id, text, START, WHOLE_BODY, ALL_EVENTS)
+    body_bytes_max = check_count(preview, "preview")
+    return Query(queue, states, message_id, text, START, body_bytes_max, events_max=1)
 
 
 def _page(query: Query, local: str | None) -> Steps[Page]:
+    """Return one page of the listing. On an older cluster, the error says which version it
+    needs."""
     return needing_version_4(
         read_page(query, local), "selecting messages by state, id or text needs"
     )
 
 
 def _page_of_group(query: Query, group: bytes, local: str | None) -> Steps[Page]:
-    """Filter a page, because nodes cannot select a group. The messages that are behind are in the
-    order of their groups, so those of other groups are skipped."""
+    """Return a page with only the messages of one group. Nodes cannot select a group, so this reads
+    a full page and filters it."""
     page = yield from _page(query._replace(limit=_LIMITS.shown_count_max), local)
-    found, following = [each for each in page.messages if each.group == group], page.following
-    if len(found) > query.limit:
-        following = found[query.limit - 1].position
+    matches = [message for message in page.messages if message.group == group]
+    following = page.following
+    if len(matches) > query.limit:
+        following = matches[query.limit - 1].position
     elif following.state == State.BEHIND and following.group != group:
-        following = Position(State.BEHIND, group=group) if following.group < group else START
-    return page._replace(messages=found[: query.limit], following=following)
+        # The messages that are behind are sorted by group, so other groups can be skipped.
+        if following.group < group:
+            following = Position(State.BEHIND, group=group)
+        else:
+            following = START  # the end of the listing
+    return page._replace(messages=matches[: query.limit], following=following)
 
 
 def read_page(query: Query, local: str | None = None, wait_s: float = 0.0) -> Steps[Page]:
-    """Return a page that tells waiting messages from retrying ones, if the cluster can."""
+    """Return one page of a listing. `wait_s` is added to the time limit.
+
+    The page distinguishes waiting messages from retrying ones. An older cluster refuses that option
+    as malformed, and is then asked without it.
+    """
 
     def question(states: int) -> Question[Page]:
         return read(
@@ -179,14 +218,19 @@ def read_page(query: Query, local: str | None = None, wait_s: float = 0.0) -> St
 
 
 def _state_name(position: Position) -> str:
-    return next((name for name in _CURSOR_STATES if STATES[name] & position.state), "ready")
+    """Return the name of the position's state as a cursor has it; "ready" for the start."""
+    for name in _CURSOR_STATES:
+        if STATES[name] & position.state:
+            return name
+    return "ready"
 
 
 def cursor_of(position: Position) -> str:
     """Return the text that continues a listing after this position."""
-    return f"{_state_name(position)}.{position.number}.{position.place}" + (
-        f".{position.group.hex()}" if position.group else ""
-    )
+    cursor = f"{_state_name(position)}.{position.number}.{position.place}"
+    if position.group:
+        cursor += f".{position.group.hex()}"
+    return cursor
 
 
 def _position(
@@ -196,7 +240,8 @@ def _position(
     if isinstance(after, str) and re.fullmatch("[0-9]{1,20}", after):
         after = int(after)
     if isinstance(after, int) and not isinstance(after, bool) and 0 < after <= U64_MAX:
-        page = yield from _page(Query(query.queue, STATES["all"], after, body_bytes_max=0), local)
+        by_id = Query(query.queue, STATES["all"], id=after, body_bytes_max=0)
+        page = yield from _page(by_id, local)
         if not page.messages:
             raise MalformedError(
                 f"after: the queue has no message {after}; pass the cursor of the "
@@ -204,20 +249,14 @@ def _position(
             )
         position = page.messages[0].position
         if state is None and position.state != State.READY:
-            # It may have been ready on the previous page; then all ready messages would be skipped.
+            # The message may have been ready on the previous page. Continuing from its new position
+            # would then skip all ready messages.
             raise MalformedError(
                 f"after: message {after} is {page.messages[0].state}; select that "
                 "state, or pass the cursor of the previous page"
             )
     else:
-        match = _CURSOR.fullmatch(after) if isinstance(after, str) else None
-        if match is None or max(int(match[2]), int(match[3])) > U64_MAX:
-            raise MalformedError(
-                f"after must be a message id or the cursor of the previous page, not {shown(after)}"
-            )
-        position = Position(
-            _CURSOR_STATES[match[1]], int(match[2]), int(match[3]), bytes.fromhex(match[4] or "")
-        )
+        position = _parse_cursor(after)
     name = _state_name(position)
     if not STATES[name] & query.states:
         raise MalformedError(
@@ -225,6 +264,22 @@ def _position(
             "does not include; use the cursor of the listing's previous page"
         )
     return position
+
+
+def _parse_cursor(after: str | int) -> Position:
+    """Return the position that a cursor names. Raises MalformedError for any other value."""
+    if isinstance(after, str):
+        match = _CURSOR.fullmatch(after)
+        if match is not None:
+            state, number, place, group_hex = match.groups(default="")
+            position = Position(
+                _CURSOR_STATES[state], int(number), int(place), bytes.fromhex(group_hex)
+            )
+            if max(position.number, position.place) <= U64_MAX:
+                return position
+    raise MalformedError(
+        f"after must be a message id or the cursor of the previous page, not {shown(after)}"
+    )
 
 
 def waiters(queue: bytes, limit: int, local: str | None) -> Steps[list[Waiter]]:
@@ -266,16 +321,20 @@ def _change(
     caller: CallerState,
     encode: Callable[[Sequence[int]], bytes],
     ids: list[int],
-    done: str,
+    success: str,
     subject: str,
     version: int = 4,
 ) -> Steps[IdOutcomes]:
-    found = IdOutcomes()
-    for at in range(0, len(ids), _LIMITS.ids_per_command_max):
-        some = ids[at : at + _LIMITS.ids_per_command_max]
-        found |= yield from needing_version(
-            version,
-            send_piece(caller, encode(some), partial(read_id_outcomes, some, done), at, at > 0),
-            subject,
-        )
-    return found
+    """Send the command `encode(batch)` for each batch of the ids, and return each id's outcome.
+
+    `success` is the outcome of a message that was changed. If the cluster's state version is below
+    `version`, the error begins with `subject`.
+    """
+    outcomes = IdOutcomes()
+    for start in range(0, len(ids), _LIMITS.ids_per_command_max):
+        batch = ids[start : start + _LIMITS.ids_per_command_max]
+        command = encode(batch)
+        read_outcomes = partial(read_id_outcomes, batch, success)
+        request = send_piece(caller, command, read_outcomes, done=start, is_continuation=start > 0)
+        outcomes |= yield from needing_version(version, request, subject)
+    return outcomes

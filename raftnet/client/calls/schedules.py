@@ -1,4 +1,6 @@
-"""Schedules: setting, removing and listing them."""
+"""Schedules: setting, removing and listing them. A *tick* is a time at which a schedule enqueues
+its message.
+"""
 
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -53,9 +55,10 @@ def schedule(
     """Add or replace a schedule, and return whether that changed anything."""
     from raftnet.input.timetable import checked_rule  # slow to load, seldom needed
 
-    rule, zone = checked_rule(
-        None if every_s is None else to_seconds(every_s, "every_s"), cron, zone
-    )
+    interval_s = None
+    if every_s is not None:
+        interval_s = to_seconds(every_s, "every_s")
+    rule, zone = checked_rule(interval_s, cron, zone)
     return Command(
         schedules.encode_schedule(
             schedules.Schedule(
@@ -75,31 +78,36 @@ def schedule(
 
 def unschedule(queue: bytes, name: str) -> Command[bool]:
     """Remove a schedule, and return whether it existed."""
+    # A schedule without a rule removes the one with its name.
     removed = schedules.Schedule(queue, short_name(name, "a schedule's name"))
     return Command(schedules.encode_schedule(removed), read_changed)
 
 
 def get(queue: bytes, name: str) -> Steps[schedules.Schedule | None]:
     """Return a schedule with its message, if it exists."""
-    _, found = yield read(
+    _, rows = yield read(
         schedules.encode_schedule_get(queue, short_name(name, "a schedule's name")),
         lambda _, payload: schedules.decode_schedules_result(payload),
     )
-    return found[0] if found else None
+    if rows:
+        return rows[0]
+    return None
 
 
 def run(queue: bytes, name: str, now_s: int) -> Steps[int | None]:
-    """Enqueue a schedule's message as a tick at `now_s` would. Returns its id, or None if there
-    is no such schedule."""
-    if (found := (yield from get(queue, name))) is None:
+    """Enqueue a schedule's message as a tick at `now_s` would. Returns the message's id, or None if
+    there is no such schedule."""
+
+    def read_message_id(_: int, payload: bytes) -> int:
+        message_id, _is_duplicate = queueresults.decode_enqueue_with_result(payload)[0]
+        return message_id
+
+    stored = yield from get(queue, name)
+    if stored is None:
         return None
-    return (
-        yield Command(
-            jobs.encode_send(schedules.send_of(found, now_s)),
-            lambda _, payload: queueresults.decode_enqueue_with_result(payload)[0][0],
-            marked=jobs.encode_send(schedules.send_of(found, 0)),
-        )
-    )
+    command = jobs.encode_send(schedules.send_of(stored, now_s))
+    marked = jobs.encode_send(schedules.send_of(stored, 0))  # a resumed call has another `now_s`
+    return (yield Command(command, read_message_id, marked=marked))
 
 
 def listing(queue: str | None, local: str | None) -> Steps[list[Schedule]]:
@@ -114,7 +122,8 @@ def listing(queue: str | None, local: str | None) -> Steps[list[Schedule]]:
 
 
 def _listed(row: schedules.Schedule) -> Schedule:
-    found = Schedule(
+    """Convert a row of the listing into the Schedule that users get."""
+    listed = Schedule(
         as_text(row.queue),
         as_text(row.name),
         as_text(row.rule),
@@ -122,6 +131,7 @@ def _listed(row: schedules.Schedule) -> Schedule:
         row.next_s or None,
         row.last_s or None,
     )
-    found.group, found.priority = as_text(row.group) or None, row.priority
-    found.ttl_s = row.ttl_ms / 1000
-    return found
+    listed.group = as_text(row.group) or None
+    listed.priority = row.priority
+    listed.ttl_s = row.ttl_ms / 1000
+    return listed

@@ -9,7 +9,7 @@ from raftnet.client.values.checks import queue_name
 from raftnet.wire import topics
 from raftnet.wire.pages import ROWS_MAX, Cursor
 
-_FILTERED_ROWS = 128  # a page may end with rows of other names
+_FILTERED_ROWS = 128  # the page size for one name; a page may end with rows of other names
 
 
 def subscribe(queue: bytes, topic: str, subscribed: bool) -> Command[bool]:
@@ -22,20 +22,30 @@ def subscribe(queue: bytes, topic: str, subscribed: bool) -> Command[bool]:
 def subscriptions(
     topic: str | None, queue: str | None, local: str | None
 ) -> Steps[list[tuple[str, str]]]:
-    """Return the sorted pairs (topic, queue). None matches any name."""
+    """Return the subscriptions of this queue to this topic, as sorted pairs (topic, queue). None
+    matches any name."""
     if topic is not None:
-        queue_name(topic, "topic")
+        queue_name(topic, "topic")  # only checks the name
+    wanted_queue = None
+    if queue is not None:
+        wanted_queue = queue_name(queue)
+    # A listing by queue has the rows (queue, topic), and otherwise they are (topic, queue).
     by_queue = topic is None and queue is not None
-    wanted = None if queue is None else queue_name(queue)
+    first_name = topic
+    if by_queue:
+        first_name = queue
     rows = yield from read_pages(
         lambda after, limit: topics.encode_subscriptions(b"", by_queue, after, limit),
         topics.decode_subscriptions_result,
-        queue if by_queue else topic,
+        first_name,
         local,
     )
-    pairs = [row[::-1] for row in rows] if by_queue else rows
+    if by_queue:
+        rows = [(row_topic, row_queue) for row_queue, row_topic in rows]
     return [
-        (as_text(first), as_text(second)) for first, second in pairs if wanted in (None, second)
+        (as_text(row_topic), as_text(row_queue))
+        for row_topic, row_queue in rows
+        if wanted_queue is None or row_queue == wanted_queue
     ]
 
 
@@ -45,21 +55,29 @@ def read_pages(
     only: str | None,
     local: str | None,
 ) -> Steps[list[Any]]:
-    """Return the rows of a listing, which start with two names. With `only`, return just the rows
-    whose first name is that one."""
-    first = b"" if only is None else queue_name(only)
+    """Read all pages of a listing whose rows begin with two names, and return the rows.
+
+    `encode(after, limit)` returns the command for one page, and `decode` returns whether more
+    follow, and the page's rows. With `only`, return just the rows that have this first name.
+    """
+    wanted = b""
+    if only is not None:
+        wanted = queue_name(only)
+    limit = ROWS_MAX
+    if wanted:
+        limit = _FILTERED_ROWS
     rows: list[Any] = []
-    after = first, b""
+    after = wanted, b""
     while True:
-        more, page = yield read(
-            encode(after, _FILTERED_ROWS if first else ROWS_MAX),
-            lambda _, payload: decode(payload),
-            local,
-        )._replace(about=first)
-        rows += [row for row in page if not first or row[0] == first]
-        if not more or first and page[-1][0] != first:
+        question = read(encode(after, limit), lambda _, payload: decode(payload), local)
+        has_more, page = yield question._replace(about=wanted)
+        rows += [row for row in page if not wanted or row[0] == wanted]
+        if not has_more:
             return rows
-        after = page[-1][:2]
+        first_name, second_name = page[-1][:2]
+        if wanted and first_name != wanted:  # the listing has passed the wanted rows
+            return rows
+        after = first_name, second_name
 
 
 def as_text(name: bytes) -> str:
