@@ -1,12 +1,20 @@
-"""Finds out what became of a job, and where its workflow is. Only reads are sent, so a token with
-the role `read` is enough, and the parts of the result may be from slightly different moments."""
+"""Finds out what became of a job, and where its workflow is.
+
+Only reads are sent, so a token with the role `read` is enough, and the parts of the result may be
+from slightly different moments.
+
+A workflow stores an *entry* for each step or wait, and its *timeline* (values/timelines.py) has a
+row for each entry. A *gather* is a wait for child jobs. A *marker* is the text in a message's field
+`parent`. It names the child's parent job, or a key that exists until a database transaction
+commits.
+"""
 
 import contextlib
 import json
 import re
 from bisect import bisect_right
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -24,9 +32,13 @@ from raftnet.wire.listings import Listed
 from raftnet.wire.reservedkeys import JobKeys
 
 STEPS_MAX = 500
-_PENDING_MAX = 10  # listed children of one gather that have not failed
-_GATHERS_MAX = 10  # whose children are read
-_SEARCHES_MAX = 40  # requests for the retrying children in one queue
+_PENDING_MAX = 10  # the most children of one gather that are listed although they have not failed
+_GATHERS_MAX = 10  # the most gathers whose children are read
+_SEARCHES_MAX = 40  # the most requests that search one queue for retrying children
+_PROGRESS_LENGTH = 1024  # a longer progress report is cut
+_VALUE_BYTES_MAX = 8192  # `_read_keys` cuts a longer value
+_KEY_BYTES_MAX = 255
+_ENDED_STATES = {"done", "failed", "unknown"}
 _PARENT = re.compile("(.+)" + reservedkeys.STEPS.folder + "([0-9]{1,20})/[0-9.]+", re.DOTALL)
 _HELD = re.compile(reservedkeys.HELD.pattern)
 
@@ -39,8 +51,8 @@ class Details:
     outcome: JobOutcome = field(default_factory=lambda: JobOutcome.of(b""))
     progress: str | None = None
     parent: JobKeys | None = None
-    is_held: bool = False  # until a database transaction commits
-    unstarted: Unstarted | None = None  # while the job waits for that reason
+    is_held: bool = False  # whether the job waits for the commit of a database transaction
+    unstarted: Unstarted | None = None  # set while the job waits because a worker cannot start it
     steps: list[dict[str, Any]] = field(default_factory=list)
     omitted: int = 0
     gaps: list[str] = field(default_factory=list)
@@ -49,62 +61,84 @@ class Details:
 def details(
     job: JobKeys, message: Listed | None, now: float, local: str | None = None
 ) -> Steps[Details]:
-    """Read the details of a job, given its whole message if that still exists."""
-    found = Details()
-    if message is not None and message.origin:
+    """Read the details of a job. `message` is its message with the whole body, or None if that no
+    longer exists."""
+    result = Details()
+    if message is not None and message.origin:  # a dead letter's keys are under its original queue
         job = job._replace(queue=message.origin.decode(errors="surrogateescape"))
     if len(to_bytes(job.queue)) > JOB_QUEUE_BYTES_MAX:
-        return found
-    with contextlib.suppress(MalformedError):  # the name leaves no room for some key
-        if item := (yield keys.get(job.result, local)):
-            found.outcome = JobOutcome.of(item.value)
-        found.progress = (yield from progress_of([job], local)).get(job)
-        yield from _read_steps(job, found, now, local)
+        return result
+    with contextlib.suppress(MalformedError):  # the queue's name leaves no room for some key
+        item = yield keys.get(job.result, local)
+        if item:
+            result.outcome = JobOutcome.of(item.value)
+        reports = yield from progress_of([job], local)
+        result.progress = reports.get(job)
+        yield from _read_steps(job, result, now, local)
         if message is not None and message.waiting:
-            found.unstarted = yield from unstarted_of(job, local)
-    with contextlib.suppress(MalformedError, RefusedError, *UNREADABLE):
-        marker = json.loads(message.message)["parent"] if message else ""
-        if (parent := _PARENT.fullmatch(marker)) and to_bytes(parent[1]):
-            found.parent = JobKeys(parent[1], int(parent[2]))
-        found.is_held = bool(_HELD.fullmatch(marker) and (yield keys.get(marker, local)))
-    return found
+            result.unstarted = yield from unstarted_of(job, local)
+    if message:
+        with contextlib.suppress(MalformedError, RefusedError, *UNREADABLE):
+            yield from _read_marker(message, result, local)
+    return result
 
 
-def _read_steps(job: JobKeys, found: Details, now: float, local: str | None) -> Steps[None]:
-    if not (item := (yield keys.get(job.steps, local))):
+def _read_marker(message: Listed, result: Details, local: str | None) -> Steps[None]:
+    """Set `parent` and `is_held` in the result, from the marker in the message's body."""
+    marker = json.loads(message.message)["parent"]
+    match = _PARENT.fullmatch(marker)
+    if match:
+        parent_queue, parent_id = match.groups()
+        if to_bytes(parent_queue):
+            result.parent = JobKeys(parent_queue, int(parent_id))
+    if _HELD.fullmatch(marker):
+        marker_item = yield keys.get(marker, local)
+        result.is_held = bool(marker_item)
+
+
+def _read_steps(job: JobKeys, result: Details, now: float, local: str | None) -> Steps[None]:
+    """Put the job's timeline into the result, with the children of its open gathers. Errors are
+    noted in `result.gaps`."""
+    head_item = yield keys.get(job.steps, local)
+    if not head_item:
         return
     try:
-        stored = yield from stepreader.read_steps(job, item, local)
+        stored = yield from stepreader.read_steps(job, head_item, local)
         entries = stored.entries()
         rows = timeline(entries, now)
-        found.steps = [
+        # Keep the newest STEPS_MAX rows, and at most as many older ones that are still waiting.
+        kept_rows = [
             row
-            for at, row in enumerate(rows.values())
-            if row["state"] == "waiting" or at >= len(rows) - STEPS_MAX
+            for index, row in enumerate(rows.values())
+            if row["state"] == "waiting" or index >= len(rows) - STEPS_MAX
         ]
-        found.steps = found.steps[-2 * STEPS_MAX :]
-        found.omitted = len(rows) - len(found.steps)
-        for key in [
+        result.steps = kept_rows[-2 * STEPS_MAX :]
+        result.omitted = len(rows) - len(result.steps)
+
+        open_gathers = [
             key
             for key, row in rows.items()
             if row["kind"] == "gather" and row["state"] == "waiting" and "ids" in entries[key]
-        ][-_GATHERS_MAX:]:
-            rows[key] |= yield from _read_children(job, entries[key], found.gaps, local)
-            if rows[key]["seconds"] is not None and rows[key]["counts"].keys() <= {
-                "done",
-                "failed",
-                "unknown",
-            }:
-                rows[key]["state"] = "failed"  # it has raised ChildError
+        ]
+        for key in open_gathers[-_GATHERS_MAX:]:
+            row = rows[key]  # the same dict as in `result.steps`
+            row |= yield from _read_children(job, entries[key], result.gaps, local)
+            if row["seconds"] is not None and row["counts"].keys() <= _ENDED_STATES:
+                row["state"] = "failed"  # the gather has raised ChildError
     except RefusedError as error:
-        found.gaps.append(f"the children cannot be read: {error}")
+        result.gaps.append(f"the children cannot be read: {error}")
     except (MalformedError, *UNREADABLE):
-        found.gaps.append("the stored steps cannot be read: they are damaged, or have just changed")
+        result.gaps.append(
+            "the stored steps cannot be read: they are damaged, or have just changed"
+        )
 
 
 def waits_of(job: JobKeys, now: float) -> Steps[list[dict[str, Any]] | None]:
-    """Return the open waits of a workflow with one request, or None for any other job. The list is
-    empty if the steps are too large for that."""
+    """Return the timeline's rows for the open waits of a workflow, read with one request.
+
+    Returns None if the job has no readable steps, and an empty list if they are too large for one
+    request.
+    """
     with contextlib.suppress(MalformedError, *UNREADABLE):
         entries = yield from stepreader.read_small_steps(job)
         if entries is not None:
@@ -120,89 +154,138 @@ def waits_of(job: JobKeys, now: float) -> Steps[list[dict[str, Any]] | None]:
 def unstarted_of(job: JobKeys, local: str | None = None) -> Steps[Unstarted | None]:
     """Return the record of a waiting job, if it waits because a worker could not start it."""
     with contextlib.suppress(MalformedError):
-        unstarted = Unstarted.of((yield keys.get(job.unstarted, local)))
+        item = yield keys.get(job.unstarted, local)
+        unstarted = Unstarted.of(item)
         if unstarted.is_current:
             return unstarted
     return None
 
 
 def progress_of(jobs: list[JobKeys], local: str | None = None) -> Steps[dict[JobKeys, str]]:
-    """Return the newest report of each job that has one, as JSON text."""
-    values, found = (yield from _read_keys((job.progress for job in jobs), local)), {}
+    """Return the newest progress report of each job that has one, as JSON text."""
+    values = yield from _read_keys((job.progress for job in jobs), local)
+    reports = {}
     for job in jobs:
         with contextlib.suppress(*UNREADABLE):
             value = json.loads(values[to_bytes(job.progress)])["value"]
-            found[job] = excerpt(json.dumps(value, ensure_ascii=False), 1024)
-    return found
+            reports[job] = excerpt(json.dumps(value, ensure_ascii=False), _PROGRESS_LENGTH)
+    return reports
 
 
 def _read_keys(names: Iterable[str], local: str | None) -> Steps[dict[bytes, bytes]]:
-    """Return the start of the values of keys that end in an id. Neighbours share a request."""
-    wanted = {key for key in map(to_bytes, names) if len(key) < 256}
-    ordered, found, at = sorted(wanted), dict[bytes, bytes](), 0
-    while at < len(ordered):
-        folder, _, id = ordered[at].rpartition(b"/")
-        end = bisect_right(
-            ordered,
-            b"%b/%d" % (folder, min(int(id) + keys.KEYS_PAGE - 1, 10 ** len(id) - 1)),
-            at + 1,
-        )
-        before = (ordered[at][:-1] + bytes([id[-1] - 1, 0xFF]))[:255]
-        more, items = yield keys.page(folder + b"/", before, min(end - at, keys.KEYS_PAGE), local)
-        found |= {key: value[:8192] for key, _, value in items if key in wanted}
-        at = bisect_right(ordered, items[-1][0] if more else folder + b"/\xff", at + 1)
-    return found
+    """Return the start of the value of each of these keys that exists.
+
+    The keys have the form FOLDER/ID. They are read with listings, so that keys with neighbouring
+    ids share a request.
+    """
+    wanted = {key for key in map(to_bytes, names) if len(key) <= _KEY_BYTES_MAX}
+    ordered = sorted(wanted)
+    values: dict[bytes, bytes] = {}
+    start = 0  # the index of the first key in `ordered` that is not read yet
+    while start < len(ordered):
+        first_key = ordered[start]
+        folder, _, digits = first_key.rpartition(b"/")
+        # Ask for as many rows as there are wanted keys within one page of ids. Keys are sorted as
+        # text, so the last of these ids must not have more digits than the first.
+        last_id = min(int(digits) + keys.KEYS_PAGE - 1, 10 ** len(digits) - 1)
+        end = bisect_right(ordered, b"%b/%d" % (folder, last_id), lo=start + 1)
+        limit = min(end - start, keys.KEYS_PAGE)
+        # A listing begins after a key, so make up one that sorts just before the first key.
+        after = first_key[:-1] + bytes([digits[-1] - 1, 0xFF])
+        has_more, rows = yield keys.page(folder + b"/", after[:_KEY_BYTES_MAX], limit, local)
+        values |= {key: value[:_VALUE_BYTES_MAX] for key, _, value in rows if key in wanted}
+
+        if has_more:
+            listed_up_to = rows[-1][0]  # the last row's key
+        else:
+            listed_up_to = folder + b"/\xff"  # after all ids in the folder
+        start = bisect_right(ordered, listed_up_to, lo=start + 1)
+    return values
 
 
 def _read_children(
     parent: JobKeys, entry: Entries, gaps: list[str], local: str | None
 ) -> Steps[dict[str, Any]]:
-    """Count the children of an open gather. List the failing ones, and a few that are pending."""
-    queues, names = (
-        (str(each) for each, count in entry[runs] for _ in range(count))
-        for runs in ("queues", "tasks")
-    )
-    tasks = dict(zip(map(JobKeys, queues, map(int, entry["ids"])), names))
+    """Return the fields `counts` and `children` for the row of an open gather.
+
+    `counts` has the number of children in each state. `children` lists the failing ones, and a few
+    that are pending.
+    """
+    queues = _expand_runs(entry["queues"])
+    task_names = _expand_runs(entry["tasks"])
+    children = map(JobKeys, queues, map(int, entry["ids"]))
+    tasks = dict(zip(children, task_names))  # the name of each child's task
     values = yield from _read_keys((child.result for child in tasks), local)
     outcomes = {child: JobOutcome.of(values.get(to_bytes(child.result), b"")) for child in tasks}
     pending = [child for child in tasks if outcomes[child].state == "pending"]
-    listed: dict[JobKeys, Listed] = {}
-    for child in pending[:_PENDING_MAX]:
-        _, page = yield from messages.listing(
-            to_bytes(child.queue), 1, local, None, child.id, None, None, 1, 1
-        )
-        if page:
-            listed[child] = page[0]
-    names_parent = f"{reservedkeys.STEPS.folder}{parent.id}/"  # a part of the marker
-    for queue in dict.fromkeys(child.queue for child in pending[_PENDING_MAX:]):
-        _, page = yield from messages.listing(
-            to_bytes(queue),
-            len(tasks),
-            local,
-            "retrying",
-            None,
-            names_parent,
-            None,
-            1,
-            _SEARCHES_MAX,
-        )
-        listed |= {JobKeys(queue, each.id): each for each in page}
-        if page.after and len(page) < min(page.counts.retrying, len(tasks)):
-            gaps.append("there are too many delayed messages to find all retrying children")
-    counts, failing, others = Counter[str](), list[Any](), list[Any]()
+    listed = yield from _find_messages(parent, pending, len(tasks), gaps, local)
+
+    counts = Counter[str]()
+    failing = []  # (child, state, reason)
+    others = []
     for child, (state, data) in outcomes.items():
-        if message := state == "pending" and listed.get(child):
-            reason = "" if message.waiting else JobProgress.of(message, 0).reason
-            state = "retrying" if reason else state
-            (failing if reason else others).append((child, state, reason))
+        if state == "pending" and child in listed:
+            message = listed[child]
+            reason = ""
+            if not message.waiting:
+                reason = JobProgress.of(message, 0).reason
+            if reason:
+                state = "retrying"
+                failing.append((child, state, reason))
+            else:
+                others.append((child, state, reason))
         elif state in ("failed", "unknown"):
             failing.append((child, state, data.decode(errors="replace")))
         counts[state] += 1
-    return {
-        "counts": counts,
-        "children": [
-            child._asdict()
-            | {"task": excerpt(tasks[child]), "state": state, "reason": excerpt(reason)}
-            for child, state, reason in failing[:FAILING_MAX] + others[:_PENDING_MAX]
-        ],
-    }
+
+    rows = []
+    for child, state, reason in failing[:FAILING_MAX] + others[:_PENDING_MAX]:
+        fields = {"task": excerpt(tasks[child]), "state": state, "reason": excerpt(reason)}
+        rows.append(child._asdict() | fields)
+    return {"counts": counts, "children": rows}
+
+
+def _expand_runs(runs: Iterable[tuple[object, int]]) -> Iterator[str]:
+    """Return each name as often as its pair (name, count) says. The result is lazy, because the
+    counts come from a stored value that may be damaged."""
+    return (str(name) for name, count in runs for _ in range(count))
+
+
+def _find_messages(
+    parent: JobKeys, pending: list[JobKeys], child_count: int, gaps: list[str], local: str | None
+) -> Steps[dict[JobKeys, Listed]]:
+    """Return the messages of the first few pending children, and of the others that are retrying.
+    If the search for those is incomplete, add a line to `gaps`."""
+    listed: dict[JobKeys, Listed] = {}
+    for child in pending[:_PENDING_MAX]:
+        _, page = yield from messages.listing(
+            to_bytes(child.queue),
+            limit=1,
+            local=local,
+            state=None,
+            id=child.id,
+            find=None,
+            after=None,
+            preview=1,
+            requests_max=1,
+        )
+        if page:
+            listed[child] = page[0]
+
+    marker_part = f"{reservedkeys.STEPS.folder}{parent.id}/"  # is in the body of every child
+    for queue in dict.fromkeys(child.queue for child in pending[_PENDING_MAX:]):
+        _, page = yield from messages.listing(
+            to_bytes(queue),
+            limit=child_count,
+            local=local,
+            state="retrying",
+            id=None,
+            find=marker_part,
+            after=None,
+            preview=1,
+            requests_max=_SEARCHES_MAX,
+        )
+        listed |= {JobKeys(queue, message.id): message for message in page}
+        if page.after and len(page) < min(page.counts.retrying, child_count):
+            gaps.append("there are too many delayed messages to find all retrying children")
+    return listed

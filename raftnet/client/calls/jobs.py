@@ -34,7 +34,7 @@ from raftnet.wire.frames import Kind
 from raftnet.wire.reservedkeys import JobKeys
 from raftnet.wire.watches import WatchWhat, decode_watch_event, encode_watch
 
-_PROGRESS_S = 1.0  # the most that asking for it adds to a wait
+_PROGRESS_S = 1.0  # the time limit for reading a job's progress, which is added to a wait
 _FIRST_WATCH_S = 1.0  # after this time without an event, a read checks the cluster
 _REASON_SHOWN_MAX = 300
 
@@ -50,11 +50,11 @@ def submit(
     group: Tag | None,
     keep_s: Time,
 ) -> Command[Any]:
-    """Enqueue a job, and return `job(id)`."""
+    """Enqueue a job. The command's result is `job(id)`, the object that represents it."""
     if not milliseconds(keep_s, "keep_s"):
         raise MalformedError("keep_s must be above 0: use enqueue for a message without a result")
-    sent = enqueues.enqueue(queue, message, priority, delay_s, ttl_s, dedup, group, keep_s)
-    return sent._replace(read=lambda status, payload: job(sent.read(status, payload)))
+    enqueue = enqueues.enqueue(queue, message, priority, delay_s, ttl_s, dedup, group, keep_s)
+    return enqueue._replace(read=lambda status, payload: job(enqueue.read(status, payload)))
 
 
 class JobBase:
@@ -64,8 +64,8 @@ class JobBase:
         (self.id,) = check_ids([message_id])
         self._client = client
         self._queue = queue.decode("utf-8", "surrogateescape")
-        self._name = queue
-        self._key = jobs.job_key(queue, self.id)
+        self._name = queue  # the queue's name as bytes
+        self._key = jobs.job_key(queue, self.id)  # the key with the job's outcome
 
     def __repr__(self) -> str:
         return f"{type(self).__name__}(queue={self._queue!r}, id={self.id})"
@@ -85,33 +85,40 @@ class JobBase:
         return self.__copy__()  # the copy uses the same client
 
     def _state(self) -> Steps[str]:
-        return (yield from self._outcome(0)).state
+        outcome = yield from self._outcome(timeout_s=0)
+        return outcome.state
 
     def _outcome(self, timeout_s: Time | None) -> Steps[JobOutcome]:
-        """Wait until the job is no longer pending, or until the time is up.
+        """Wait until the job is no longer pending, or until the time is up, and return its outcome.
 
-        A short job needs only the first watch. Unlike a watch, a read follows a move to another
-        shard, and raises an error if the cluster is unreachable."""
-        end = (
-            math.inf
-            if timeout_s is None or timeout_s == math.inf
-            else clock() + milliseconds(timeout_s, "timeout_s") / 1000
-        )
+        A short job needs only the first watch. After that, reads alternate with watches. Unlike a
+        watch, a read follows a move to another shard, and raises an error if the cluster is
+        unreachable.
+        """
+        if timeout_s is None or timeout_s == math.inf:
+            deadline = math.inf
+        else:
+            deadline = clock() + milliseconds(timeout_s, "timeout_s") / 1000
         seen = None
-        first_wait_s = min(end - clock(), self._client.timeout_s, _FIRST_WATCH_S)
+        first_wait_s = min(deadline - clock(), self._client.timeout_s, _FIRST_WATCH_S)
         if first_wait_s > 0:
-            seen = yield _watch(self._key, 0, first_wait_s)
+            seen = yield _watch(self._key, from_index=0, wait_s=first_wait_s)
         if seen is None:
             seen = yield _read(self._key)
-        while seen.outcome.state == "pending" and (left_s := end - clock()) > 0:
+        while seen.outcome.state == "pending":
+            left_s = deadline - clock()
+            if left_s <= 0:
+                break
             changed = yield _watch(self._key, seen.log_index, left_s)
             if changed is not None and changed.outcome.state != "pending":
                 return changed.outcome
-            if clock() < end:
+            if clock() < deadline:
                 seen = yield _read(self._key)
         return seen.outcome
 
     def _result(self, timeout_s: Time | None, parse_float: ParseFloat) -> Steps[Any]:
+        """Wait for the job, and return its decoded result. Raises JobError if the job has failed,
+        is unknown, or is still pending after `timeout_s`."""
         check_callback(parse_float, "parse_float")
         state, data = yield from self._outcome(timeout_s)
         if state == "done":
@@ -126,9 +133,12 @@ class JobBase:
         raise JobError(f"job {self.id} of the queue {self._queue!r} {text}", state, reason)
 
     def _progress(self) -> Steps[JobProgress]:
-        end = clock() + _PROGRESS_S
+        """Return the progress that the job's message shows, within _PROGRESS_S. The result is empty
+        if the message is gone or cannot be read."""
+        deadline = clock() + _PROGRESS_S
         query = listings.Query(self._name, messages.STATES["all"], self.id, body_bytes_max=0)
         try:
+            # The negative `wait_s` shortens the client's time limit.
             page = yield from messages.read_page(
                 query, wait_s=min(_PROGRESS_S - self._client.timeout_s, 0.0)
             )
@@ -136,44 +146,59 @@ class JobBase:
             return JobProgress()
         if not page.messages:
             return JobProgress()
-        progress = JobProgress.of(page.messages[0], page.now_ms)
-        if page.messages[0].waiting:
+        message = page.messages[0]
+        progress = JobProgress.of(message, page.now_ms)
+        if message.waiting:  # perhaps because a worker could not start the job
             key = JobKeys(self._queue, self.id).unstarted
-            unstarted = Unstarted.of((yield from self._get_before(key, end)))
+            item = yield from self._get_before(key, deadline)
+            unstarted = Unstarted.of(item)
             if unstarted.is_current:
                 return JobProgress(progress.attempt, unstarted.reason, f"it {unstarted.text}")
-        progress.running = page.messages[0].state == "leased"
+        progress.running = message.state == "leased"
         return progress
 
     def _progress_with_value(self) -> Steps[JobProgress]:
-        end = clock() + _PROGRESS_S
+        """Return the job's progress, with the value that it has last reported, if there is one."""
+        deadline = clock() + _PROGRESS_S
         progress = yield from self._progress()
-        with contextlib.suppress(RaftnetError, LookupError, TypeError):  # or a foreign value
-            if item := (yield from self._get_before(JobKeys(self._queue, self.id).progress, end)):
+        # The key may be unreadable, or hold a value that raftnet has not written.
+        with contextlib.suppress(RaftnetError, LookupError, TypeError):
+            item = yield from self._get_before(JobKeys(self._queue, self.id).progress, deadline)
+            if item:
                 progress.value = item.json()["value"]
         return progress
 
-    def _get_before(self, key: str, end: float) -> Steps[KeyItem | None]:
-        """Read a key. Returns None if that fails, or would last beyond this time of `clock`."""
+    def _get_before(self, key: str, deadline: float) -> Steps[KeyItem | None]:
+        """Read a key. Returns None if it is absent, or cannot be read by `deadline` (`clock`)."""
         with contextlib.suppress(RaftnetError):
-            if (left_s := end - clock()) > 0:
-                wait_s = min(left_s - self._client.timeout_s, 0.0)
-                return (yield keys.get(key, None)._replace(wait_s=wait_s))
+            left_s = deadline - clock()
+            if left_s > 0:
+                wait_s = min(left_s - self._client.timeout_s, 0.0)  # shortens the time limit
+                return (yield keys.get(key, local=None)._replace(wait_s=wait_s))
         return None
 
     def _send(self, name: str, value: object, nonce: str) -> Steps[bool]:
-        data = message_data(value if isinstance(value, bytes) else json_data(None, value), "event")
-        if data is value:
+        """Send the job the event `name`, and return whether it was stored. A value that is bytes
+        must be JSON already. Any other value is converted to JSON."""
+        if isinstance(value, bytes):
+            data = message_data(value, "event")
+        else:
+            data = message_data(json_data(None, value), "event")
+        if data is value:  # check that the given bytes are JSON
             json_data(None, read_json(data, "the event"))  # refuses NaN too
         return workflows.send_event(
             self._client._caller, JobKeys(self._queue, self.id), name, data, nonce
         )
 
     def _cancel(self, running: bool) -> Steps[bool]:
+        """Cancel the job, and return whether that has succeeded. With `running`, a job that has
+        started is asked to stop."""
         caller = self._client._caller
         if flag(running, "running"):
-            return not (yield from cancelling.cancel_running(caller, self._queue, self.id)).failed
-        return not (yield from messages.cancel(caller, self._name, self.id)).failed
+            outcomes = yield from cancelling.cancel_running(caller, self._queue, self.id)
+        else:
+            outcomes = yield from messages.cancel(caller, self._name, self.id)
+        return not outcomes.failed
 
 
 class _Seen(NamedTuple):
@@ -184,29 +209,33 @@ class _Seen(NamedTuple):
 
 
 def _read(key: bytes) -> Question[_Seen]:
-    get = keys.get(key, None)
+    """Read a job's outcome from its key, together with the log index of the read."""
+    get = keys.get(key, local=None)
 
     def read_reply(caller: CallerState, body: bytes) -> _Seen:
         item = get.read(caller, body)
-        return _Seen(JobOutcome.of(item.value if item else b""), caller.read_index)
+        value = b""
+        if item:
+            value = item.value
+        return _Seen(JobOutcome.of(value), caller.read_index)
 
     return Question(get.kind, get.body, get.reply_kind, read_reply)
 
 
 def _watch(key: bytes, from_index: int, wait_s: float) -> Question[_Seen]:
-    """Wait for a change after a log index. From index 0, wait while the job is pending."""
-    watch = encode_watch(False, WatchWhat.KEY, from_index, key)
+    """Wait for a change of a job's key after a log index. From index 0, wait until the job is not
+    pending. The result is None if `wait_s` ends first."""
+    watch = encode_watch(False, WatchWhat.KEY, from_index, key)  # False: not a local watch
+    while_value = None
+    if not from_index:
+        while_value = jobs.PENDING
     return Question(
-        Kind.WATCH,
-        watch,
-        Kind.WATCH_EVENT,
-        _read_event,
-        wait_s=wait_s,
-        while_value=None if from_index else jobs.PENDING,
+        Kind.WATCH, watch, Kind.WATCH_EVENT, _read_event, wait_s=wait_s, while_value=while_value
     )
 
 
 def _read_event(_: CallerState, body: bytes) -> _Seen:
+    """Return the outcome in a WATCH_EVENT. An event without changes counts as an absent key."""
     index, changes = decode_watch_event(body)
     if not changes:
         return _Seen(JobOutcome.of(b""), index)

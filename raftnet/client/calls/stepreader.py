@@ -36,9 +36,11 @@ def read_steps(
         head = Head.decode(head_item.value)
         if not head.parts:
             return StoredSteps(head, [])
-        stored = StoredSteps(head, (yield from list_keys(job.parts_prefix, local)))
+        parts = yield from list_keys(job.parts_prefix, local)
+        stored = StoredSteps(head, parts)
         if _are_parts_older(job, stored, head_item.version):
             return stored
+        # The job may have written meanwhile. If its head has changed, start again with the new one.
         newest_item = yield keys.get(job.steps, local)
         if newest_item is not None and newest_item.version == head_item.version:
             return stored  # the parts were only renewed, or one of them is lost
@@ -56,7 +58,7 @@ def _are_parts_older(job: JobKeys, stored: StoredSteps, head_version: int) -> bo
 def read_small_steps(job: JobKeys) -> Steps[Entries | None]:
     """Return a job's entries with one request. They are empty if the job has parts, and None if it
     has no steps. Raises ValueError if the steps are damaged."""
-    head_item = yield keys.get(job.steps, None)
+    head_item = yield keys.get(job.steps, local=None)
     if head_item is None:
         return None
     head = Head.decode(head_item.value)
