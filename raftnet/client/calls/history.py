@@ -1,8 +1,10 @@
 """Adding batches to a queue's history of finished jobs, and trimming it (values/history.py).
 
+A *batch* is one key with the records of many jobs. Its *offset* is the size of all earlier batches.
+
 All pools of a queue append to the same history. Each reads the newest batch, and writes after it on
 the condition that no other pool was faster. So the offsets alone tell which batches are beyond the
-size limit, whoever has written them.
+size limit, whichever pool has written them.
 """
 
 from typing import NamedTuple
@@ -25,9 +27,9 @@ from raftnet.wire.commands import Status
 from raftnet.wire.reservedkeys import HISTORY
 from raftnet.wire.slots import slot_of
 
-_TRIES_MAX = 30  # to append, while other pools are faster
+_TRIES_MAX = 30  # the attempts to append, while other pools are faster
 _TRIM_COUNT = 200  # batches in one request
-_SMALL_BYTES = 4096  # batches that have this size together are merged
+_SMALL_BYTES = 4096  # two batches are merged if together they have at most this size
 # A merge renews the time to live of the older records. So a batch takes new records only for this
 # share of that time.
 _OPEN_SHARE = 0.01
@@ -39,11 +41,12 @@ class Page(NamedTuple):
     """Some batches of a history, the newest first."""
 
     batches: list[Batch]
-    after: bytes | None  # the key after which more follow
+    after: bytes | None  # the key after which more follow; None at the end of the history
 
 
 def read_page(queue: str, after: str | bytes, limit: int, local: str | None = None) -> Steps[Page]:
-    """Return at least one batch after a key, unless there is none."""
+    """Return up to `limit` batches after the key `after`. Keys that are not batches are skipped, so
+    the page is empty only at the end of the history."""
     prefix = to_bytes(HISTORY.key(queue))
     while True:
         has_more, rows = yield keys.page(prefix, after, limit, local)
@@ -62,7 +65,7 @@ def read_page(queue: str, after: str | bytes, limit: int, local: str | None = No
 
 def read_newest(queue: str, local: str | None = None) -> Steps[Batch | None]:
     """Return the newest batch of a queue, or None if it has no history."""
-    page = yield from read_page(queue, b"", 1, local)
+    page = yield from read_page(queue, after=b"", limit=1, local=local)
     if page.batches:
         return page.batches[0]
     return None
@@ -71,11 +74,12 @@ def read_newest(queue: str, local: str | None = None) -> Steps[Batch | None]:
 def append(
     caller: CallerState, queue: str, values: list[bytes], kept_ms: int, pause_s: float
 ) -> Steps[None]:
-    """Add batches to a queue's history. Each time that another pool is faster, wait `pause_s`
-    longer before the next try.
+    """Add the encoded batches in `values` to a queue's history, with the time to live `kept_ms`.
+    Each time that another pool is faster, wait `pause_s` longer before the next try.
 
     Raises RefusedError with FULL if memory or disk space is short, even before the nodes refuse
-    writes."""
+    writes.
+    """
     newest = yield from read_newest(queue)  # first, because it finds the queue's shard
     yield from _check_room(caller, queue)
     tries = 0
@@ -92,6 +96,7 @@ def append(
 
 
 def _check_room(caller: CallerState, queue: str) -> Steps[None]:
+    """Raise RefusedError if the leader of the queue's shard warns about memory or disk space."""
     nodes = caller.client_state.routes.owner_of(slot_of(queue_name(queue)))
     leader = yield cluster.leader_status()._replace(nodes=nodes)
     if _SHORT_OF_ROOM in leader.note:
@@ -103,7 +108,8 @@ def _check_room(caller: CallerState, queue: str) -> Steps[None]:
 def _append_after(
     caller: CallerState, queue: str, newest: Batch | None, values: list[bytes], kept_ms: int
 ) -> Steps[None]:
-    """Write the batches, unless another pool has appended since `newest` was read."""
+    """Write the batches after `newest`, or merge them into it. Raises StateRefusedError with
+    CONFLICT if another pool has appended since `newest` was read."""
     offset = 0
     if newest is not None:
         merged = _merged(newest, values, kept_ms)
@@ -150,5 +156,5 @@ def trim(caller: CallerState, queue: str, bytes_max: int) -> Steps[None]:
         page = yield from read_page(queue, after, _TRIM_COUNT)
         deletes = [{"delete": key_of(queue, batch.offset)} for batch in page.batches]
         if deletes:
-            yield from execute(caller, deletes, None)
+            yield from execute(caller, deletes, when=None)
         after = page.after

@@ -53,11 +53,13 @@ class Query(NamedTuple):
             return True
         escaped = as_stored(self.find)[1:-1].lower()  # without the quotes
         if escaped.isdigit() and b"\\u" not in text:  # such an escape ends in digits
-            # This is a faster and less exact form of `_pattern`, for the many numbers in a batch.
+            # This is a faster and less exact form of `_pattern`, for the many numbers in a batch:
+            # the number with no digit after it, and no digit other than 0 before it.
             return re.search(b"%b(?![0-9])(?<![1-9]%b)" % (escaped, escaped), text) is not None
         return escaped in text.lower()
 
     def matches(self, record: Record) -> bool:
+        """Return whether the record meets all conditions."""
         if self.id and record.id != self.id:
             return False
         if self.task and record.task != self.task:
@@ -85,21 +87,23 @@ def _folded(text: str) -> bytes:
 
 
 class Cursor(NamedTuple):
-    """Where a search continues: with the first records of a batch, and then older batches."""
+    """Where a search continues: with the first `records_left` records of the batch at `offset`, and
+    then with older batches."""
 
     offset: int
     records_left: int
 
     @classmethod
     def parse(cls, text: str) -> "Cursor":
-        """Raises MalformedError."""
+        """Return the cursor for a text that `str` has made. Raises MalformedError for any other
+        text."""
         match = _CURSOR.fullmatch(text)
         if match is None:
             raise MalformedError(
                 f"{shown(text)} is not a cursor of finished jobs: use the one "
                 "that came with the previous page"
             )
-        return cls(int(match[1]), int(match[2]))
+        return cls(offset=int(match[1]), records_left=int(match[2]))
 
     def __str__(self) -> str:
         return f"finished.{self.offset}.{self.records_left}"
@@ -135,32 +139,34 @@ def search(
     local: str | None = None,
     requests_max: int | None = None,
 ) -> Steps[Found]:
-    """Return up to `limit` matches. With `requests_max`, the search may end early with fewer."""
-    if len(to_bytes(key_of(queue, 0))) > KEY_BYTES_MAX:
-        return Found([], None, None)
+    """Return up to `limit` matches after the cursor `after`, the newest first. With `requests_max`,
+    the search may end early with fewer."""
+    if len(to_bytes(key_of(queue, 0))) > KEY_BYTES_MAX:  # the name is too long for a history
+        return Found([], after=None, period=None)
     matches: list[Match] = []
     last_key: str | bytes | None = b""
     if after is not None:
-        last_key = key_of(queue, after.offset + 1)
-    oldest = None
+        last_key = key_of(queue, after.offset + 1)  # sorts just before the cursor's batch
+    oldest = None  # the header of the oldest undamaged batch so far
     requests = 0
     while last_key is not None:
         page = yield from read_page(queue, last_key, _PAGE_BATCHES, local)
         for batch in page.batches:
             oldest = batch.header or oldest
             for match in _matches_in(batch, query, after):
-                if len(matches) == limit:  # so the next page is not empty
-                    return Found(matches, matches[-1].cursor, None)
+                # Stop only at a further match, so that the next page is not empty.
+                if len(matches) == limit:
+                    return Found(matches, matches[-1].cursor, period=None)
                 matches.append(match)
                 if query.id and len(matches) == limit:  # an id seldom has a further record
-                    return Found(matches, match.cursor, None)
+                    return Found(matches, match.cursor, period=None)
         last_key = page.after
         requests += 1
         if last_key is not None and requests == requests_max:
-            return Found(matches, Cursor(page.batches[-1].offset, 0), None)
+            return Found(matches, Cursor(page.batches[-1].offset, records_left=0), period=None)
 
     newest = yield from read_newest(queue, local)
-    return Found(matches, None, _period(oldest, newest))
+    return Found(matches, after=None, period=_period(oldest, newest))
 
 
 def _period(oldest: Header | None, newest: Batch | None) -> Period | None:

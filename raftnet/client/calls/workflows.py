@@ -1,5 +1,9 @@
 """Requests about a workflow from outside its run: sending it an event, removing the keys that it
-has left, and moving it to another queue (docs/internals/workflows.md)."""
+has left, and moving it to another queue (docs/internals/workflows.md).
+
+A job's *inbox* is a key that says which events the job waits for. Its value lets a sender detect
+that the job has changed or ended.
+"""
 
 import contextlib
 from collections.abc import Iterable, Sequence
@@ -22,28 +26,35 @@ from raftnet.wire.jobs import JOB_QUEUE_BYTES_MAX
 from raftnet.wire.listings import Query
 from raftnet.wire.reservedkeys import JobKeys
 
-_EMPTY_INBOX_S = 600  # the life of an inbox whose sender has stored no event
+_EMPTY_INBOX_S = 600  # the time to live of an inbox whose sender has stored no event
 _OPERATIONS_MAX = MachineConfig().execute_operations_max
 _SAMPLE = 1000  # messages whose original queues are checked before a move
-_FEW = 4  # keys; a listing also returns their values
+_FEW = 4  # the most keys that `existing` lists; few, because a listing also returns their values
 
 
 def send_event(
     caller: CallerState, job: JobKeys, name: str, data: bytes, nonce: str
 ) -> Steps[bool]:
-    """Store an event, and wake the job in the same transaction if it waits for that event.
+    """Store an event, and wake the job in the same transaction if it waits for that event. Return
+    False if the job is gone or is a dead letter, or if it already has an event with this name.
 
     The transaction requires that the inbox still has the value from before the message was seen.
-    The job changes that value when it starts to wait, and deletes it when it succeeds."""
-    key = job.event(name)
+    The job changes that value when it starts to wait, and deletes it when it succeeds. If there is
+    no inbox, one is first created with `nonce` in its value.
+    """
+    event_key = job.event(name)
     query = Query(queue_name(job.queue), messages.STATES["all"], job.id, body_bytes_max=0)
     while True:
-        inbox = yield keys.get(job.inbox, None)
-        found = (yield from messages.read_page(query)).messages
-        if not found or found[0].origin:
+        inbox = yield keys.get(job.inbox, local=None)
+        page = yield from messages.read_page(query)
+        if not page.messages or page.messages[0].origin:
             return False
-        when: list[dict] = [{"kv": key, "absent": True}]
-        if inbox is None:  # "absent" would also be true after the job's end
+        message = page.messages[0]
+
+        when: list[dict] = [{"kv": event_key, "absent": True}]
+        if inbox is None:
+            # Only create the inbox, and start again. The event cannot be stored on the condition
+            # that the inbox is absent, because that is also true after the job's end.
             when.append({"kv": job.inbox, "absent": True})
             operations: list[dict] = [
                 {"put": job.inbox, "json": {"id": nonce}, "ttl": _EMPTY_INBOX_S}
@@ -51,16 +62,18 @@ def send_event(
         else:
             when.append({"kv": job.inbox, "equals": inbox.value})
             operations = [
-                {"put": key, "value": data, "ttl": KEPT_S},
+                {"put": event_key, "value": data, "ttl": KEPT_S},
                 {"put": job.inbox, "value": inbox.value, "ttl": KEPT_S},
             ]
             state = inbox.json()
-            if (
+            waits_for_event = (
                 name in state.get("waits", ())
-                and found[0].state == "delayed"
-                and found[0].deliveries == state["attempts"]
-            ):  # else it is in a backoff
+                and message.state == "delayed"
+                and message.deliveries == state["attempts"]  # otherwise the delay is a backoff
+            )
+            if waits_for_event:
                 operations.append({"promote": job.queue, "ids": [job.id]})
+
         try:
             yield from execute(caller, operations, when)
             if inbox is not None:
@@ -69,36 +82,44 @@ def send_event(
             if error.status not in (Status.CONFLICT, Status.ABORTED):
                 raise
             if error.status == Status.CONFLICT and getattr(error, "position", None) == 0:
-                return False
+                return False  # the first condition has failed: the event exists
 
 
 def wake_parents(caller: CallerState, requests: list[bytes]) -> Steps[None]:
-    """Delete the keys `awaited` of children that have ended, and wake their parents."""
-    parents: dict[bytes, list[int]] = {}
-    for at in range(0, len(requests), count := _OPERATIONS_MAX // 2):
-        found = yield from execute(
-            caller,
-            [{verb: key} for key in requests[at : at + count] for verb in ("get", "delete")],
-            None,
-        )
-        for item in filter(None, found[::2]):
-            with contextlib.suppress(MalformedError, ValueError, TypeError):  # not our value
+    """Wake the parents of children that have ended, and delete the keys in `requests`. These are
+    the children's `awaited` keys, each of which holds the queue and id of a waiting parent."""
+    parent_ids: dict[bytes, list[int]] = {}  # by queue
+    batch_size = _OPERATIONS_MAX // 2  # each key needs two operations
+    for start in range(0, len(requests), batch_size):
+        operations = []
+        for key in requests[start : start + batch_size]:
+            operations += [{"get": key}, {"delete": key}]
+        results = yield from execute(caller, operations, when=None)
+        for item in results[::2]:  # the results of the gets
+            if not item:
+                continue
+            # Ignore a value that raftnet has not written.
+            with contextlib.suppress(MalformedError, ValueError, TypeError):
                 queue, id = item.json()
-                parents.setdefault(queue_name(queue), []).extend(check_ids([id]))
-    for queue, ids in parents.items():
+                parent_ids.setdefault(queue_name(queue), []).extend(check_ids([id]))
+    for queue, ids in parent_ids.items():
         yield from messages.promote(caller, queue, ids)
 
 
 def remove_leftovers(caller: CallerState, queue: str, ids: Sequence[int]) -> Steps[None]:
-    """Delete the steps and events of jobs that have been acknowledged."""
+    """Delete the keys that acknowledged jobs have left: their inboxes, steps and events, and the
+    results of children that they have not read."""
     jobs = [JobKeys(queue, id) for id in ids]
-    found = yield from existing(caller, [job.steps for job in jobs])
-    found |= yield from existing(caller, [job.inbox for job in jobs])
-    for job in jobs if found else ():
-        if job.steps not in found and job.inbox not in found:
+    present = yield from existing(caller, [job.steps for job in jobs])
+    present |= yield from existing(caller, [job.inbox for job in jobs])
+    if not present:
+        return
+    for job in jobs:
+        if job.steps not in present and job.inbox not in present:
             continue
-        yield from execute(caller, [{"delete": job.inbox}], None)  # first: it stops senders
-        head_item = yield keys.get(job.steps, None)
+        # Delete the inbox first, because that stops the senders of events.
+        yield from execute(caller, [{"delete": job.inbox}], when=None)
+        head_item = yield keys.get(job.steps, local=None)
         children = yield from stepreader.read_unread_children(job, head_item)
         parts = yield from list_keys(job.parts_prefix)
         events = yield from list_keys(job.events_prefix)
@@ -110,8 +131,8 @@ def remove_leftovers(caller: CallerState, queue: str, ids: Sequence[int]) -> Ste
 
 def execute_all(caller: CallerState, operations: list[Any]) -> Steps[None]:
     """Run any number of small operations, in several transactions if necessary."""
-    for at in range(0, len(operations), _OPERATIONS_MAX):
-        yield from execute(caller, operations[at : at + _OPERATIONS_MAX], None)
+    for start in range(0, len(operations), _OPERATIONS_MAX):
+        yield from execute(caller, operations[start : start + _OPERATIONS_MAX], when=None)
 
 
 def redrive(
@@ -119,12 +140,14 @@ def redrive(
 ) -> Steps[queues.Moved]:
     """Redrive messages, with a warning if workflows may move to another queue. Steps and events are
     stored under a job's queue, so they do not move with it."""
-    ids = None if ids is None else check_ids(ids)
+    if ids is not None:
+        ids = check_ids(ids)
     limit = checked_limit(limit)
-    warns = False
-    if to and not caller.client_state.resumed:  # first, because the move erases the origins
-        warns = yield from _may_lose_steps(queue, queue_name(to, "to"))
-    if (moved := (yield from queues.redrive(caller, queue, to, limit, ids))) and warns:
+    may_lose_steps = False
+    if to and not caller.client_state.resumed:  # check first, because the move erases the origins
+        may_lose_steps = yield from _may_lose_steps(queue, queue_name(to, "to"))
+    moved = yield from queues.redrive(caller, queue, to, limit, ids)
+    if moved and may_lose_steps:
         warn(
             f"workflows that move to the queue {to!r} run their stored steps again, and lose "
             "their events: redrive them to their original queue instead"
@@ -133,7 +156,11 @@ def redrive(
 
 
 def _may_lose_steps(queue: bytes, to: bytes) -> Steps[bool]:
-    """Return whether the first messages may come from a queue with workflows, other than `to`."""
+    """Return whether moving the queue's messages to `to` may separate workflows from their steps.
+
+    That is so if any of the first _SAMPLE messages comes from a queue other than `to` that has
+    stored steps or events.
+    """
     try:
         page = yield from messages.read_page(
             Query(queue, messages.STATES["ready"], limit=_SAMPLE, body_bytes_max=0)
@@ -142,16 +169,19 @@ def _may_lose_steps(queue: bytes, to: bytes) -> Steps[bool]:
         return False
     except NoAnswerError as error:
         raise NoAnswerError(
-            f"the redrive was not executed: {error}", True, problem=error.problem
+            f"the redrive was not executed: {error}", known=True, problem=error.problem
         ) from None
-    for origin in {each.origin or queue for each in page.messages} - {to}:
+    origins = {message.origin or queue for message in page.messages}
+    for origin in origins - {to}:
         if len(origin) > JOB_QUEUE_BYTES_MAX:
             continue
         for family in (reservedkeys.STEPS, reservedkeys.EVENTS):
             try:
-                if (yield keys.page(origin + family.folder_bytes, b"", 1, None))[1]:
+                prefix = origin + family.folder_bytes
+                _, rows = yield keys.page(prefix, after=b"", limit=1, local=None)
+                if rows:
                     return True
-            except RefusedError:  # outside the token's prefix
+            except RefusedError:  # the origin is outside the token's prefix
                 break
             except NoAnswerError:  # its shard is down, which must not prevent the move
                 return True
@@ -159,24 +189,39 @@ def _may_lose_steps(queue: bytes, to: bytes) -> Steps[bool]:
 
 
 def existing(caller: CallerState, names: list[str]) -> Steps[set[str]]:
-    """Return the keys that exist. If few keys lie in their range, that needs no transaction."""
+    """Return those of the keys in `names` that exist.
+
+    One short listing, from the lowest name on, is enough if few keys lie between the lowest and the
+    highest name. Otherwise a transaction reads each key.
+    """
     if not names:
         return set()
-    first, last = to_bytes(min(names)), to_bytes(max(names))
-    shared = max(size for size in range(len(first) + 1) if last.startswith(first[:size]))
-    more, items = yield keys.page(first[:shared], first[:-1], _FEW, None)
-    if more and items[-1][0] < last:
-        return (yield from _read_each(caller, names))
-    return {key.decode(errors="surrogateescape") for key, _, _ in items}.intersection(names)
+    lowest = to_bytes(min(names))
+    highest = to_bytes(max(names))
+    common_length = max(
+        length for length in range(len(lowest) + 1) if highest.startswith(lowest[:length])
+    )
+    has_more, rows = yield keys.page(
+        prefix=lowest[:common_length], after=lowest[:-1], limit=_FEW, local=None
+    )
+    if has_more:
+        last_key, _, _ = rows[-1]
+        if last_key < highest:
+            return (yield from _read_each(caller, names))
+    listed = {key.decode(errors="surrogateescape") for key, _, _ in rows}
+    return listed.intersection(names)
 
 
 def _read_each(caller: CallerState, names: list[str]) -> Steps[set[str]]:
+    """Return those of the keys that exist, by reading them in a transaction. If the transaction or
+    its reply is too large, read each half separately."""
     try:
-        found = yield from execute(caller, [{"get": name} for name in names], None)
-        return {name for name, item in zip(names, found, strict=True) if item}
+        items = yield from execute(caller, [{"get": name} for name in names], when=None)
+        return {name for name, item in zip(names, items, strict=True) if item}
     except RefusedError as error:
         if len(names) == 1 or error.status not in (Status.REPLY_FULL, Status.LIMIT):
             raise
     half = len(names) // 2
-    some = yield from _read_each(caller, names[:half])
-    return some | (yield from _read_each(caller, names[half:]))
+    in_first_half = yield from _read_each(caller, names[:half])
+    in_second_half = yield from _read_each(caller, names[half:])
+    return in_first_half | in_second_half
