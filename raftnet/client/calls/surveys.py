@@ -1,4 +1,8 @@
-"""Reading the figures of worker pools, and the largest groups of a queue. Nothing is written."""
+"""Reading the figures of worker pools, and the largest groups of a queue. Nothing is written.
+
+*Figures* are the statistics that pools publish in keys. A *survey* is a request to a leader for the
+names and ages of those keys, or for a queue's groups. A *gap* is a sentence about missing figures.
+"""
 
 from raftnet.client.calls import cluster, queues
 from raftnet.client.calls.keylisting import list_keys
@@ -16,6 +20,8 @@ from raftnet.wire.surveys import Subject, Survey
 
 
 def _ask(leader: str, survey: Survey) -> Steps[Statistics]:
+    """Send a survey to the leader at this address, and return its reply. Raises RefusedError with
+    UNKNOWN_KIND if that node is too old."""
     try:
         return (
             yield Question(
@@ -38,62 +44,83 @@ def _ask(leader: str, survey: Survey) -> Steps[Statistics]:
 
 def leader_of(caller: CallerState, queue: bytes) -> Steps[str]:
     """Return the address of the leader of a queue's shard."""
-    yield queues.size(queue)  # follows a move
+    yield queues.size(queue)  # updates the client's map if the queue has moved
     nodes = caller.client_state.routes.owner_of(slot_of(queue))
-    return (yield cluster.leader_status()._replace(nodes=nodes)).address
+    leader = yield cluster.leader_status()._replace(nodes=nodes)
+    return leader.address
 
 
 def largest_groups(leader: str, queue: bytes) -> Steps[list[tuple[bytes, int]]]:
     """Return groups with their numbers of messages, the largest first."""
-    told = yield from _ask(leader, Survey(Subject.GROUPS, queue))
-    return [(name, row["messages"] or 0) for name, row in told.rows(surveys.GROUPS).items()]
+    reply = yield from _ask(leader, Survey(Subject.GROUPS, queue))
+    return [(name, row["messages"] or 0) for name, row in reply.rows(surveys.GROUPS).items()]
 
 
 def figures_at(leader: str, queue: bytes = b"") -> Steps[Figures]:
-    """Return the figures of one queue, or of all queues of this leader's cluster."""
-    told = yield from _ask(leader, Survey(Subject.POOLS, queue))
-    found = Figures([], {name.decode(errors="replace") for name in told.rows(surveys.CONSUMERS)})
-    rows = told.rows(surveys.POOLS)
-    for folder in dict.fromkeys(key[: key.rindex(b"/") + 1] for key in rows):
+    """Return the figures of one queue or, if `queue` is empty, of all queues of the cluster whose
+    leader has this address."""
+    reply = yield from _ask(leader, Survey(Subject.POOLS, queue))
+    consumers = {name.decode(errors="replace") for name in reply.rows(surveys.CONSUMERS)}
+    result = Figures([], consumers)
+    # The survey has each key's version and age. The values are read with a listing of each folder.
+    rows = reply.rows(surveys.POOLS)
+    folders = dict.fromkeys(key[: key.rindex(b"/") + 1] for key in rows)
+    for folder in folders:
         values = []
-        for key, version, value in (yield from list_keys(folder)):
-            if row := rows.get(key):
-                age_ms = row["age_ms"] or 0 if row["version"] == version else 0
-                values.append(StoredValue(key, value, age_ms / 1000))
-        found.records += decode_records(values)
-    if told.numbers.get("full"):
-        found.gaps.append("the nodes' memory or disk is full, so the figures may be out of date")
+        listed_keys = yield from list_keys(folder)
+        for key, version, value in listed_keys:
+            row = rows.get(key)
+            if not row:
+                continue
+            age_ms = 0  # for a key that was written again after the survey
+            if row["version"] == version:
+                age_ms = row["age_ms"] or 0
+            values.append(StoredValue(key, value, age_ms / 1000))
+        result.records += decode_records(values)
+    if reply.numbers.get("full"):
+        result.gaps.append("the nodes' memory or disk is full, so the figures may be out of date")
     if len(rows) >= surveys.ROWS_MAX:
-        found.gaps.append(f"only the newest {len(rows):,} keys of pools were read")
-    return found
+        result.gaps.append(f"only the newest {len(rows):,} keys of pools were read")
+    return result
 
 
 def figures(caller: CallerState, names: list[bytes], timeout_s: float) -> Steps[Figures]:
-    """Return the figures of these queues. Without any, return those of all shards that answer."""
-    found, routes = Figures(), caller.client_state.routes
+    """Return the figures of the queues in `names`. If that is empty, return the figures of all
+    shards that answer. `timeout_s` is the client's time limit."""
+    result = Figures()
+    routes = caller.client_state.routes
     for name in names:
-        found.add((yield from figures_at((yield from leader_of(caller, name)), name)))
+        address = yield from leader_of(caller, name)
+        queue_figures = yield from figures_at(address, name)
+        result.add(queue_figures)
     if names:
-        return found
+        return result
+
     yield from Router(caller, timeout_s, timeout_s).find_map()
-    if routes.map is None:
-        return (yield from figures_at((yield cluster.leader_status()).address))
-    if subject_of_prefix(prefix := routes.home.grant.prefix) != EVERY_SLOT:
-        return (yield from figures_at((yield from leader_of(caller, prefix))))
+    if routes.map is None:  # an unsharded cluster
+        leader = yield cluster.leader_status()
+        return (yield from figures_at(leader.address))
+    prefix = routes.home.grant.prefix
+    if subject_of_prefix(prefix) != EVERY_SLOT:  # the client's token is limited to one slot
+        address = yield from leader_of(caller, prefix)
+        return (yield from figures_at(address))
     for number in routes.map.in_use():
         try:
+            # The negative `wait_s` shortens the time limit to LISTING_S.
             leader = yield cluster.leader_status()._replace(
                 nodes=routes.nodes_of(number), wait_s=min(LISTING_S - timeout_s, 0.0)
             )
-            found.add((yield from figures_at(leader.address)))
+            shard_figures = yield from figures_at(leader.address)
+            result.add(shard_figures)
         except RaftnetError as error:
-            found.gaps.append(gap(number, error))
-    return found
+            result.gaps.append(gap(number, error))
+    return result
 
 
 def gap(shard: int, problem: object) -> str:
-    """Return the sentence for a shard, or with 0 a cluster, whose figures could not be read."""
-    return (
-        f"the figures{f' of shard {shard}' if shard else ''} are missing: "
-        f"{getattr(problem, 'problem', '') or problem}"
-    )
+    """Return the sentence that says why a shard's figures could not be read. `shard` is 0 for an
+    unsharded cluster, and `problem` is an error or a text."""
+    reason = getattr(problem, "problem", "") or problem
+    if shard:
+        return f"the figures of shard {shard} are missing: {reason}"
+    return f"the figures are missing: {reason}"

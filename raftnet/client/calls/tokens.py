@@ -1,4 +1,8 @@
-"""Operations on tokens. The cluster stores only a token's ID; the client derives the token."""
+"""Operations on tokens. The cluster stores only a token's ID; the client derives the token.
+
+In a sharded store, one shard has the master copy of the tokens, and a sync (store.py) passes its
+changes on to the other shards.
+"""
 
 from typing import TYPE_CHECKING, Any
 
@@ -46,13 +50,13 @@ def rights() -> Question[Grant]:
 def listing() -> Steps[list[TokenRow]]:
     """Return all tokens, sorted by name."""
     rows: list[TokenRow] = []
-    more = True
-    while more:
-        more, page = yield from _send(
-            read(
-                tokens.encode_tokens(rows[-1].name if rows else ""),
-                lambda _, data: tokens.decode_tokens_result(data),
-            )
+    after = ""
+    has_more = True
+    while has_more:
+        if rows:
+            after = rows[-1].name
+        has_more, page = yield from _send(
+            read(tokens.encode_tokens(after), lambda _, data: tokens.decode_tokens_result(data))
         )
         rows += page
     return rows
@@ -67,27 +71,32 @@ def create(
     now_s: float,
     random: int,
 ) -> Steps[str]:
-    """Create a token and return its URL. `now_s` is Unix time, and `random` a u32."""
-    secret, its_prefix = _secret_of(router.routes.home.endpoint), short_text(prefix, "prefix")
-    its_role = role if isinstance(role, Role) else Role.__members__.get(str(role).upper())
-    if its_role is None:
-        raise MalformedError(f"role must be read, write or admin, not {shown(role)}")
-    _check(name, its_role, its_prefix)
-    life_ms = 0 if expires is None else milliseconds(expires, "expires")
-    if expires is not None and not life_ms:
-        raise MalformedError(
-            f"expires must be greater than 0, not {expires!r}; omit it for a "
-            "token that never expires"
-        )
+    """Create a token and return its URL. `expires` is its lifetime, or None for no limit. `now_s`
+    is Unix time, and `random` is a random 32-bit number for the token's ID."""
+    secret = _secret_of(router.routes.home.endpoint)
+    prefix_bytes = short_text(prefix, "prefix")
+    token_role = _parse_role(role)
+    _check(name, token_role, prefix_bytes)
+    life_ms = 0
+    if expires is not None:
+        life_ms = milliseconds(expires, "expires")
+        if not life_ms:
+            raise MalformedError(
+                f"expires must be greater than 0, not {expires!r}; omit it for a "
+                "token that never expires"
+            )
     store = yield from _store_if_sharded(router)
     addresses = yield from _addresses(router)
-    expires_ms = life_ms and round(now_s * 1000) + life_ms
+    expires_ms = 0  # never
+    if life_ms:
+        expires_ms = round(now_s * 1000) + life_ms
     try:
         token_id = yield from _send(
             Command(
-                tokens.encode_token_put(name, its_role, its_prefix, expires_ms, random),
+                tokens.encode_token_put(name, token_role, prefix_bytes, expires_ms, random),
                 lambda _, payload: tokens.decode_token_put_result(payload),
-                marked=tokens.encode_token_put(name, its_role, its_prefix, life_ms, 0),
+                # A resumed call has another time and random number, so these are left out.
+                marked=tokens.encode_token_put(name, token_role, prefix_bytes, life_ms, 0),
             )
         )
     except RefusedError as error:
@@ -99,84 +108,112 @@ def create(
             "choose another name, or print its URL with `token url`",
         ) from None
     if store is not None:
-        _need_all(
-            (yield from store.look_and_sync()),
-            f"the token {name} was created, and `token url {name}` prints its URL",
+        unsynced = yield from store.look_and_sync()
+        _raise_if_unsynced(
+            unsynced, f"the token {name} was created, and `token url {name}` prints its URL"
         )
         addresses = yield from _addresses(router)
     return format_url(addresses, secret.credential(name, token_id))
+
+
+def _parse_role(role: str | Role) -> Role:
+    """Return the Role with this name, in any case. Raises MalformedError if there is none."""
+    if isinstance(role, Role):
+        return role
+    named = Role.__members__.get(str(role).upper())
+    if named is None:
+        raise MalformedError(f"role must be read, write or admin, not {shown(role)}")
+    return named
 
 
 def url(router: Router, name: str) -> Steps[str]:
     """Return the URL of an existing token."""
     secret = _secret_of(router.routes.home.endpoint)
     _check(name)
-    row = next((row for row in (yield from listing()) if row.name == name), None)
+    rows = yield from listing()
+    row = next((row for row in rows if row.name == name), None)
     if row is None:
         raise StateRefusedError(
             Status.EMPTY, f"there is no token named {name}: `token list` shows all tokens"
         )
     yield from router.find_map()
-    return format_url((yield from _addresses(router)), secret.credential(name, row.id))
+    addresses = yield from _addresses(router)
+    return format_url(addresses, secret.credential(name, row.id))
 
 
 def _addresses(router: Router) -> Steps[list[str]]:
-    """Return the addresses for a URL. Those of a store are of several shards."""
+    """Return the addresses for a token's URL: the cluster's members, or in a sharded store the
+    nodes of the master and of some other shards."""
     routes = router.routes
     if routes.map is None:
-        return [member.address for member in (yield leader_status()).members]
-    return routes.url_addresses(list(routes.map.shards[routes.map.first - 1].addresses))
+        leader = yield leader_status()
+        return [member.address for member in leader.members]
+    master = routes.map.shards[routes.map.first - 1]
+    return routes.url_addresses(list(master.addresses))
 
 
 def revoke(router: Router, name: str) -> Steps[bool]:
-    """Delete a token, and return whether it existed."""
+    """Delete a token on all shards, and return whether it existed. If some shard is not updated,
+    this raises an error, although the other shards have revoked the token."""
     _check(name)
     store = yield from _store_if_sharded(router)
     delete = Command(tokens.encode_token_delete(name), lambda status, _: status == Status.OK)
     if store is None:
         return (yield from _send(delete))
     yield from store.look()
-    first = store.map.first
-    is_own = any(
-        read_token(each.token)[0] == name for each in router.routes.home.endpoint.credentials
-    )
-    if is_own or first in store.problems:  # then the master cannot pass the change on
+    master = store.map.first
+    credentials = router.routes.home.endpoint.credentials
+    is_own = any(read_token(credential.token)[0] == name for credential in credentials)
+    # A sync cannot pass the change on if the master is down, or once this client has revoked its
+    # own token there. In these cases the other shards come first.
+    if is_own or master in store.problems:
         yield from store.revoke_elsewhere(name)
     try:
         existed = yield delete
     except NoAnswerError as error:
-        if first not in store.problems or not store.shards:
+        if master not in store.problems or not store.shards:
             raise
         raise NoAnswerError(
             f"the token {name} is revoked only on the shards that answer, and "
-            f"shard {first} does not: run this again when it is back",
+            f"shard {master} does not: run this again when it is back",
             error.known,
         ) from error
-    if is_own or first in store.problems:
-        store.problems.pop(first, None)
+    if is_own or master in store.problems:
+        store.problems.pop(master, None)  # the master has answered after all
         unsynced = store.unsynced()
     else:
         unsynced = yield from store.look_and_sync(looks=False)
-    _need_all(unsynced, f"the token {name} is revoked on shard {first}")
+    _raise_if_unsynced(unsynced, f"the token {name} is revoked on shard {master}")
     return existed
 
 
 def _store_if_sharded(router: Router) -> Steps[Store | None]:
     yield from _send(router.find_map())
-    return Store(router) if router.routes.map else None
+    if router.routes.map:
+        return Store(router)
+    return None
 
 
-def _need_all(unsynced: list[str], done: str) -> None:
+def _raise_if_unsynced(unsynced: list[str], done: str) -> None:
+    """Raise an error if a sync has left out any shard. Its text begins with `done`, which says what
+    has succeeded."""
     if unsynced:
         raise RaftnetError(f"{done}, but {'; '.join(unsynced)}")
 
 
 def _check(name: str, role: Role = Role.WRITE, prefix: bytes = b"") -> None:
-    if rule := tokens.why_invalid(name if isinstance(name, str) else "", role, prefix):
-        raise MalformedError(hide_tokens(f"token {shown(name)}: {rule}"))
+    """Raise MalformedError unless a token may have this name, role and prefix."""
+    checked_name = ""  # invalid, like a name of another type
+    if isinstance(name, str):
+        checked_name = name
+    broken_rule = tokens.why_invalid(checked_name, role, prefix)
+    if broken_rule:
+        raise MalformedError(hide_tokens(f"token {shown(name)}: {broken_rule}"))
 
 
 def _secret_of(endpoint: Endpoint) -> "Secret":
+    """Return the cluster's secret. Raises MalformedError if the client was not given the secret
+    file."""
     if not endpoint.secret_key:
         raise MalformedError(
             "a token's URL is derived from the cluster's secret file: pass the "
