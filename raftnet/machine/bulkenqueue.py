@@ -1,9 +1,10 @@
 """Executes a request of many similar enqueues as one enqueue of all their messages.
 
-A stream of lines sends a command per line, and a command costs several times as much as its
-message. Rules: state and reply equal those of one command at a time. That holds if no command has
-side effects: nobody waits at the queue, it is no topic, and no message is evicted. An enqueue adds
-all of its messages or none, so after a refusal the commands can be tried one by one.
+A client that streams lines sends one command per line, and a command costs several times as much as
+its message. The state and the reply must equal those of executing one command at a time. That holds
+if no command has side effects: no consumer waits at the queue, the queue is not a topic, and no
+message is evicted. An enqueue adds all of its messages or none, so after a refusal the commands can
+be tried one by one.
 """
 
 from raftnet.machine.executor import Executor
@@ -23,11 +24,9 @@ def enqueue_with(executor: Executor, body: bytes, offset: int, count: int) -> li
     """Execute the `count` commands from `offset` if they are ENQUEUE_WITHs that differ only in
     their one message. Returns the result of each, or None if nothing was done."""
     alike = queuecommands.decode_alike_enqueues(body, offset)
-    if (
-        alike is None
-        or len(alike.messages) != count
-        or count * _ONE_RESULT_BYTES > executor.result_bytes_max
-    ):
+    if alike is None or len(alike.messages) != count:
+        return None
+    if count * _ONE_RESULT_BYTES > executor.result_bytes_max:
         return None
     first_id = _perform(executor, alike.queue, queuecommands.encode_enqueue_with(*alike))
     if first_id is None:
@@ -39,12 +38,19 @@ def enqueue_with(executor: Executor, body: bytes, offset: int, count: int) -> li
 
 
 def _perform(executor: Executor, name: bytes, command: bytes) -> int | None:
+    """Execute the combined enqueue, and return the id of its first message.
+
+    Returns None, with nothing enqueued, if the command could have side effects or is refused.
+    """
     queue = executor.queues.by_name.get(name)
-    if queue is not None and (
-        queue.waiters or queue.subscribers or queue.settings is not None and queue.settings.overflow
-    ):
-        return None
+    if queue is not None:
+        if queue.waiters or queue.subscribers:
+            return None
+        if queue.settings is not None and queue.settings.overflow:
+            return None
     first_id = executor.next_message_id
     executor.begin_request()
     status, _ = executor.perform(command[_LENGTH_BYTES:])
-    return first_id if status == OK else None
+    if status != OK:
+        return None
+    return first_id

@@ -9,11 +9,11 @@ from raftnet.machine.executor import Executor
 from raftnet.machine.paging.pager import Pager
 from raftnet.wire.operations import BOUNDED_SINCE
 
-# The version of the replicated state since which sessions keep less: no messages that are leased,
-# and of closed ones next to nothing.
+# Since this state version, sessions store less: their replies omit leased messages
+# (clients/keptleases.py), and a closed session is one short row (clients/closedsessions.py).
 SPARING_SINCE = 3
-_ROOM_DIVISOR = 4  # a stored reply may take this part of what is left for all of them,
-_ROOM_BYTES_MIN = 1_024  # and at least this much
+_ROOM_DIVISOR = 4  # one reply may take a quarter of the space that is left for stored replies
+_ROOM_BYTES_MIN = 1_024  # one reply may always take this much
 
 
 class MachineState:
@@ -36,12 +36,13 @@ class MachineState:
         )
 
     def withheld_bytes(self) -> int:
-        """Return by how much results must be smaller than usual, because so many replies are
-        stored. Large ones thus stop before small ones do."""
+        """Return by how many bytes the limit on results is lowered because the space for stored
+        replies is running out. Large results are thus refused before small ones."""
         if self.state_version < BOUNDED_SINCE:
             return 0
-        throttle, most = self.executor.throttle, self.executor.config.kept_reply_bytes_max
+        throttle = self.executor.throttle
+        stored_bytes_max = self.executor.config.kept_reply_bytes_max
         if throttle.is_on:
-            most = min(most, throttle.left.reply_bytes)
-        room = max((most - self.sessions.kept_bytes) // _ROOM_DIVISOR, _ROOM_BYTES_MIN)
+            stored_bytes_max = min(stored_bytes_max, throttle.left.reply_bytes)
+        room = max((stored_bytes_max - self.sessions.kept_bytes) // _ROOM_DIVISOR, _ROOM_BYTES_MIN)
         return max(0, self.wire_config.result_bytes_max - room)

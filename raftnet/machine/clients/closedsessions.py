@@ -1,12 +1,15 @@
-"""ClosedSessions: how far each closed session had come, for a late copy of one of its requests.
+"""ClosedSessions: the last sequence number of each closed session.
 
-Rules: a million of them take 46 MB, as a row of bytes each: the id, the last sequence, and when it
-was closed. The rows lie in SHARDS by their ids, each shard in the order of time, so that one is
-found by a search through a few thousand bytes. `_order` has the shard of every row in the order of
-time: whoever expires next is the first one of the first shard there. So nothing is ever rebuilt,
-and each step costs the same however many there are.
+A node needs that number if a late copy of one of the session's requests arrives.
 
-The row of a session that goes on stays in its place until it expires, with 0 as the last sequence.
+Each session is one row of bytes: its id, its last sequence number, and the time when it was closed.
+A million rows take 46 MB. The rows are spread over `SHARDS` byte arrays by the hash of their ids,
+so a lookup searches only a few thousand bytes. (These *shards* are unrelated to those of a sharded
+store.) Each shard is in order of time, and `_order` has the shard number of every row in order of
+time. The next row to expire is thus the first row of the first shard in `_order`. So nothing is
+ever rebuilt, and each step costs the same however many rows there are.
+
+The row of a reopened session stays in place until it expires, with 0 as its last sequence number.
 """
 
 from collections.abc import Iterator
@@ -17,78 +20,86 @@ from raftnet.wire.slots import SESSION_MARK
 ROW = Struct(">16sQQ")
 SHARDS = 8_192
 _ID_BYTES = 16
-_NUMBER = Struct(">H")  # of a shard
-_LAST = Struct(">Q")
+_SHARD_NUMBER = Struct(">H")
+_LAST_SEQUENCE = Struct(">Q")
 
 
 class ClosedSessions:
-    """By id, and in the order in which they were closed."""
+    """The closed sessions, accessible by id and in the order in which they were closed."""
 
     __slots__ = ("_order", "_shards")
 
     def __init__(self) -> None:
-        self._shards: list[bytearray] = []  # made with the first row
+        self._shards: list[bytearray] = []  # created when the first row is added
         self._order = bytearray()
 
     def __len__(self) -> int:
-        return len(self._order) // _NUMBER.size
+        return len(self._order) // _SHARD_NUMBER.size
 
     def add(self, session_id: bytes, last: int, closed_ms: int) -> None:
-        """One that is not there, closed at that replicated time: not before any other."""
+        """Add a session that is not present. `last` is its last sequence number. `closed_ms` is
+        replicated time, and must not be earlier than that of any other row."""
         if not self._shards:
             self._shards = [bytearray() for _ in range(SHARDS)]
         number = hash(session_id) % SHARDS
         self._shards[number] += ROW.pack(session_id, last, closed_ms)
-        self._order += _NUMBER.pack(number)
+        self._order += _SHARD_NUMBER.pack(number)
 
     def last(self, session_id: bytes) -> int | None:
-        """Its last sequence; None: it is not there."""
-        shard, at = self._find(session_id)
-        return None if at < 0 else _LAST.unpack_from(shard, at + _ID_BYTES)[0] or None
+        """Return the session's last sequence number, or None if it is unknown or reopened."""
+        shard, offset = self._find(session_id)
+        if offset < 0:
+            return None
+        return _LAST_SEQUENCE.unpack_from(shard, offset + _ID_BYTES)[0] or None
 
     def reopen(self, session_id: bytes) -> None:
-        """Forget a session that continues, or that moves to another shard."""
-        shard, at = self._find(session_id)
-        _LAST.pack_into(shard, at + _ID_BYTES, 0)
+        """Forget a session that continues, or that moves to another shard of the store."""
+        shard, offset = self._find(session_id)
+        _LAST_SEQUENCE.pack_into(shard, offset + _ID_BYTES, 0)
 
     def _find(self, session_id: bytes) -> tuple[bytearray, int]:
-        """(shard, offset of its newest row there; below 0: it has none)."""
+        """Return the session's shard, and the offset of its newest row there or -1 if none."""
         if not self._order:
             return self._order, -1
         shard = self._shards[hash(session_id) % SHARDS]
-        at = shard.rfind(session_id)
-        while at > 0 and at % ROW.size:  # by chance, across two fields
-            at = shard.rfind(session_id, 0, at + _ID_BYTES - 1)
-        return shard, at
+        offset = shard.rfind(session_id)
+        while offset > 0 and offset % ROW.size:  # a chance match that is not the start of a row
+            offset = shard.rfind(session_id, 0, offset + _ID_BYTES - 1)
+        return shard, offset
 
     def marked(self) -> Iterator[tuple[bytes, int]]:
-        """Yield (id, last sequence) of those whose id names a home, in any order."""
+        """Yield (id, last sequence number) of each closed session whose id has SESSION_MARK, in any
+        order. Such an id names the slot that is the session's home (wire/slots.py)."""
         for shard in self._shards:
-            at = shard.find(SESSION_MARK)
-            while at >= 0:
-                if not at % ROW.size and (row := ROW.unpack_from(shard, at))[1]:
-                    yield row[:2]
-                at = shard.find(SESSION_MARK, at + 1)
+            offset = shard.find(SESSION_MARK)
+            while offset >= 0:
+                if offset % ROW.size == 0:
+                    session_id, last_sequence, _ = ROW.unpack_from(shard, offset)
+                    if last_sequence:
+                        yield session_id, last_sequence
+                offset = shard.find(SESSION_MARK, offset + 1)
 
     def first_ms(self) -> int | None:
-        """When the first of them was closed."""
+        """Return when the oldest session was closed, or None if there are no rows."""
         if not self._order:
             return None
-        return ROW.unpack_from(self._shards[_NUMBER.unpack_from(self._order)[0]])[2]
+        (number,) = _SHARD_NUMBER.unpack_from(self._order)
+        return ROW.unpack_from(self._shards[number])[2]  # the time is the third field
 
     def expire(self, closed_ms: int, limit: int) -> None:
-        """Forget those that were closed by that time, the first ones first, so many at most."""
+        """Forget up to `limit` sessions that were closed by `closed_ms`, the oldest first."""
         for _ in range(limit):
             first_ms = self.first_ms()
             if first_ms is None or first_ms > closed_ms:
                 return
-            del self._shards[_NUMBER.unpack_from(self._order)[0]][: ROW.size]
-            del self._order[: _NUMBER.size]
+            (number,) = _SHARD_NUMBER.unpack_from(self._order)
+            del self._shards[number][: ROW.size]
+            del self._order[: _SHARD_NUMBER.size]
 
     def rows(self) -> Iterator[bytes]:
-        """All rows, in the order of time."""
+        """Yield all rows, in the order in which the sessions were closed."""
         offsets = [0] * SHARDS
-        for (number,) in _NUMBER.iter_unpack(self._order):
+        for (number,) in _SHARD_NUMBER.iter_unpack(self._order):
             offset = offsets[number]
             offsets[number] = offset + ROW.size
             yield bytes(self._shards[number][offset : offset + ROW.size])

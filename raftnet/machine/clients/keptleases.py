@@ -1,15 +1,15 @@
-"""The replies to leases, as sessions keep them for retries: which deliveries were given, and not
-the messages, which lie in the queue anyway.
+"""The short form in which a session stores the reply to a lease, for a retry of the request.
 
-Rules: `keep` makes such a reply out of the one that was sent, and `sent_again` a REPLY out of it,
-from the leases as they are then. While they last, it is the first one again, byte for byte. A
-lease that has ended is left out: its receipt is of no use, and its message is gone or with somebody
-else. If none is left, the result is CANCELLED. It is not EMPTY, because that would say that the
-queue is empty.
+A *kept reply* has a *reference* to the deliveries (the first number and the count) instead of the
+messages, which are in the queue anyway. `keep` converts the reply that was sent to this form.
+`sent_again` rebuilds a REPLY from it, using the leases as they are at that time. While the leases
+last, the rebuilt reply equals the original byte for byte. A lease that has ended is left out: its
+receipt is useless, and its message is gone or leased to another consumer. If no lease is left, the
+result is CANCELLED. It is not EMPTY, because that would say that the queue is empty.
 
-A kept reply is a REPLY of form KEPT (files.md, Session in the state). In it a LEASE that gave
-messages has the status LEASED and a reference, a LEASE_WITH the status LEASED_WITH, and a list with
-such a one the status LIST. Nobody is ever sent any of these.
+A kept reply is a REPLY of form KEPT (files.md, Session in the state). In it, a LEASE that returned
+messages has the status LEASED and a reference, a LEASE_WITH has the status LEASED_WITH, and a
+transaction that contains either has the status LIST. These values are never sent to a client.
 """
 
 from collections.abc import Iterator
@@ -34,21 +34,25 @@ from raftnet.wire.requests import (
 from raftnet.wire.slots import COUNTER_MASK
 from raftnet.wire.transactions import decode_list
 
-KEPT, LEASED, LIST, LEASED_WITH = 255, 255, 254, 253
+KEPT = 255  # the form of a kept reply
+LEASED, LIST, LEASED_WITH = 255, 254, 253  # the statuses that occur only in a kept reply
 _KEPT = bytes((KEPT,))
-_FORM_AT = 12  # in a REPLY, behind first sequence and count
+# Offsets in a REPLY.
+_FORM_AT = 12  # after the first sequence number (8 bytes) and the count (4 bytes)
 _RESULTS_AT = _FORM_AT + 1
-_STATUS_AT = _RESULTS_AT + 4  # of the first result, behind its length
-_COUNT_FROM = REQUEST_HEAD_BYTES - 4  # of a REQUEST's commands,
-_ONE = b"\0\0\0\1"
-_OPERATION_AT = REQUEST_HEAD_BYTES + 4  # and of the first of them, behind its length
+_STATUS_AT = _RESULTS_AT + 4  # the status of the first result, after its length
+# Offsets in a REQUEST.
+_COUNT_FROM = REQUEST_HEAD_BYTES - 4  # the number of commands
+_OPERATION_AT = REQUEST_HEAD_BYTES + 4  # the operation of the first command, after its length
+_ONE = b"\0\0\0\1"  # a count of one command
 _OK, _CANCELLED = int(Status.OK), int(Status.CANCELLED)
 _LEASE = int(Operation.LEASE)  # all other leases have the result of a LEASE_WITH
 _LEASES = select(lambda row: row.leases)
-_REFERENCE = Struct(">QI")  # the first delivery, and how many: they have numbers in a row
-_unpack_first = Struct(">I8xQ").unpack_from  # of a LEASE's result: count, delivery
-_unpack_first_with = Struct(">8xI12xQ").unpack_from  # the same of a LEASE_WITH's
-# What is behind the count of a reply to a LEASE alone: form, length, status, reference.
+_REFERENCE = Struct(">QI")  # the first of some consecutive delivery numbers, and their count
+# These read (count, first delivery) from the result of a LEASE and of a LEASE_WITH.
+_unpack_first = Struct(">I8xQ").unpack_from
+_unpack_first_with = Struct(">8xI12xQ").unpack_from
+# Packs the kept reply to a single lease, from `_FORM_AT` on: form, length, status, reference.
 _pack_single = Struct(">BIBQI").pack
 
 Result = tuple[int, bytes]
@@ -56,14 +60,21 @@ Done = tuple[list[bytes], list[Result]]  # the commands of a request, and their 
 
 
 def keep(request: bytes, reply: bytes, done: Done | None = None) -> bytes:
-    """What is kept of the reply to a REQUEST that was executed; both are bodies. `done`: what they
-    hold, where that is at hand."""
+    """Return the form in which the reply to an executed REQUEST is stored.
+
+    `request` and `reply` are the bodies of the frames. `done` has their decoded commands and
+    results, if the caller has them already. A reply without leased messages is returned unchanged.
+    """
     operation = request[_OPERATION_AT]
     if operation in _LEASES and request[_COUNT_FROM:REQUEST_HEAD_BYTES] == _ONE:
         return keep_single(reply, operation != _LEASE)
     if reply[_FORM_AT] != FORM_RESULTS:
         return reply
-    commands, results = done or (split_commands(request, REQUEST_HEAD_BYTES), _results_of(reply))
+    if done:
+        commands, results = done
+    else:
+        commands = split_commands(request, REQUEST_HEAD_BYTES)
+        results = _results_of(reply)
     kept = _shortened(commands, results)
     if kept == results:
         return reply
@@ -72,69 +83,82 @@ def keep(request: bytes, reply: bytes, done: Done | None = None) -> bytes:
 
 
 def keep_single(reply: bytes, is_with: bool) -> bytes:
-    """The same, where the request was one LEASE, or a LEASE_WITH."""
+    """Return the stored form of the reply to a request whose only command is a lease.
+
+    `is_with` says that the result has the layout of a LEASE_WITH, and not that of a LEASE.
+    """
     if reply[_FORM_AT] != FORM_RESULTS or reply[_STATUS_AT] != _OK:
         return reply
-    count, delivery = (_unpack_first_with if is_with else _unpack_first)(reply, _STATUS_AT + 1)
-    return reply[:_FORM_AT] + _pack_single(
-        KEPT, 1 + _REFERENCE.size, LEASED_WITH if is_with else LEASED, delivery, count
-    )
+    if is_with:
+        status = LEASED_WITH
+        count, delivery = _unpack_first_with(reply, _STATUS_AT + 1)
+    else:
+        status = LEASED
+        count, delivery = _unpack_first(reply, _STATUS_AT + 1)
+    return reply[:_FORM_AT] + _pack_single(KEPT, 1 + _REFERENCE.size, status, delivery, count)
 
 
 def _shortened(commands: list[bytes], results: list[Result]) -> list[Result]:
-    """With references in the place of messages."""
+    """Return the results with references instead of leased messages, also in transactions."""
     kept = []
     for command, (status, payload) in zip(commands, results, strict=True):
-        operation = command[0] if command and status == _OK else 0
-        if operation in _LEASES:
-            is_with = operation != _LEASE
-            count, delivery = (_unpack_first_with if is_with else _unpack_first)(payload)
-            status = LEASED_WITH if is_with else LEASED
-            payload = _REFERENCE.pack(delivery, count)
-        elif operation in LISTS:
-            before = decode_execute_result(payload)
-            after = _shortened(decode_list(command)[1], before)
-            if after != before:
-                status, payload = LIST, encode_execute_result(after)
+        if command and status == _OK:
+            operation = command[0]
+            if operation == _LEASE:
+                count, delivery = _unpack_first(payload)
+                status = LEASED
+                payload = _REFERENCE.pack(delivery, count)
+            elif operation in _LEASES:
+                count, delivery = _unpack_first_with(payload)
+                status = LEASED_WITH
+                payload = _REFERENCE.pack(delivery, count)
+            elif operation in LISTS:
+                inner_results = decode_execute_result(payload)
+                _, inner_commands = decode_list(command)
+                inner_kept = _shortened(inner_commands, inner_results)
+                if inner_kept != inner_results:
+                    status = LIST
+                    payload = encode_execute_result(inner_kept)
         kept.append((status, payload))
     return kept
 
 
 def is_kept(reply: bytes) -> bool:
-    """Whether it has to be made anew before it is sent."""
+    """Return whether a stored reply has the short form, and needs `sent_again` to be sent."""
     return reply[_FORM_AT:_RESULTS_AT] == _KEPT
 
 
 def sent_again(kept: bytes, leases: Leases, now_ms: int) -> bytes:
-    """The REPLY to a retry, at that replicated time."""
+    """Return the REPLY to a retry, with the leases that still last at replicated time `now_ms`."""
     return _encode(kept, _restored(_results_of(kept), leases, now_ms))
 
 
 def _restored(results: list[Result], leases: Leases, now_ms: int) -> list[Result]:
-    """With messages in the place of references."""
-    found = []
+    """Return the results with the messages of their current leases instead of references."""
+    restored = []
     for status, payload in results:
         if status in (LEASED, LEASED_WITH):
-            delivery, count = _REFERENCE.unpack(payload)
-            held = [
-                lease
-                for lease in map(leases.by_delivery.get, range(delivery, delivery + count))
-                if lease is not None and lease.deadline_ms > now_ms
-            ]
-            status, payload = (
-                (_OK, _encode_leased(held, status == LEASED_WITH)) if held else (_CANCELLED, b"")
-            )
+            first_delivery, count = _REFERENCE.unpack(payload)
+            held = []
+            for delivery in range(first_delivery, first_delivery + count):
+                lease = leases.by_delivery.get(delivery)
+                if lease is not None and lease.deadline_ms > now_ms:
+                    held.append(lease)
+            if held:
+                restored.append((_OK, _encode_leased(held, is_with=status == LEASED_WITH)))
+            else:
+                restored.append((_CANCELLED, b""))
         elif status == LIST:
-            status, payload = (
-                _OK,
-                encode_execute_result(_restored(decode_execute_result(payload), leases, now_ms)),
-            )
-        found.append((status, payload))
-    return found
+            inner_results = _restored(decode_execute_result(payload), leases, now_ms)
+            restored.append((_OK, encode_execute_result(inner_results)))
+        else:
+            restored.append((status, payload))
+    return restored
 
 
 def _encode_leased(held: list[Lease], is_with: bool) -> bytes:
-    """The result that had these leases, which were all given at one time."""
+    """Return the result of a LEASE, or if `is_with` of a LEASE_WITH, that has these leases. They
+    must all have been granted at the same time."""
     if not is_with:
         return encode_lease_result(
             [
@@ -164,10 +188,15 @@ def _encode_leased(held: list[Lease], is_with: bool) -> bytes:
 
 
 def references(kept: bytes) -> Iterator[tuple[int, int]]:
-    """Yield (first delivery, count) for each reference in such a reply. Raises MalformedError for
-    one out of a snapshot that cannot have been kept."""
+    """Yield (first delivery, count) for each reference in a kept reply.
+
+    Raises MalformedError if the reply, which may come from a snapshot, is not a valid kept reply.
+    """
     for status, payload in _results_of(kept):
-        results = decode_execute_result(payload) if status == LIST else [(status, payload)]
+        if status == LIST:
+            results = decode_execute_result(payload)
+        else:
+            results = [(status, payload)]
         for status, payload in results:
             if status == LIST:
                 raise MalformedError("invalid snapshot: nested transaction result")
@@ -185,20 +214,22 @@ def highest_delivery(kept: bytes, count_max: int) -> int:
     """
     highest = 0
     for delivery, count in references(kept):
-        if not (delivery & COUNTER_MASK and 1 <= count <= count_max):
+        first_number = delivery & COUNTER_MASK
+        if first_number == 0 or not 1 <= count <= count_max:
             raise MalformedError(
                 "invalid snapshot: a stored lease reply has invalid delivery numbers"
             )
-        highest = max(highest, (delivery & COUNTER_MASK) + count - 1)
+        highest = max(highest, first_number + count - 1)
     if not highest:
         raise MalformedError("invalid snapshot: a stored lease reply contains no leases")
     return highest
 
 
-# --- the bytes
+# --- decoding and encoding
 
 
 def _results_of(reply: bytes) -> list[Result]:
+    """Decode the (status, payload) pairs of a reply."""
     count = int.from_bytes(reply[_FORM_AT - 4 : _FORM_AT], "big")
     results, end = decode_results(reply, _RESULTS_AT, count)
     if end != len(reply):
@@ -206,6 +237,7 @@ def _results_of(reply: bytes) -> list[Result]:
     return results
 
 
-def _encode(like: bytes, results: list[Result]) -> bytes:
-    """Another reply to the same request."""
-    return encode_reply_results(int.from_bytes(like[: _FORM_AT - 4], "big"), results)
+def _encode(reply: bytes, results: list[Result]) -> bytes:
+    """Return a REPLY with these results, for the same request as `reply`."""
+    first_sequence = int.from_bytes(reply[: _FORM_AT - 4], "big")
+    return encode_reply_results(first_sequence, results)
