@@ -1,10 +1,11 @@
 """Compaction of pages: moves the last bodies out of mostly unused pages, so that these are freed.
 
-Messages in groups, with a delay or with a priority leave in another order than they came, and one
-remaining body keeps its whole page. A sweep starts when the pages take more than twice the bytes
-that the queues hold. It walks all messages twice, to count the used bytes of each page and to
-collect the bodies of the sparse pages, and then copies those bodies to new pages. A written page
-never changes, because snapshots refer to it.
+A *page* holds the bodies of many messages (paging/). Messages in groups, with a delay or with a
+priority leave in a different order than they came, and one remaining body keeps its whole page. A
+*sweep* starts when the pages take more than twice the bytes that the queues hold. It walks all
+messages twice, to count the used bytes of each page and to collect the bodies of the sparse pages,
+and then copies those bodies to new pages. A written page never changes, because snapshots refer to
+it.
 
 A sweep runs in small steps between entries, so it may miss or repeat a message that moves
 meanwhile. That affects only which pages are freed. Work is counted in bytes that are read.
@@ -20,11 +21,13 @@ from raftnet.machine.contents.walk import walk
 from raftnet.machine.paging.page import Page, PagedBody
 from raftnet.machine.paging.pager import Pager
 
-_WORK_PER_BYTE = 4  # of input; a third of what is read gets freed, so a sweep keeps up
+# The work for each byte of input. A third of the bytes read gets freed, so a sweep keeps up.
+_WORK_PER_BYTE = 4
 _VISIT_WORK = 256  # for each message or queue of a walk
-_LOOK_BYTES = 1 << 20  # each call of `look` counts as so much input
+_LOOK_BYTES = 1 << 20  # each call of `look` counts as this much input
 
-ChooseFiles = Callable[[Counter[int]], set[int]]  # gets the used bytes, by the file's number
+# Gets the used bytes of each page file by its number, and returns the numbers of those to empty.
+ChooseFiles = Callable[[Counter[int]], set[int]]
 
 
 class Compactor:
@@ -48,9 +51,10 @@ class Compactor:
         self.sweep = _sweep(self._by_name, self._pager, choose)
 
     def advance(self, input_bytes: int) -> None:
-        """Do the part of the sweep that is due for so much input. Raises StorageError."""
+        """Continue the sweep by the work that is due for `input_bytes`. Raises StorageError."""
         store = self._pager.store
-        if store is not None and store.failure is None:  # else the copies would fill the memory
+        # If pages cannot be written, the sweep pauses: its copies would fill the memory.
+        if store is not None and store.failure is None:
             self._work_left += _WORK_PER_BYTE * input_bytes
         while self.sweep is not None and self._work_left > 0:
             try:
@@ -58,12 +62,14 @@ class Compactor:
             except DamagedError:  # no body was changed, and the read has started a repair
                 work = None
             if work is None:
-                self.sweep, self._work_left = None, 0
+                self.sweep = None
+                self._work_left = 0
             else:
                 self._work_left -= work
 
     def look(self) -> None:
-        """Call this regularly, so that pages are also written and freed without input."""
+        """Write idle pages and continue the sweep. Call this regularly, so that pages are also
+        written and freed without input."""
         pager = self._pager
         if pager.has_pages and pager.store is not None:
             pager.write_idle()
@@ -77,36 +83,47 @@ class Compactor:
 def _sweep(
     by_name: dict[bytes, Queue], pager: Pager, choose: ChooseFiles | None = None
 ) -> Iterator[int]:
-    """Empty the written pages of which less than two thirds are used, or the chosen files."""
-    used: defaultdict[ReferenceType[Page], int] = defaultdict(int)
+    """Empty the written pages of which less than two thirds are used, or with `choose`, the pages
+    in the chosen files. Yields the work of each step."""
+    used_bytes: defaultdict[ReferenceType[Page], int] = defaultdict(int)
     for _, _, bodies in walk(by_name):
         for body in bodies:
-            if type(body) is PagedBody and body.page.extent is not None:
-                used[ref(body.page)] += len(body)
+            if type(body) is PagedBody and body.page.extent is not None:  # the page is written
+                used_bytes[ref(body.page)] += len(body)
         yield _VISIT_WORK * (len(bodies) + 1)
-    files = None if choose is None else choose(_by_file(used))
-    sparse: defaultdict[Page, list[PagedBody]] = defaultdict(list)
+
+    chosen_files = None
+    if choose is not None:
+        chosen_files = choose(_by_file(used_bytes))
+
+    to_move: defaultdict[Page, list[PagedBody]] = defaultdict(list)
     for _, _, bodies in walk(by_name):
         for body in bodies:
-            if (
-                type(body) is PagedBody
-                and (size := used.get(ref(body.page)))
-                and (
-                    3 * size < 2 * body.page.ends[-1]
-                    if files is None
-                    else body.page.extent.place.file in files
-                )
-            ):
-                sparse[body.page].append(body)
+            if type(body) is not PagedBody:
+                continue
+            used = used_bytes.get(ref(body.page))
+            if not used:
+                continue
+            if chosen_files is None:
+                should_move = 3 * used < 2 * body.page.ends[-1]  # ends[-1] is the page's size
+            else:
+                should_move = body.page.extent.place.file in chosen_files
+            if should_move:
+                to_move[body.page].append(body)
         yield _VISIT_WORK * (len(bodies) + 1)
-    for page in list(sparse):
-        pager.move(page, moved := sparse.pop(page))
+
+    for page in list(to_move):
+        moved = to_move.pop(page)
+        pager.move(page, moved)
         yield page.ends[-1] + _VISIT_WORK * len(moved)
 
 
 def _by_file(used: dict[ReferenceType[Page], int]) -> Counter[int]:
+    """Add up the used bytes of the pages by the number of their file."""
     totals: Counter[int] = Counter()
     for reference, size in used.items():
-        if (page := reference()) is not None:  # the copies of a topic count only once
+        page = reference()
+        if page is not None:
+            # The copies of a topic's message share a body, so `size` may exceed the page's size.
             totals[page.extent.place.file] += min(size, page.ends[-1])
     return totals

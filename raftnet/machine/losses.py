@@ -41,16 +41,23 @@ class Lost:
         return bool(self.messages or self.replies)
 
     def __str__(self) -> str:
-        replies = f" and the stored replies to {self.replies:,} request(s)"
-        return f"{len(self.messages):,} message(s){replies if self.replies else ''}"
+        text = f"{len(self.messages):,} message(s)"
+        if self.replies:
+            text += f" and the stored replies to {self.replies:,} request(s)"
+        return text
 
 
 class Losses:
-    """Set this as `Pager.losses` before the snapshot is loaded. Placeholders start with `mark`,
-    which must not occur in real data."""
+    """Supplies the placeholders for lost pages, and later removes the data that depends on them.
+
+    Set this as `Pager.losses` before the snapshot is loaded. Placeholders start with `mark`, which
+    must not occur in real data.
+    """
 
     def __init__(self, mark: bytes) -> None:
-        self.packed: dict[int, Lost] = {}  # left out of undelivered parcels, by their entry
+        # The losses that were left out of undelivered parcels (sharding/parcels.py), by the index
+        # of the entry that packed the parcel.
+        self.packed: dict[int, Lost] = {}
         self._mark = mark
         self._applying: tuple[MachineState, Entry] | None = None
         # The commands that may have read a placeholder, by session and first sequence.
@@ -59,16 +66,20 @@ class Losses:
     def lose(self, page: Page) -> None:
         """Make a page of the snapshot read as placeholders."""
         page.is_lost = page.is_prefetched = True
-        page.read_body, page.load = self._read_body, self._read_page
+        page.read_body = self._read_body
+        page.load = self._read_page
 
     def before_apply(self, machine: MachineState, entry: Entry) -> None:
-        """Call this for each entry, if `remove` will follow."""
+        """Record the entry that is applied next. Call this for each entry if `remove` will
+        follow."""
         self._applying = machine, entry
 
     def _read_page(self, page: Page) -> bytes:
         return b"".join(self._read_body(page, number) for number in range(len(page.ends) - 1))
 
     def _read_body(self, page: Page, number: int) -> bytes:
+        """Return the placeholder for one body of a lost page. The first such read during an entry
+        records the commands that may receive it."""
         if self._applying is not None:
             self._note_readers(*self._applying)
             self._applying = None
@@ -76,32 +87,46 @@ class Losses:
         return self._mark[:size].ljust(size)
 
     def _note_readers(self, machine: MachineState, entry: Entry) -> None:
+        """Record the commands whose replies may get a placeholder while `entry` is applied: the
+        waiting dequeues, and the entry's own commands."""
         for key, wait in machine.executor.waits.pending.items():
             if not wait.lease_ms:
-                self._readers[key] = commands.split_commands(
-                    commands.encode_dequeue(wait.queue, wait.count), 0
-                )
+                dequeue = commands.encode_dequeue(wait.queue, wait.count)
+                self._readers[key] = commands.split_commands(dequeue, 0)
         for request in commands.decode_batch(entry.payload):
             with suppress(MalformedError):
-                if pieces := commands.split_commands(request, requests.REQUEST_HEAD_BYTES):
-                    self._readers.setdefault(requests.REQUEST.unpack_from(request)[:2], pieces)
+                request_commands = commands.split_commands(request, requests.REQUEST_HEAD_BYTES)
+                if request_commands:
+                    session_id, first_sequence = requests.REQUEST.unpack_from(request)[:2]
+                    self._readers.setdefault((session_id, first_sequence), request_commands)
 
     def pack(self, scratch: MachineState, slots: int) -> None:
-        """Remove what is lost from the contents of a parcel."""
-        if lost := self._remove(scratch, slots):
+        """Remove the lost data from `scratch`, which holds the contents of a parcel. `slots` is the
+        bit mask of the parcel's slots."""
+        lost = self._remove(scratch, slots)
+        if lost:
             self.packed[scratch.applied_index] = lost
 
     def remove(self, machine: MachineState) -> Lost:
-        """Remove and return all that is still lost at the end of the replay."""
+        """Remove and return all messages and replies that are still lost when the replay ends."""
         self._applying = None
-        lost = self._remove(machine, machine.shards.owned if machine.shards.number else None)
+        slots = None
+        if machine.shards.number:
+            slots = machine.shards.owned
+        lost = self._remove(machine, slots)
         for packed in self.packed.values():
             lost.messages += packed.messages
             lost.replies += packed.replies
         return lost
 
     def _remove(self, machine: MachineState, slots: int | None) -> Lost:
-        executor, lost = machine.executor, Lost()
+        """Remove the messages in lost pages and the replies that depend on them, and return both.
+
+        Intact messages that a removed reply had dequeued are enqueued again. `slots` is the bit
+        mask of the slots that the machine holds, or None if the store is not sharded.
+        """
+        executor = machine.executor
+        lost = Lost()
         by_queue: dict[bytes, list[int]] = {}
         for name, ids, bodies in walk(executor.queues.by_name):
             for message_id, body in zip(ids, bodies, strict=True):
@@ -111,7 +136,9 @@ class Losses:
         dequeued = list(self._remove_replies(machine, lost))
         if not lost:
             return lost
-        executor.now_ms, executor.state_version = machine.time_ms, machine.state_version
+
+        executor.now_ms = machine.time_ms
+        executor.state_version = machine.state_version
         _cancel_waits(machine)
         for name, lost_ids in by_queue.items():
             queue = executor.queues.by_name[name]
@@ -119,16 +146,30 @@ class Losses:
                 if isinstance(entry, Lease):
                     executor.deliveries.acknowledge(entry, jobs.FAILED, REASON.encode())
             MessageOperations(executor).cancel(name, queue, lost_ids, REASON.encode())
+
         for name, message_id, data in dequeued:
-            if data.startswith(self._mark) or slots is not None and not slots >> slot_of(name) & 1:
+            is_on_other_shard = slots is not None and not (slots >> slot_of(name)) & 1
+            if data.startswith(self._mark) or is_on_other_shard:
                 lost.messages.append((name, message_id))
                 continue
-            # In a sharded store, the old id may be in use again.
-            place = executor.deliveries.place() if slots is not None else message_id
+            if slots is None:
+                place = message_id
+            else:  # in a sharded store, the old id may be in use again
+                place = executor.deliveries.place()
             executor.deliveries.put(
                 name,
                 executor.queues.make(name),
-                Message(place, place, data, 0, 0, 0, b"", (), machine.time_ms),
+                Message(
+                    place,
+                    place,
+                    data,
+                    priority=0,
+                    deliveries=0,
+                    expires_ms=0,
+                    origin=b"",
+                    events=(),
+                    sent_ms=machine.time_ms,
+                ),
             )
         executor.settle_touched()
         return lost
@@ -136,47 +177,58 @@ class Losses:
     def _remove_replies(
         self, machine: MachineState, lost: Lost
     ) -> Iterator[tuple[bytes, int, bytes]]:
-        """Replace the replies that depend on a placeholder by refusals. Yields the queue, id and
-        body of each message that they had dequeued: the client may never have got it."""
+        """Replace the stored replies that depend on a placeholder by refusals, and count them in
+        `lost`. Yields (queue, id, body) of each message that those replies had dequeued, because
+        the client may never have received it."""
         sessions = machine.sessions
         for session_id, session in sessions.by_id.items():
-            for at, (first, kept) in enumerate(zip(session.firsts, session.replies, strict=True)):
-                pieces = self._readers.get((session_id, first), [])
-                if kept is None or not (pieces or self._mark in kept):
+            stored_replies = zip(session.firsts, session.replies, strict=True)
+            for index, (first_sequence, stored) in enumerate(stored_replies):
+                readers = self._readers.get((session_id, first_sequence), [])
+                if stored is None or not (readers or self._mark in stored):
                     continue
-                reply = requests.decode_reply(
-                    keptleases.sent_again(kept, machine.executor.leases, machine.time_ms)
-                    if keptleases.is_kept(kept)
-                    else kept
-                )
-                results = list(_successes(pieces, reply.results or []))
-                # A listing may cut the mark off, or search the bodies.
-                if self._mark not in kept and all(
-                    command[0] != Operation.LIST_MESSAGES for command, _ in results
-                ):
+                encoded = stored
+                if keptleases.is_kept(stored):
+                    encoded = keptleases.sent_again(
+                        stored, machine.executor.leases, machine.time_ms
+                    )
+                reply = requests.decode_reply(encoded)
+                successes = list(_successes(readers, reply.results or []))
+                # A listing may depend on a placeholder without containing the mark: it may cut
+                # the mark off, or search the bodies.
+                has_listing = any(command[0] == Operation.LIST_MESSAGES for command, _ in successes)
+                if self._mark not in stored and not has_listing:
                     continue
-                session.replies[at] = refusal = requests.encode_reply_refused(
-                    first, reply.count, ErrorCode.ALREADY_ACKNOWLEDGED, f"the reply was {REASON}"
+
+                refusal = requests.encode_reply_refused(
+                    first_sequence,
+                    reply.count,
+                    ErrorCode.ALREADY_ACKNOWLEDGED,
+                    f"the reply was {REASON}",
                 )
-                sessions.kept_bytes += len(refusal) - len(kept)
+                session.replies[index] = refusal
+                sessions.kept_bytes += len(refusal) - len(stored)
                 lost.replies += 1
-                for command, payload in results:
+                for command, payload in successes:
                     if command[0] == Operation.DEQUEUE:
                         name = commands.decode_dequeue(command)[0]
-                        yield from ((name, *each) for each in commands.decode_messages(payload))
+                        for message_id, body in commands.decode_messages(payload):
+                            yield name, message_id, body
 
 
-def _successes(pieces: list[bytes], results: list[Result]) -> Iterator[tuple[bytes, bytes]]:
+def _successes(executed: list[bytes], results: list[Result]) -> Iterator[tuple[bytes, bytes]]:
     """Yield each command that succeeded, also within a transaction, with its result."""
-    for command, (status, payload) in zip(pieces, results, strict=False):
+    for command, (status, payload) in zip(executed, results, strict=False):
         if status == OK and command[0] in LISTS:
-            yield from _successes(decode_list(command)[1], commands.decode_execute_result(payload))
+            _, inner_commands = decode_list(command)
+            yield from _successes(inner_commands, commands.decode_execute_result(payload))
         elif status == OK:
             yield command, payload
 
 
 def _cancel_waits(machine: MachineState) -> None:
-    """The clients are gone, so their waits must not take the messages that become ready."""
+    """Cancel all waiting requests. Their clients are gone, so they must not take the messages that
+    become ready."""
     for (session, first), wait in list(machine.executor.waits.pending.items()):
         machine.sessions.complete(
             session,
