@@ -1,9 +1,10 @@
 """ExpiringSet: a compact store for a backlog of messages that have only a time to live.
 
 As a Message with its entries in three indexes, such a message takes over 400 bytes beside its body.
-Here it is one row of a few arrays, and a Message is made only when somebody asks for it. Its id is
-its place, so it needs no entry in `Queue.by_id`. The rows are kept in runs, and only the message
-that expires first in each run is in `Queue.expiries`.
+Here it is *compact*: one row of a few arrays, from which a Message is made only on demand. Its id
+equals its *place*, the number that orders it within its priority, so it needs no entry in
+`Queue.by_id`. The rows are kept in *runs* of consecutive messages, and only the message that
+expires first in each run is in `Queue.expiries`.
 
 The set replaces `Level.special` while the node pages, and readers cannot tell the difference. A
 message that is put back after it was taken is stored as a Message again.
@@ -27,31 +28,36 @@ Rows = tuple[Sequence[int], Sequence[Body], Sequence[int], Sequence[int]]
 
 
 class _Run:
-    """Messages in order of place. It is never empty."""
+    """Compact messages in order of place, as parallel columns. A run is never empty."""
 
     __slots__ = ("bodies", "earliest", "expires", "places", "priority", "sent")
 
     def __init__(self, priority: int) -> None:
         self.priority = priority
-        self.places, self.expires, self.sent = array("Q"), array("Q"), array("Q")
+        self.places = array("Q")
+        self.expires = array("Q")
+        self.sent = array("Q")
         self.bodies: list[Body] = []
-        self.earliest: tuple[int, int, Message] | None = None  # its entry in Queue.expiries
+        # The run's entry in Queue.expiries: (expiry time, place, message).
+        self.earliest: tuple[int, int, Message] | None = None
 
-    def message(self, at: int) -> Message:
-        place = self.places[at]
+    def message(self, index: int) -> Message:
+        """Build the Message for one row."""
+        place = self.places[index]
         return Message(
             place,
-            place,
-            self.bodies[at],
+            place,  # the id
+            self.bodies[index],
             self.priority,
-            0,
-            self.expires[at],
-            b"",
-            (),
-            self.sent[at],
+            0,  # no deliveries
+            self.expires[index],
+            b"",  # no origin
+            (),  # no history
+            self.sent[index],
         )
 
     def messages(self, start: int) -> Iterator[Message]:
+        """Lazily build the Messages for the rows from `start` on, as `message` does."""
         places = self.places[start:].tolist()
         return map(
             Message,
@@ -67,9 +73,11 @@ class _Run:
         )
 
     def entries(self, start: int = 0) -> Iterator[tuple[int, Message]]:
+        """Return (place, Message) for the rows from `start` on."""
         return zip(self.places[start:], self.messages(start), strict=True)
 
     def update_earliest(self, expiries: Deadlines) -> None:
+        """Replace the run's entry in `expiries` by that of the message that expires first."""
         if self.earliest is not None:
             expiries.discard(self.earliest)
         if self.places:
@@ -87,11 +95,14 @@ class ExpiringSet(SortedSet):
     def __init__(self, priority: int, before: SortedSet | None) -> None:
         super().__init__()
         if before is not None:
-            self._chunks, self._firsts, self.size = before._chunks, before._firsts, before.size
+            # Take over the contents of the set that this one replaces.
+            self._chunks = before._chunks
+            self._firsts = before._firsts
+            self.size = before.size
         self._priority = priority
         self._runs: list[_Run] = []
         self._starts: list[int] = []  # the place that each run started with
-        self._count = 0
+        self._count = 0  # the number of compact messages
 
     # --- reading
 
@@ -102,38 +113,45 @@ class ExpiringSet(SortedSet):
         return self.after((0,))
 
     def after(self, item: tuple[int]) -> Iterator[Any]:
-        """Yield the pairs from that place on."""
-        which = max(bisect_right(self._starts, item[0]) - 1, 0)
-        runs = map(self._runs.__getitem__, range(which, len(self._runs)))
-        return merge(
-            super().after(item),
-            chain.from_iterable(run.entries(bisect_left(run.places, item[0])) for run in runs),
-        )
+        """Yield the (place, Message) pairs in order, from the place `item[0]` on."""
+        place = item[0]
+        first_run = max(bisect_right(self._starts, place) - 1, 0)
+        runs = map(self._runs.__getitem__, range(first_run, len(self._runs)))
+        compact = chain.from_iterable(run.entries(bisect_left(run.places, place)) for run in runs)
+        return merge(super().after(item), compact)
 
     def first(self) -> Any:
         """Return the pair with the lowest place, or None."""
-        other = super().first()
-        if not self._runs or other is not None and other[0] < self._runs[0].places[0]:
-            return other
-        return self._runs[0].places[0], self._runs[0].message(0)
+        non_compact = super().first()
+        if not self._runs:
+            return non_compact
+        run = self._runs[0]
+        if non_compact is not None and non_compact[0] < run.places[0]:
+            return non_compact
+        return run.places[0], run.message(0)
 
     def last(self) -> Any:
         """Return the pair with the highest place, or None."""
-        other = super().last()
-        if not self._runs or other is not None and other[0] > self._runs[-1].places[-1]:
-            return other
-        return self._runs[-1].places[-1], self._runs[-1].message(-1)
+        non_compact = super().last()
+        if not self._runs:
+            return non_compact
+        run = self._runs[-1]
+        if non_compact is not None and non_compact[0] > run.places[-1]:
+            return non_compact
+        return run.places[-1], run.message(-1)
 
     def others(self) -> Iterator[Any]:
         """Yield the pairs that are not compact."""
         return super().after((0,))
 
     def batches(self, rows_max: int) -> Iterator[tuple[list["array[int]"], list[Body]]]:
-        """Yield the compact messages: their places, expiry and enqueue times, and their bodies."""
-        step = rows_max // RUN_MESSAGES_MAX
-        for start in range(0, len(self._runs), step):
-            places, expires, sent, bodies = array("Q"), array("Q"), array("Q"), []
-            for run in self._runs[start : start + step]:
+        """Yield the compact messages in batches of up to `rows_max`, each as ([places, expiry
+        times, enqueue times], bodies)."""
+        runs_per_batch = rows_max // RUN_MESSAGES_MAX
+        for start in range(0, len(self._runs), runs_per_batch):
+            places, expires, sent = array("Q"), array("Q"), array("Q")
+            bodies = []
+            for run in self._runs[start : start + runs_per_batch]:
                 places += run.places
                 expires += run.expires
                 sent += run.sent
@@ -142,25 +160,31 @@ class ExpiringSet(SortedSet):
 
     def find(self, message_id: int) -> Message | None:
         """Return the compact message with this id, or None."""
-        found = self._locate(message_id)
-        return found and self._runs[found[0]].message(found[1])
+        location = self._locate(message_id)
+        if location is None:
+            return None
+        run_index, row = location
+        return self._runs[run_index].message(row)
 
     def body_runs(self) -> list[tuple[Sequence[int], list[Body]]]:
         """Return the ids and bodies of the compact messages, run by run."""
         return [(run.places, run.bodies) for run in self._runs]
 
     def _locate(self, place: int) -> tuple[int, int] | None:
-        which = bisect_right(self._starts, place) - 1
-        if which < 0:
+        """Return (index of the run, row in it) of the compact message at a place, or None."""
+        run_index = bisect_right(self._starts, place) - 1
+        if run_index < 0:
             return None
-        places = self._runs[which].places
-        at = bisect_left(places, place)
-        return (which, at) if at < len(places) and places[at] == place else None
+        places = self._runs[run_index].places
+        row = bisect_left(places, place)
+        if row < len(places) and places[row] == place:
+            return run_index, row
+        return None
 
     # --- changing the compact messages
 
     def extend(self, rows: Rows, expiries: Deadlines) -> None:
-        """Add messages after all compact ones."""
+        """Append compact messages, whose places must be above those of all other compact ones."""
         places, bodies, expires, sent = rows
         start = 0
         while start < len(places):
@@ -181,7 +205,7 @@ class ExpiringSet(SortedSet):
     def shift(
         self, expires: Callable[[int], int], sent: Callable[[int], int], expiries: Deadlines
     ) -> None:
-        """Change the times of all compact messages."""
+        """Map the expiry and enqueue times of all compact messages through these functions."""
         for run in self._runs:
             run.expires = array("Q", map(expires, run.expires))
             run.sent = array("Q", map(sent, run.sent))
@@ -189,42 +213,54 @@ class ExpiringSet(SortedSet):
 
     def remove(self, place: int, expiries: Deadlines) -> bool:
         """Remove the message at that place if it is compact, and return whether it was."""
-        found = self._locate(place)
-        if found is not None:
-            self._remove(*found, 1, expiries)
-        return found is not None
+        location = self._locate(place)
+        if location is None:
+            return False
+        run_index, row = location
+        self._remove(run_index, row, count=1, expiries=expiries)
+        return True
 
     def take(
         self, count: int, room: int, overhead: int, plain_ids: Sequence[int], expiries: Deadlines
     ) -> tuple[list[Any], int]:
-        """Remove up to `count` compact messages of the first run that are next in their priority
-        and fit into `room`. Returns them as Items, and the bytes of their bodies."""
+        """Remove up to `count` compact messages from the start of the first run.
+
+        Stops before a message that is not next in its priority, because a non-compact message or
+        one of `plain_ids` has a lower place. Also stops before a message that does not fit into
+        `room` bytes, where each takes `overhead` bytes beside its body. Returns the messages as
+        (place, Message, priority), and the total size of their bodies.
+        """
         if not self._runs:
             return [], 0
-        run, other = self._runs[0], super().first()
-        if other is not None:
-            count = min(count, bisect_left(run.places, other[0]))
+        run = self._runs[0]
+        non_compact = super().first()
+        if non_compact is not None:
+            count = min(count, bisect_left(run.places, non_compact[0]))
         if plain_ids:
             count = min(count, bisect_left(run.places, plain_ids[0]))
-        ends = list(accumulate([len(body) + overhead for body in run.bodies[:count]], initial=0))
-        count = bisect_right(ends, room) - 1
+
+        sizes = [len(body) + overhead for body in run.bodies[:count]]
+        totals = list(accumulate(sizes, initial=0))  # totals[n] is the size of the first n messages
+        count = bisect_right(totals, room) - 1
         if count <= 0:
             return [], 0
         items = list(zip(run.places[:count], run.messages(0), repeat(self._priority)))
-        self._remove(0, 0, count, expiries)
-        return items, ends[count] - count * overhead
+        self._remove(run_index=0, row=0, count=count, expiries=expiries)
+        return items, totals[count] - count * overhead
 
-    def _remove(self, which: int, at: int, count: int, expiries: Deadlines) -> None:
-        run = self._runs[which]
+    def _remove(self, run_index: int, row: int, count: int, expiries: Deadlines) -> None:
+        """Delete `count` rows of a run from `row` on, and drop the run if it becomes empty."""
+        run = self._runs[run_index]
         assert run.earliest is not None
-        had_earliest = run.places[at] <= run.earliest[1] <= run.places[at + count - 1]
+        earliest_place = run.earliest[1]
+        had_earliest = run.places[row] <= earliest_place <= run.places[row + count - 1]
         for column in (run.places, run.bodies, run.expires, run.sent):
-            del column[at : at + count]
+            del column[row : row + count]
         self._count -= count
         if had_earliest:
             run.update_earliest(expiries)
         if not run.places:
-            del self._runs[which], self._starts[which]
+            del self._runs[run_index], self._starts[run_index]
 
     def give_back(self, count: int) -> None:
         """Forget about `count` messages of a machine that is being dismantled."""

@@ -11,7 +11,8 @@ from struct import Struct
 
 from raftnet.wire.queueresults import Event
 
-History = tuple[bytes, ...]  # empty if there is no event
+# (numbers, consumer 1, text 1, consumer 2, text 2, ...), or () if there is no event.
+History = tuple[bytes, ...]
 _NUMBERS = Struct(">QQQIB")  # the fields of an Event before its texts
 
 
@@ -33,29 +34,29 @@ def unpack(history: History) -> tuple[Event, ...]:
     """Return the events, the oldest first."""
     if not history:
         return ()
-    return tuple(
-        [
-            Event._make((*numbers, consumer, text))
-            for numbers, consumer, text in zip(
-                _NUMBERS.iter_unpack(history[0]), history[1::2], history[2::2], strict=True
-            )
-        ]
-    )
+    packed_events = zip(_NUMBERS.iter_unpack(history[0]), history[1::2], history[2::2], strict=True)
+    events = [Event._make((*numbers, consumer, text)) for numbers, consumer, text in packed_events]
+    return tuple(events)
 
 
 @lru_cache(maxsize=100)
 def longer(history: History, event: Event, events_max: int, text_bytes_max: int) -> History:
-    """Return the history with one more event. The first and the last event always stay, and of
-    those between them as many of the newest as the limits allow."""
+    """Return the history with one more event. The first and the last event always stay. Of the
+    events between them, the oldest are dropped until the history is within the limits."""
     history = _appended(history, event)
-    while len(history) > 5 and (
-        len(history) // 2 > events_max or sum(map(len, history[1:])) > text_bytes_max
-    ):
+    while len(history) > 5:  # more than two events
+        event_count = len(history) // 2
+        if event_count <= events_max and sum(map(len, history[1:])) <= text_bytes_max:
+            break
+        # Drop the second event: its numbers, and its consumer and text at the indexes 3 and 4.
         numbers = history[0][: _NUMBERS.size] + history[0][2 * _NUMBERS.size :]
         history = (numbers, *history[1:3], *history[5:])
     return history
 
 
 def _appended(history: History, event: Event) -> History:
-    numbers = (history[0] if history else b"") + _NUMBERS.pack(*event[:5])
+    """Return the history with one more event, without applying any limit."""
+    numbers = _NUMBERS.pack(*event[:5])  # the fields before the consumer and the text
+    if history:
+        numbers = history[0] + numbers
     return (numbers, *history[1:], shared(event.consumer), shared(event.text))
