@@ -1,9 +1,9 @@
-"""Event counts: how often something happened in a queue since this node began, for STATISTICS.
+"""Event counts: how often something happened in a queue since this node started, for STATISTICS.
 
-Rules: they are the node's own, and no part of the replicated state. Enqueues and leases count
-nothing: how many there were follows from what is there and from what has left. Consumers are done
-with a message once, and `Queue.done` counts that, in the straight lines too. All else is rare, and
-counted where it happens. What an atomic list counts is undone with it.
+The counts are local to the node, and not part of the replicated state. Enqueues and leases are not
+counted: their numbers follow from the messages that are present and those that have left. A message
+is completed only once, and `Queue.done` counts that, also on the fast paths. All other events are
+rare, and are counted where they happen. Undoing a transaction also undoes its counts.
 """
 
 from collections.abc import Sequence
@@ -15,17 +15,19 @@ from raftnet.wire.queueresults import Reason
 if TYPE_CHECKING:
     from raftnet.machine.executor import Executor
 
-# Places in Queue.events. Those of a Reason are its number: a lease ended by it; or a message became
-# a dead letter, or was sent back, for that reason. The others:
+# Indexes into Queue.events. The number of each Reason is also an index: it counts the leases that
+# ended, or the messages that became dead letters or were redriven, for that reason. The others are:
 DELIVERY_LIMIT = 0  # a message became a dead letter when a lease had ended
-EXPIRED, PURGED, PURGED_LEASED = 7, 8, 9  # messages were dropped; of the purged, leased ones
+EXPIRED = 7  # a message was dropped because it had expired
+PURGED = 8  # a message was purged or cancelled
+PURGED_LEASED = 9  # a purged message was leased; it also counts as PURGED
 RELEASED = 10  # a lease was ended by RELEASE, which is not a failure
 NO_EVENTS = (0,) * 11
-DONE = -1  # in the place of these: Queue.done
+DONE = -1  # not an index: this event is counted in Queue.done
 
 
 def add_events(queue: Queue, event: int, number: int) -> None:
-    """It happened so many times."""
+    """Add `number` to the queue's count of an event."""
     if event == DONE:
         queue.done += number
         return
@@ -35,22 +37,25 @@ def add_events(queue: Queue, event: int, number: int) -> None:
 
 
 def count_events(executor: "Executor", queue: Queue, event: int, number: int = 1) -> None:
-    """The same, undone with the atomic list in which it happens."""
+    """Add `number` to the queue's count of an event, and undo that if the transaction fails."""
     add_events(queue, event, number)
     if executor.journal is not None:
         executor.journal.append((add_events, queue, event, -number))
 
 
 def begin(queue: Queue) -> None:
-    """Count from zero."""
-    queue.done, queue.events = 0, None
+    """Reset the queue's counts, and record how many messages it holds and has leased now."""
+    queue.done = 0
+    queue.events = None
     queue.losses = None
     queue.held_before = queue.held()
-    queue.leased_before = 0 if queue.leased is None else queue.leased.size
+    queue.leased_before = 0
+    if queue.leased is not None:
+        queue.leased_before = queue.leased.size
 
 
 def hand_over(queue: Queue, to: Queue) -> None:
-    """Add what a queue has counted, which is used no more, to what another one has."""
+    """Add the counts of `queue`, which is no longer used, to those of the queue `to`."""
     to.done += queue.done
     to.held_before += queue.held_before
     to.leased_before += queue.leased_before
@@ -59,10 +64,13 @@ def hand_over(queue: Queue, to: Queue) -> None:
 
 
 def numbers(held: int, leased: int, done: int, events: Sequence[int]) -> tuple[int, ...]:
-    """In the order of wire.statistics.EVENT_COLUMNS. `held`, `leased`: how many messages more than
-    when counting began. Of one queue, or of several, where each number is a sum."""
+    """Return the public counts, in the order of wire.statistics.EVENT_COLUMNS.
+
+    `held` and `leased` are the growth in the number of such messages since counting began. The
+    arguments describe one queue, or are sums over several queues.
+    """
     (
-        limit,
+        dead_by_limit,
         lease_expired,
         nacked,
         dead_by_ttl,
@@ -77,7 +85,7 @@ def numbers(held: int, leased: int, done: int, events: Sequence[int]) -> tuple[i
     # The public columns are fixed, so a rejection counts as a nack at the delivery limit.
     nacked += rejected
     returned = nacked + lease_expired
-    dead = limit + dead_by_ttl + overflow
+    dead = dead_by_limit + dead_by_ttl + overflow
     dropped = expired + purged
     enqueued = held + done + dead + dropped + redriven
     delivered = leased + done + returned + released + purged_leased
@@ -91,7 +99,7 @@ def numbers(held: int, leased: int, done: int, events: Sequence[int]) -> tuple[i
         redriven,
         nacked,
         lease_expired,
-        limit,
+        dead_by_limit,
         dead_by_ttl,
         overflow,
         expired,

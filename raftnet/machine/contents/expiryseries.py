@@ -7,12 +7,12 @@ from dataclasses import dataclass
 class ExpirySeries:
     """Expiries without an acknowledgement between them. Times are cluster time."""
 
-    done: int  # Queue.done during the series; any other value has ended it
+    done: int  # Queue.done during the series; the series ends when that count changes
     first_ms: int
     last_ms: int
     count: int = 0
     longest_gap_ms: int = 0  # between two expiries
-    was_served: bool = False  # at the last expiry
+    was_served: bool = False  # the queue had a consumer and was not paused at the last expiry
 
     def add(self, now_ms: int, is_served: bool) -> None:
         """Count one more expiry."""

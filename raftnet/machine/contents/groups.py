@@ -1,8 +1,9 @@
 """The groups of one queue: how many messages of each are inside, and which are behind them.
 
-A message is inside its group while it is ready, leased or waiting for a retry. The others are
-behind, in the order in which they joined. A group with messages behind has at least one inside.
-groupsandjobs.py decides when a message moves; this module only stores the result.
+A message is *inside* its group while it is ready, leased or waiting for a retry. The others are
+*behind*: they wait for their turn, in the order in which they joined. A group with messages behind
+has at least one inside. groupsandjobs.py decides when a message moves; this module only stores the
+result.
 """
 
 from raftnet.machine.containers.shardeddict import ShardedDict
@@ -17,8 +18,8 @@ class Groups:
 
     def __init__(self) -> None:
         self.behind = SortedSet()  # of (group, rank, Message)
-        self.behind_bytes = 0  # of their bodies
-        self.inside = ShardedDict()  # by group, how many messages; never 0
+        self.behind_bytes = 0  # the total size of their bodies
+        self.inside = ShardedDict()  # the number of messages inside each group; never 0
 
     def __len__(self) -> int:
         return self.inside.size
@@ -33,13 +34,16 @@ class Groups:
 
     def first_behind(self, group: bytes) -> Message | None:
         """Return the message of the group that has waited longest, or None."""
-        first = self.behind.first_after((group,))
-        return first[2] if first is not None and first[0] == group else None
+        entry = self.behind.first_after((group,))
+        if entry is None:
+            return None
+        entry_group, _, message = entry
+        return message if entry_group == group else None
 
     def is_behind(self, message: Message) -> bool:
         """Return whether the message waits for its turn."""
-        first = self.behind.first_after((message.group, message.rank))
-        return first is not None and first[2] is message
+        entry = self.behind.first_after((message.group, message.rank))  # (group, rank, message)
+        return entry is not None and entry[2] is message
 
 
 def was_delivered(delayed: Message) -> bool:

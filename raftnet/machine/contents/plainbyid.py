@@ -1,8 +1,10 @@
 """Plain messages in the middle of a queue: finding, removing and restoring them by id.
 
-Plain messages are stored in deques (queue.py), in the order of their ids, so they need no index.
-Each access to the middle of a long deque walks through its blocks. So each function rotates the
-deque once to pass all of its ids, and then back: a few milliseconds for a million messages.
+A *plain* message has only an id and a body. Its *place*, which orders it within its priority,
+equals its id. Plain messages are stored in deques (queue.py), in the order of their ids, so they
+need no index. Each access to the middle of a long deque walks through its blocks. So each function
+rotates the deque once to pass all of its ids, and then back: a few milliseconds for a million
+messages. `rotated` is always the number of items that were moved from the front to the end.
 """
 
 from bisect import bisect_left
@@ -14,51 +16,57 @@ from raftnet.machine.contents.prioritylevel import Level
 from raftnet.machine.contents.queue import Queue
 from raftnet.machine.paging.page import Body
 
-PlainItem = tuple[int, Body, int]  # place, the message, priority
-_STEP = 2_048  # a search rotates by so many, and bisects only among these
+PlainItem = tuple[int, Body, int]  # place, body, priority
+_STEP = 2_048  # a search rotates by this many items at a time, and bisects only among them
 
 
 def find(queue: Queue, ids: list[int]) -> list[PlainItem]:
     """Return the plain messages that have one of these ascending ids."""
-    found = []
+    items = []
     for priority, level in _levels(queue):
-        turned = 0
-        for at, place in _found(level.ids, ids):
-            level.messages.rotate(turned - at)
-            turned = at
-            found.append((place, level.messages[0], priority))
-        level.messages.rotate(turned)
-    return found
+        rotated = 0
+        for position, place in _positions_of(level.ids, ids):
+            level.messages.rotate(rotated - position)
+            rotated = position
+            items.append((place, level.messages[0], priority))
+        level.messages.rotate(rotated)
+    return items
 
 
 def present(queue: Queue, ids: list[int]) -> list[int]:
     """Return those of these ascending ids that belong to plain messages."""
-    return [place for _, level in _levels(queue) for _, place in _found(level.ids, ids)]
+    present_ids = []
+    for _, level in _levels(queue):
+        for _, message_id in _positions_of(level.ids, ids):
+            present_ids.append(message_id)
+    return present_ids
 
 
 def starting_at(level: Level, place: int, count: int) -> Iterator[tuple[int, Body]]:
     """Return (place, body) of up to `count` plain messages, from that place on."""
-    ids, bodies = level.ids, level.messages
+    ids = level.ids
+    bodies = level.messages
     if not ids or place > ids[-1]:
         return iter(())
-    turned, at = _advance(ids, 0, place)
-    end = min(at + count, len(ids) - turned)
-    bodies.rotate(-turned)
-    found = list(islice(ids, at, end)), list(islice(bodies, at, end))
-    ids.rotate(turned)
-    bodies.rotate(turned)
-    return zip(*found, strict=True)
+    rotated, start = _advance(ids, 0, place)
+    end = min(start + count, len(ids) - rotated)
+    bodies.rotate(-rotated)
+    found_ids = list(islice(ids, start, end))
+    found_bodies = list(islice(bodies, start, end))
+    ids.rotate(rotated)
+    bodies.rotate(rotated)
+    return zip(found_ids, found_bodies, strict=True)
 
 
 def take_out(queue: Queue, ids: list[int]) -> list[PlainItem]:
-    """Remove those plain messages of a queue that have one of these ids, which ascend."""
+    """Remove and return the plain messages that have one of these ascending ids."""
     taken: list[PlainItem] = []
     for priority, level in _levels(queue):
-        positions = [at for at, _ in _found(level.ids, ids)]
+        positions = [position for position, _ in _positions_of(level.ids, ids)]
         if positions:
-            for place, body in zip(
-                _remove(level.ids, positions), _remove(level.messages, positions), strict=True
-            ):
+            places = _remove(level.ids, positions)
+            bodies = _remove(level.messages, positions)
+            for place, body in zip(places, bodies, strict=True):
                 taken.append((place, body, priority))
                 queue.size_bytes -= len(body)
             queue.settle_level(level, priority)
@@ -67,81 +75,85 @@ def take_out(queue: Queue, ids: list[int]) -> list[PlainItem]:
 
 
 def put_back(queue: Queue, taken: list[PlainItem]) -> None:
-    """Take back a `take_out`."""
-    bodies: dict[int, dict[int, Body]] = {}
+    """Undo a `take_out`: insert the messages that it returned at their old positions."""
+    by_priority: dict[int, dict[int, Body]] = {}
     for place, body, priority in taken:
-        bodies.setdefault(priority, {})[place] = body
+        by_priority.setdefault(priority, {})[place] = body
         queue.size_bytes += len(body)
-    for priority, missing in bodies.items():
+    for priority, bodies_by_place in by_priority.items():
         level: Level = queue.level(priority)
-        positions = [at + number for number, (at, _) in enumerate(_search(level.ids, missing))]
-        _insert(level.ids, positions, list(missing))
-        _insert(level.messages, positions, list(missing.values()))
+        # Each message follows the lower ones in the deque, and those that are inserted before it.
+        positions = []
+        for inserted, (lower_count, _) in enumerate(_search(level.ids, bodies_by_place)):
+            positions.append(lower_count + inserted)
+        _insert(level.ids, positions, list(bodies_by_place))
+        _insert(level.messages, positions, list(bodies_by_place.values()))
     queue.update_ordinary()
 
 
 def _levels(queue: Queue) -> list[tuple[int, Level]]:
+    """Return (priority, level) for each priority. The queue itself is the level of priority 0."""
     return [(0, queue), *(queue.levels or {}).items()]
 
 
-def _found(held: deque[int], ids: list[int]) -> list[tuple[int, int]]:
+def _positions_of(held: deque[int], ids: list[int]) -> list[tuple[int, int]]:
     """Return (position, id) of those of these ascending ids that are in the deque."""
-    return (
-        [
-            (at, place)
-            for place, (at, is_there) in zip(ids, _search(held, ids), strict=True)
-            if is_there
-        ]
-        if held
-        else []
-    )
+    if not held:
+        return []
+    return [
+        (position, message_id)
+        for message_id, (position, is_present) in zip(ids, _search(held, ids), strict=True)
+        if is_present
+    ]
 
 
 def _search(held: deque[int], places: Iterable[int]) -> list[tuple[int, bool]]:
     """Return, for each of these ascending places, the number of lower ones in the deque, and
     whether the place itself is there."""
-    found = []
-    last, turned = held[-1] if held else -1, 0
+    results = []
+    highest = held[-1] if held else -1
+    rotated = 0
     for place in places:
-        if place > last:
-            found.append((len(held), False))
+        if place > highest:
+            results.append((len(held), False))
         else:
-            turned, at = _advance(held, turned, place)
-            found.append((turned + at, held[at] == place))
-    held.rotate(turned)
-    return found
+            rotated, index = _advance(held, rotated, place)
+            results.append((rotated + index, held[index] == place))
+    held.rotate(rotated)
+    return results
 
 
-def _advance(held: deque[int], turned: int, place: int) -> tuple[int, int]:
-    """Rotate the deque until the place, which is not above all others, is near the front.
+def _advance(held: deque[int], rotated: int, place: int) -> tuple[int, int]:
+    """Rotate the deque until `place`, which must not exceed its highest id, is near the front.
 
-    `turned` of the first items are at the end already. Returns their new number, and the index of
-    the first item that is not below the place. The caller must rotate the deque back.
+    The deque is already rotated by `rotated` items. Returns the new value of `rotated`, and the
+    index in the rotated deque of the first id that is not below `place`. The caller must rotate the
+    deque back.
     """
     size = len(held)
-    while turned + _STEP < size and held[_STEP] <= place:
+    while rotated + _STEP < size and held[_STEP] <= place:
         held.rotate(-_STEP)
-        turned += _STEP
-    return turned, bisect_left(held, place, 0, min(_STEP, size - turned))
+        rotated += _STEP
+    return rotated, bisect_left(held, place, 0, min(_STEP, size - rotated))
 
 
 def _remove(column: deque, positions: list[int]) -> list:
-    """The items at these positions, which ascend, are taken out."""
+    """Remove and return the items at these ascending positions."""
     taken = []
-    turned = 0  # so many of the first ones are at the end for now
+    rotated = 0
     for removed, position in enumerate(positions):
-        column.rotate(turned - (position - removed))
-        turned = position - removed
+        column.rotate(rotated - (position - removed))
+        rotated = position - removed
         taken.append(column.popleft())
-    column.rotate(turned)
+    column.rotate(rotated)
     return taken
 
 
 def _insert(column: deque, positions: list[int], items: list) -> None:
-    """The opposite: afterwards they are at these positions."""
-    turned = 0
+    """Insert the items so that they end up at these ascending positions."""
+    rotated = 0
     for position, item in zip(positions, items, strict=True):
-        column.rotate(turned - position)
-        turned = position
+        column.rotate(rotated - position)
+        rotated = position
         column.appendleft(item)
-    column.rotate(turned)
+    column.rotate(rotated)

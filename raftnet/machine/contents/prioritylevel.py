@@ -10,29 +10,37 @@ from raftnet.machine.paging.page import Body
 
 
 class Level:
-    """The ready messages of one priority. Invariants: len(ids) == len(messages); ids ascend;
-    `special` is None or has some."""
+    """The ready messages of one priority: the plain ones in `ids` and `messages`, and all others in
+    `special`.
+
+    Invariants: len(ids) == len(messages); the ids ascend; `special` is None or not empty.
+    """
 
     __slots__ = ("ids", "messages", "special")
 
     def __init__(self) -> None:
-        self.ids: deque[int] = deque()  # of plain messages; their places too
+        self.ids: deque[int] = deque()  # the ids of plain messages, which are also their places
         self.messages: deque[Body] = deque()
         self.special: SortedSet | None = None  # of (place, Message); may be an ExpiringSet
 
     def count(self) -> int:
         """Return the number of messages."""
-        return len(self.messages) + (0 if self.special is None else len(self.special))
+        if self.special is None:
+            return len(self.messages)
+        return len(self.messages) + len(self.special)
 
     def first(self) -> tuple[int, Body | Message] | None:
         """Return (place, message) of the next message, or None."""
         ids = self.ids
         if self.special is not None:
-            first: tuple[int, Message] = self.special.first()
-            if not ids or first[0] < ids[0]:
-                return first
-        return (ids[0], self.messages[0]) if ids else None
+            first_special: tuple[int, Message] = self.special.first()
+            if not ids or first_special[0] < ids[0]:
+                return first_special
+        if ids:
+            return ids[0], self.messages[0]
+        return None
 
     def in_order(self) -> Iterator[tuple[int, Body | Message]]:
         """Yield (place, message) of each message, in the order of delivery."""
-        return iter(merge(zip(self.ids, self.messages, strict=True), self.special or ()))
+        plain = zip(self.ids, self.messages, strict=True)
+        return iter(merge(plain, self.special or ()))

@@ -1,9 +1,11 @@
-"""When the plain messages of a queue and priority were sent.
+"""The enqueue times of the plain messages of one queue and priority.
 
-Rules: the places of plain messages rise, and time never goes back. So a time is noted only where it
-changes: an array has (the first place, replicated time) one after the other, and is never empty.
-Batches cost nothing. What is noted of messages that are gone stays until it is most of all. The
-straight lines of machine.py and executor.py add times themselves.
+A message's *place* is the number that orders it within its priority. The places of plain messages
+rise, and time never goes back. So a time is recorded only where it changes, and the further
+messages of a batch cost nothing. `times` is a flat array of pairs, [first place, replicated time,
+first place, replicated time, ...], and is never empty. The pairs of messages that are gone stay
+until they make up most of the array. The fast paths of machine.py and executor.py append to the
+array directly.
 """
 
 from array import array
@@ -15,79 +17,99 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     Times = array[int]
 
-SPARE = 128  # numbers in an array that may be of messages that are gone
+SPARE = 128  # this many numbers of an array may always belong to messages that are gone
 _PLACES_AT_ONCE = 4_096
-_BEHIND_ALL = 1 << 64  # above every place
+_ABOVE_ALL_PLACES = 1 << 64
 
 
 def no_times() -> "Times":
-    """Of a new queue: nothing is known (0)."""
+    """Return the array for a new queue, in which every time is 0 (unknown)."""
     return array("Q", (0, 0))
 
 
 def time_of(times: "Times", place: int) -> int:
-    """When the message of that place was sent; 0: not known."""
-    if place >= times[-2]:
+    """Return when the message at this place was enqueued, or 0 if that is unknown."""
+    if place >= times[-2]:  # the last pair applies
         return times[-1]
     return times[2 * _position(times, place) + 1]
 
 
 class Finder:
-    """`time_of` for messages that are taken in a row: it looks first where it found the last one.
-    That is only a guess, so it serves any array, however that has changed."""
+    """A faster `time_of` for consecutive messages: it first tries the pair that it used last.
 
-    __slots__ = ("_at",)
+    That guess is checked, so one Finder works with any array, however the array has changed.
+    """
+
+    __slots__ = ("_last_index",)
 
     def __init__(self) -> None:
-        self._at = 0
+        self._last_index = 0
 
     def time_of(self, times: "Times", place: int) -> int:
-        """When the message of that place was sent; 0: not known."""
-        if place >= times[-2]:
+        """Return when the message at this place was enqueued, or 0 if that is unknown."""
+        if place >= times[-2]:  # the last pair applies
             return times[-1]
-        at = self._at
-        if at + 2 >= len(times) or not times[at] <= place < times[at + 2]:
-            at = self._at = 2 * _position(times, place)
-        return times[at + 1]
+        index = self._last_index
+        if index + 2 >= len(times) or not times[index] <= place < times[index + 2]:
+            index = self._last_index = 2 * _position(times, place)
+        return times[index + 1]
 
 
 def cut(times: "Times", length: int) -> None:
-    """Take back what was added since the array had that length."""
+    """Undo all additions since the array had this length."""
     del times[length:]
 
 
 def forget(times: "Times", held: Sequence[int]) -> None:
-    """Drop times of messages that are gone, where these are most; `held`: the places of the others.
-    Not while something may be taken back."""
-    if len(times) > 4 * len(held) + SPARE:
-        del times[: 2 * _position(times, held[0] if held else _BEHIND_ALL - 1)]
-        if len(held) <= _PLACES_AT_ONCE and len(times) > 4 * len(held) + SPARE:
-            # Messages were cancelled after a head that stays. In a longer queue this would take too
-            # long, so their times stay until the head has passed them.
-            times[:] = array(
-                "Q", [number for place in held for number in (place, time_of(times, place))]
-            )
+    """Drop the times of messages that are gone, if they make up most of the array.
+
+    `held` has the places of the remaining messages. Do not call this while a transaction may still
+    be undone.
+    """
+    # The remaining messages need at most two numbers each. Allow twice as many.
+    if len(times) <= 4 * len(held) + SPARE:
+        return
+    first_place = held[0] if held else _ABOVE_ALL_PLACES - 1
+    del times[: 2 * _position(times, first_place)]
+    if len(held) <= _PLACES_AT_ONCE and len(times) > 4 * len(held) + SPARE:
+        # Messages were cancelled after a first one that stays, so rebuild the array. In a longer
+        # queue this would take too long, and their times stay until the head has passed them.
+        pairs: list[int] = []
+        for place in held:
+            pairs += (place, time_of(times, place))
+        times[:] = array("Q", pairs)
 
 
 def runs(times: "Times", held: Sequence[int]) -> Iterator[tuple[int, int]]:
-    """(how many, when) of the messages that are there, in their order; no two times in a row are
-    the same."""
-    count = ms = 0
+    """Yield (count, time) for each run of consecutive messages with the same enqueue time.
+
+    `held` has the places of the messages, in order. Two consecutive runs never have the same time.
+    """
+    run_count = 0
+    run_ms = 0
     places = iter(held)
-    while some := list(islice(places, _PLACES_AT_ONCE)):
-        at, first, last = 0, 2 * _position(times, some[0]), 2 * _position(times, some[-1])
-        ends = [*map(bisect_left, repeat(some), times[first + 2 : last + 2 : 2]), len(some)]
-        for end, when in zip(ends, times[first + 1 : last + 2 : 2], strict=True):
-            if end > at:
-                if when != ms and count:
-                    yield count, ms
-                    count = 0
-                count, ms, at = count + end - at, when, end
-    if count:
-        yield count, ms
+    while chunk := list(islice(places, _PLACES_AT_ONCE)):
+        # The indexes in `times` of the pairs that apply to the chunk's first and last message.
+        first = 2 * _position(times, chunk[0])
+        last = 2 * _position(times, chunk[-1])
+        # The messages of one pair end, in the chunk, where those of the next pair begin.
+        next_places = times[first + 2 : last + 2 : 2]
+        ends = [*map(bisect_left, repeat(chunk), next_places), len(chunk)]
+        sent_times = times[first + 1 : last + 2 : 2]
+        start = 0
+        for end, sent_ms in zip(ends, sent_times, strict=True):
+            if end > start:
+                if sent_ms != run_ms and run_count:
+                    yield run_count, run_ms
+                    run_count = 0
+                run_count += end - start
+                run_ms = sent_ms
+                start = end
+    if run_count:
+        yield run_count, run_ms
 
 
 def _position(times: "Times", place: int) -> int:
-    """Of the time that the message of that place has."""
+    """Return the number, from 0, of the pair that applies to the message at this place."""
     with memoryview(times) as view, view[::2] as places:
         return max(bisect_right(places, place) - 1, 0)

@@ -17,43 +17,59 @@ def walk(by_name: dict[bytes, Queue]) -> Iterator[tuple[bytes, Sequence[int], Se
     """Yield all messages in slices: the queue's name, their ids and their bodies. The queues may
     change between two slices."""
     for name in list(by_name):
-        yield name, (), ()
-        if (queue := by_name.get(name)) is None:
+        yield name, (), ()  # a step for each queue, even an empty one
+        queue = by_name.get(name)
+        if queue is None:
             continue
-        for entries in queue.by_id.slices(_SLICE) if queue.by_id else ():
-            messages = list(map(message_of, entries))
-            yield name, [each.id for each in messages], [each.body for each in messages]
+        if queue.by_id:
+            for entries in queue.by_id.slices(_SLICE):
+                messages = list(map(message_of, entries))
+                yield (
+                    name,
+                    [message.id for message in messages],
+                    [message.body for message in messages],
+                )
+        # The compact and the plain messages are not in `by_id`.
         for level in (queue, *(queue.levels or {}).values()):
             if type(level.special) is ExpiringSet:
                 for ids, bodies in level.special.body_runs():
                     yield name, ids, bodies
-            place, count = 0, max(_SLICE, len(level.ids) // _PLAIN_SLICES_MAX)
-            for _ in range(0, len(level.ids), count):
-                if pairs := list(plainbyid.starting_at(level, place, count)):
-                    place = pairs[-1][0] + 1
-                    yield name, [pair[0] for pair in pairs], [pair[1] for pair in pairs]
+            next_place = 0
+            slice_size = max(_SLICE, len(level.ids) // _PLAIN_SLICES_MAX)
+            for _ in range(0, len(level.ids), slice_size):
+                pairs = list(plainbyid.starting_at(level, next_place, slice_size))
+                if pairs:
+                    last_place = pairs[-1][0]
+                    next_place = last_place + 1
+                    yield name, [place for place, _ in pairs], [body for _, body in pairs]
 
 
 def find(
     by_name: dict[bytes, Queue], wanted: Iterable[tuple[bytes, int]]
 ) -> dict[tuple[bytes, int], Message]:
-    """Return the messages with these queue names and ids, as far as they exist."""
+    """Return the wanted messages by (queue name, id). Messages that do not exist are left out."""
     found = {}
-    plain: dict[bytes, set[int]] = {}
+    maybe_plain: dict[bytes, set[int]] = {}
     for name, message_id in wanted:
         if name not in by_name:
             continue
-        if (entry := by_name[name].indexed(message_id)) is None:
-            plain.setdefault(name, set()).add(message_id)
+        entry = by_name[name].indexed(message_id)
+        if entry is None:
+            maybe_plain.setdefault(name, set()).add(message_id)
         else:
             found[name, message_id] = message_of(entry)
-    for name, ids in plain.items():
+    for name, ids in maybe_plain.items():
         for item in plainbyid.find(by_name[name], sorted(ids)):
-            found[name, item[0]] = by_name[name].message_of(item)
+            message_id = item[0]
+            found[name, message_id] = by_name[name].message_of(item)
     return found
 
 
 def message_of(entry: Indexed) -> Message:
+    """Return the message of an entry of `Queue.by_id`, whatever its state."""
     if isinstance(entry, Message):
         return entry
-    return entry.message if isinstance(entry, Lease) else entry[2]
+    if isinstance(entry, Lease):
+        return entry.message
+    _due_ms, _place, delayed_message = entry
+    return delayed_message
