@@ -1,6 +1,10 @@
 """Messages with a group or a keep time, as they enter and leave a queue (protocol.md, Groups;
 protocol.md, Results).
 
+These two attributes are a message's *tags*. A message with a keep time is a *job*: its outcome is
+stored under a key for that long. A limited number of a group's messages are *inside* the group,
+where they can be delivered. The others are *behind*, and wait for their turn.
+
 Every path into a queue calls `enter` for a message with tags, and every path out of it calls
 `leave`. They keep the groups in order and write the keys of jobs, in the same entry and with the
 same journal as the change itself. A dead letter keeps its tags, but joins no group and is no job.
@@ -19,11 +23,13 @@ if TYPE_CHECKING:
 
 # The reasons of failed jobs whose history has none.
 DEAD, EXPIRED, PURGED, MOVED = b"dead", b"expired", b"purged", b"moved"
-_LET_IN_MAX = 2  # for each message that leaves, so that a raised limit is reached gradually
+# At most this many messages are let in for each that leaves, so a raised limit is reached
+# gradually.
+_LET_IN_MAX = 2
 
 
 class GroupsAndJobs:
-    """The gate of groups and the keys of jobs, for all queues of an executor."""
+    """Lets messages into their groups, and writes the keys of jobs, for all queues."""
 
     __slots__ = ("_executor",)
 
@@ -31,7 +37,7 @@ class GroupsAndJobs:
         self._executor = executor
 
     def why_no_jobs(self, name: bytes, queue: Queue, count: int) -> bytes:
-        """Return the limit that so many new jobs in this queue would exceed, or b""."""
+        """Return why the queue cannot take `count` new jobs, or b"" if it can."""
         if queue.subscribers:
             return b"a topic takes no jobs"
         if name.endswith(DEAD_LETTER_ENDING):
@@ -39,13 +45,15 @@ class GroupsAndJobs:
         if len(name) > jobs.JOB_QUEUE_BYTES_MAX:
             return b"the name of a queue with jobs has at most 229 bytes"
         executor = self._executor
-        return b"keys_max" if len(executor.kv.by_key) + count > executor.config.keys_max else b""
+        if len(executor.kv.by_key) + count > executor.config.keys_max:
+            return b"keys_max"
+        return b""
 
     def enter(self, name: bytes, queue: Queue, message: Message, due_ms: int = 0) -> None:
         """Add a new or redriven message. With `due_ms` it is delayed, and joins its group then."""
         executor = self._executor
         queue.has_tags = True
-        if message.keep_ms:
+        if message.keep_ms:  # a job, whose key does not expire while it is pending
             executor.kv.put(
                 jobs.job_key(name, message.id), jobs.PENDING, 0, executor.now_ms, executor.journal
             )
@@ -56,31 +64,35 @@ class GroupsAndJobs:
 
     def join(self, name: bytes, queue: Queue, message: Message) -> None:
         """Make a message ready, or put it behind the others of its group."""
-        executor, group = self._executor, message.group
+        group = message.group
         if group:
             if queue.groups is None:
                 queue.groups = Groups()
             groups = queue.groups
-            inside = groups.inside.get(group, 0)
-            if inside and (inside >= _limit_of(queue) or groups.first_behind(group) is not None):
+            inside_count = groups.inside.get(group, 0)
+            if inside_count and (
+                inside_count >= _limit_of(queue) or groups.first_behind(group) is not None
+            ):
                 self._put_behind(name, queue, message)
                 return
             self._count(groups, group, 1)
-        executor.deliveries.put(name, queue, message)
+        self._executor.deliveries.put(name, queue, message)
 
     def take_in(self, queue: Queue, message: Message) -> None:
-        """Let a message that is behind into its group, beyond the limit, for a batch."""
+        """Move a waiting message inside its group even beyond the limit, for a RECEIVE with
+        BATCH."""
         assert queue.groups is not None
         self.remove_behind(queue, message)
         self._count(queue.groups, message.group, 1)
 
     def rejoin(self, name: bytes, queue: Queue, message: Message) -> None:
-        """Put a message that returns from a batch behind, at its turn. The last one to return lets
-        the first one in."""
+        """Put a message that returns from a batch behind in its group, at its old turn. When the
+        last message of the batch has returned, the group's first message is let in."""
         self._put_behind(name, queue, message)
         self._let_in(name, queue, message.group)
 
     def _put_behind(self, name: bytes, queue: Queue, message: Message) -> None:
+        """Make a message wait for its turn in its group. It can still expire there."""
         executor = self._executor
         queue.put_behind(message)
         if message.expires_ms:
@@ -98,12 +110,19 @@ class GroupsAndJobs:
         text: bytes = b"",
         is_inside: bool = True,
     ) -> None:
-        """Record the outcome of a message that was removed, and let the next of its group in."""
-        if message.origin:
+        """Record the outcome of a message that was removed, and let the next of its group in.
+
+        `state` and `text` become the value of the job's key, if that key still exists. `is_inside`
+        is False if the message had not entered its group, and so frees no place there.
+        """
+        if message.origin:  # a dead letter
             return
-        executor, group, keep_ms = self._executor, message.group, message.keep_ms
+        executor = self._executor
+        group = message.group
+        keep_ms = message.keep_ms
         if keep_ms:
-            key, now_ms = jobs.job_key(name, message.id), executor.now_ms
+            key = jobs.job_key(name, message.id)
+            now_ms = executor.now_ms
             if executor.kv.find(key, now_ms) is not None:
                 executor.kv.put(
                     key,
@@ -124,10 +143,15 @@ class GroupsAndJobs:
         reason: bytes = b"",
         is_inside: bool = True,
     ) -> None:
-        """Call `leave` for a message that nobody completed. `reason` is not in its history yet."""
-        text = reason or next(
-            (event.text for event in reversed(message.history) if event.text), word
-        )
+        """Call `leave` with the state FAILED, for a message that no consumer completed.
+
+        The text of the failure is `reason`, which is not in the message's history yet. Without one,
+        it is the newest text in the history, or else `word`, such as PURGED.
+        """
+        text = reason
+        if not text:
+            newest_first = (event.text for event in reversed(message.history) if event.text)
+            text = next(newest_first, word)
         self.leave(name, queue, message, jobs.FAILED, text, is_inside)
 
     def remove_behind(self, queue: Queue, message: Message) -> None:
@@ -137,13 +161,19 @@ class GroupsAndJobs:
             self._executor.journal.append((queue.put_behind, message))
 
     def _let_in(self, name: bytes, queue: Queue, group: bytes) -> None:
-        """Fill the place of a message that has left. The new ones go to the end of the queue, so
-        that groups take turns."""
-        deliveries, groups = self._executor.deliveries, queue.groups
+        """Let waiting messages into a group, in place of one that has just left it.
+
+        They go to the end of the queue, so that groups take turns.
+        """
+        deliveries = self._executor.deliveries
+        groups = queue.groups
         assert groups is not None
-        others, admitted = groups.inside[group] - 1, 0
+        still_inside = (
+            groups.inside[group] - 1
+        )  # the count still includes the message that has left
+        admitted = 0
         limit = _limit_of(queue)
-        while admitted < _LET_IN_MAX and others + admitted < limit:
+        while admitted < _LET_IN_MAX and still_inside + admitted < limit:
             message = queue.take_behind(group)
             if message is None:
                 break
@@ -151,10 +181,11 @@ class GroupsAndJobs:
                 self._executor.journal.append((queue.put_behind, message))
             deliveries.put(name, queue, message.at(deliveries.place(), message.ready_ms))
             admitted += 1
-        if admitted != 1:
+        if admitted != 1:  # one out and one in leaves the count as it is
             self._count(groups, group, admitted - 1)
 
     def _count(self, groups: Groups, group: bytes, change: int) -> None:
+        """Change the number of messages inside a group, and undo that if the transaction fails."""
         groups.count(group, change)
         if self._executor.journal is not None:
             self._executor.journal.append((groups.count, group, -change))

@@ -1,7 +1,13 @@
 """RECEIVE and SETTLE (protocol.md, Leases with options). The rules are those of queueoperations.py.
 
+A RECEIVE is a lease with options. With LATE, its receipt stays valid after the lease has expired,
+while the message stays ready. With BATCH, several consecutive messages of one group can be
+leased together.
+
 The options last for one delivery, and two fields of its message record them. LATE sets `receipt`,
-which stays if the lease expires. BATCH sets `turn`, with which the message returns to its group.
+which stays if the lease expires. BATCH sets `turn`, with which the message returns to its group. A
+message is *spent* if it has reached its queue's delivery limit; a RECEIVE with LATE then *buries*
+it, that is, makes it a dead letter.
 """
 
 from collections.abc import Iterator
@@ -34,13 +40,13 @@ from raftnet.wire.slots import first_delivery
 if TYPE_CHECKING:
     from raftnet.machine.executor import Executor
 
-BURIAL_WORK = 25  # a dead letter takes as long as skipping so many messages
+BURIAL_WORK = 25  # making a dead letter takes as long as skipping this many messages
 
 _Asked = tuple[int, int, bytes, int]  # count, lease_ms, consumer, options
 
 
 class Receives:
-    """The handlers of these commands."""
+    """The handlers of RECEIVE and SETTLE."""
 
     __slots__ = ("_executor",)
 
@@ -54,18 +60,20 @@ class Receives:
         name, count, wait_ms, lease_ms, consumer, options = receives.decode_receive(command)
         if wait_ms:
             return LIMIT, b"a wait is alone in its request and has a session"
-        if over := self._executor.queue_operations.checked_lease(count, wait_ms, lease_ms):
-            return LIMIT, over
+        exceeded_limit = self._executor.queue_operations.checked_lease(count, wait_ms, lease_ms)
+        if exceeded_limit:
+            return LIMIT, exceeded_limit
         return OK, (self._receive, name, (count, lease_ms, consumer, options))
 
     def _receive(self, name: bytes, asked: _Asked) -> Result:
+        """Perform a RECEIVE that does not wait, within the queue's delivery limits."""
         executor = self._executor
         queue = executor.queues.by_name.get(name)
         if queue is None or not queue.ready():
             return EMPTY, b""
         if not executor.moves:
             return REPLY_FULL, b""
-        if executor.withheld:
+        if executor.withheld:  # leased messages are not stored in the reply, so may use all room
             return executor.with_all_room(self._receive, name, asked)
         count, lease_ms, consumer, options = asked
         result, executor.room, work = executor.limits.take(
@@ -75,26 +83,32 @@ class Receives:
             executor.room,
             lease_ms,
             consumer,
-            True,
-            options,
+            tells_sent=True,
+            options=options,
         )
         executor.moves = max(0, executor.moves - work)
         return result
 
     def lease(self, name: bytes, queue: Queue, room: int, asked: _Asked) -> tuple[Result, int, int]:
-        """Lease messages of a queue that has a ready one. Returns the result, the room that is
-        left, and the work for the messages that were not delivered."""
-        executor, config = self._executor, self._executor.config
+        """Lease messages of a queue that has a ready one, in a result of up to `room` bytes.
+
+        Returns (result, remaining room, work for the messages that were skipped or buried).
+        """
+        executor = self._executor
+        config = executor.config
         count, lease_ms, consumer, options = asked
         count = min(count, config.leases_max - executor.leases.by_delivery.size)
         if count <= 0:
             return (LIMIT, b"leases_max"), room, 0
         queue.used_ms = executor.now_ms
-        work, is_full = 0, False
-        picked: list[tuple[Message, Message]] = []  # as it is now, and as it is delivered
-        delivery = executor.leases.next_delivery + (
-            first_delivery(name) if executor.shards.number else 0
-        )
+        work = 0
+        is_full = False
+        picked: list[tuple[Message, Message]] = []  # each message before and after its delivery
+        delivery = executor.leases.next_delivery
+        if executor.shards.number:
+            delivery += first_delivery(name)  # a shard's delivery numbers include the slot
+
+        # Repeat if a pass only buried messages, because each may let the next of its group in.
         while True:
             spent = []
             for message, turn in self._candidates(name, queue, options):
@@ -104,23 +118,28 @@ class Receives:
                     spent.append(message)
                     work += BURIAL_WORK
                 else:
-                    delivered = message.delivered(
-                        delivery + len(picked) if options & LATE else 0, turn
-                    )
+                    late_receipt = 0
+                    if options & LATE:
+                        late_receipt = delivery + len(picked)
+                    delivered = message.delivered(late_receipt, turn)
                     size = len(message.body) + len(delivered.row_end()) + TOLD_OVERHEAD_BYTES
-                    if is_full := size > room:
+                    is_full = size > room
+                    if is_full:
                         break
                     room -= size
                     picked.append((message, delivered))
                 if len(picked) == count or work >= config.page_work_max:
                     break
             self._take_out(queue, [*spent, *(message for message, _ in picked)])
-            for message in spent:  # each may let the next message of its group in
+            for message in spent:
                 executor.deliveries.bury_spent(name, queue, message)
             if picked or is_full or not spent or work >= config.page_work_max:
                 break
         if not picked:
-            return (REPLY_FULL if is_full else EMPTY, b""), room, work
+            if is_full:
+                return (REPLY_FULL, b""), room, work
+            return (EMPTY, b""), room, work
+
         now_ms = executor.now_ms
         executor.leases.next_delivery += len(picked)
         rows = []
@@ -143,55 +162,68 @@ class Receives:
     def _candidates(
         self, name: bytes, queue: Queue, options: int
     ) -> Iterator[tuple[Message, int | None]]:
-        """Yield messages in the order of delivery, each with the `turn` of its lease. That is None
-        if an earlier batch holds its group."""
-        held = self._executor.leases.held_groups
+        """Yield (message, turn) for the messages that a RECEIVE may lease, in the order of
+        delivery.
+
+        `turn` is the position to which a message of a batch returns in its group. It is 0 for a
+        message that is not part of a batch, and None for one that must be skipped because an
+        earlier batch holds its group.
+        """
+        held_groups = self._executor.leases.held_groups
         is_serial = (queue.settings or defaults_of(name)).group_limit == 1
         for message in map(queue.message_of, queue.items()):
-            group, groups = message.group, queue.groups
+            group = message.group
+            groups = queue.groups
             if not (group and options & BATCH):
                 yield message, 0
-            elif (name, group) in held:
+            elif (name, group) in held_groups:
                 yield message, None
-            elif message.origin:  # it is in no group, so its turn only marks the lease
+            elif message.origin:  # a dead letter is in no group, so its turn only marks the lease
                 yield message, message.place
             elif not is_serial or groups is None or groups.inside[group] > 1:
                 yield message, 0
             else:
-                # Its place is from when it was let in, and so is later than those behind it.
-                following = groups.first_behind(group)
-                turn = message.place if following is None else following.rank - 1
+                # This message starts a batch. It got its place when it was let in, so that place is
+                # later than those of the messages behind it. Its turn must come before theirs.
+                next_in_group = groups.first_behind(group)
+                if next_in_group is None:
+                    turn = message.place
+                else:
+                    turn = next_in_group.rank - 1
                 yield message, turn
-                if turn and not (options & LATE and self._is_spent(name, queue, message)):
-                    for its_group, rank, other in groups.behind.after((group,)):
-                        if its_group != group or (
-                            options & LATE and self._is_spent(name, queue, other)
-                        ):
-                            break
-                        yield other, rank
+                if not turn or (options & LATE and self._is_spent(name, queue, message)):
+                    continue
+                # The batch continues with the messages behind it, up to the first spent one.
+                for follower_group, rank, follower in groups.behind.after((group,)):
+                    if follower_group != group:
+                        break
+                    if options & LATE and self._is_spent(name, queue, follower):
+                        break
+                    yield follower, rank
 
     def _is_spent(self, name: bytes, queue: Queue, message: Message) -> bool:
         """Return whether a message has used up its deliveries, and can become a dead letter."""
-        return 0 < (
-            queue.settings or defaults_of(name)
-        ).delivery_limit <= message.deliveries and bool(
-            self._executor.deliveries.dead_letters_of(name, queue)
-        )
+        limit = (queue.settings or defaults_of(name)).delivery_limit  # 0 means no limit
+        if not 0 < limit <= message.deliveries:
+            return False
+        return bool(self._executor.deliveries.dead_letters_of(name, queue))
 
     def _take_out(self, queue: Queue, messages: list[Message]) -> None:
-        """Remove messages that are ready or behind. The latter are then inside their group."""
-        executor, plain = self._executor, []
+        """Remove messages from the queue, to lease or bury them. A message that was behind in its
+        group counts as inside the group afterwards."""
+        executor = self._executor
+        plain_ids = []
         for message in messages:
             if queue.is_behind(message):
                 executor.groups_and_jobs.take_in(queue, message)
             elif queue.indexed(message.id) is None:
-                plain.append(message.id)
+                plain_ids.append(message.id)
             else:
                 queue.remove(message)
                 if executor.journal is not None:
                     executor.journal.append((queue.put, message.place, message, message.priority))
-        if plain:
-            items = plainbyid.take_out(queue, sorted(plain))
+        if plain_ids:
+            items = plainbyid.take_out(queue, sorted(plain_ids))
             if executor.journal is not None:
                 executor.journal.append((plainbyid.put_back, queue, items))
 
@@ -199,7 +231,8 @@ class Receives:
 
     @handles(Operation.SETTLE)
     def _prepare_settle(self, command: bytes) -> Prepared:
-        settle, config = receives.decode_settle(command), self._executor.config
+        settle = receives.decode_settle(command)
+        config = self._executor.config
         if (settle.lease_ms or 0) > config.lease_ms_max:
             return LIMIT, b"lease_ms: 0 to lease_ms_max"
         if len(settle.receipts) > config.receipts_per_command_max:
@@ -207,51 +240,64 @@ class Receives:
         return OK, (self._settle_all, settle.queue, settle)
 
     def _settle_all(self, name: bytes, settle: Settle) -> Result:
+        """Perform a SETTLE, with one outcome for each receipt. A stale receipt makes a transaction
+        fail."""
         queue = self._executor.queues.by_name.get(name)
-        outcomes = [
-            Outcome.STALE if queue is None else self._settle(queue, settle, *receipt)
-            for receipt in settle.receipts
-        ]
-        is_stale = self._executor.journal is not None and Outcome.STALE in outcomes
-        return STALE if is_stale else OK, queueresults.encode_outcomes_result(bytes(outcomes))
+        if queue is None:
+            outcomes = [Outcome.STALE] * len(settle.receipts)
+        else:
+            outcomes = [self._settle(queue, settle, *receipt) for receipt in settle.receipts]
+        status = OK
+        if self._executor.journal is not None and Outcome.STALE in outcomes:
+            status = STALE
+        return status, queueresults.encode_outcomes_result(bytes(outcomes))
 
     def _settle(self, queue: Queue, settle: Settle, message_id: int, delivery: int) -> Outcome:
-        executor, deliveries = self._executor, self._executor.deliveries
-        lease = queue.indexed(message_id)
-        if isinstance(lease, Message) and delivery and lease.receipt == delivery:
-            if settle.lease_ms == 0:
+        """Apply a SETTLE to one receipt, and return its outcome.
+
+        `settle.lease_ms` selects the action: None acknowledges the message, 0 returns it to the
+        queue, and any other value extends the lease.
+        """
+        executor = self._executor
+        deliveries = executor.deliveries
+        entry = queue.indexed(message_id)
+        if isinstance(entry, Message) and delivery and entry.receipt == delivery:
+            # The lease has ended, but its LATE receipt is still valid.
+            if settle.lease_ms == 0:  # the message is back in the queue already
                 return Outcome.DONE
             if settle.lease_ms and (
                 is_leased_out(queue)
                 or executor.leases.by_delivery.size >= executor.config.leases_max
             ):
                 return Outcome.STALE
-            lease = self._resume(settle.queue, queue, lease)
-        elif not (
-            isinstance(lease, Lease)
-            and lease.delivery == delivery
-            and (
-                lease.deadline_ms > executor.now_ms
-                or lease.message.receipt
-                and not lease.message.turn
-            )
-        ):
+            lease = self._resume(settle.queue, queue, entry)
+        elif isinstance(entry, Lease) and entry.delivery == delivery:
+            lease = entry
+            # Only a LATE receipt outlasts its lease, and not that of a message in a batch.
+            has_expired = lease.deadline_ms <= executor.now_ms
+            if has_expired and (not lease.message.receipt or lease.message.turn):
+                return Outcome.STALE
+        else:
             return Outcome.STALE
+
         executor.touched(settle.queue)
         if settle.lease_ms is None:
             deliveries.acknowledge(lease)
         elif settle.lease_ms:
             deliveries.extend(lease, settle.lease_ms)
-        elif deliveries.give_back(
-            lease, executor.now_ms, int(Reason.NACKED), settle.reason, 0, keeps_receipt=True
-        ):
-            return Outcome.DEAD_LETTERED
+        else:
+            became_dead_letter = deliveries.give_back(
+                lease, executor.now_ms, int(Reason.NACKED), settle.reason, 0, keeps_receipt=True
+            )
+            if became_dead_letter:
+                return Outcome.DEAD_LETTERED
         return Outcome.DONE
 
     def _resume(self, name: bytes, queue: Queue, message: Message) -> Lease:
-        """Restore the last lease of a ready message, and remove its end from the history."""
+        """Restore the last lease of a ready message, and return it. The event that recorded the end
+        of that lease is removed from the history."""
         self._take_out(queue, [message])
-        *earlier, ended = message.history
+        *earlier_events, lease_end = message.history
         resumed = Message(
             message.place,
             message.id,
@@ -260,14 +306,19 @@ class Receives:
             message.deliveries,
             message.expires_ms,
             message.origin,
-            pack(earlier),
+            pack(earlier_events),
             message.sent_ms,
             message.ready_ms,
             message.tags,
             message.receipt,
         )
         lease = Lease(
-            message.receipt, resumed, name, self._executor.now_ms, ended.taken_ms, ended.consumer
+            message.receipt,
+            resumed,
+            name,
+            self._executor.now_ms,
+            lease_end.taken_ms,
+            lease_end.consumer,
         )
         self._executor.deliveries.lend(queue, lease)
         return lease

@@ -17,7 +17,7 @@ from raftnet.wire.throttle import Allowance
 if TYPE_CHECKING:
     from raftnet.machine.executor import Executor
 
-_SHARE_DIVISOR = 4
+_SHARE_DIVISOR = 4  # a queue draws a quarter of the spare credits when it is first used
 
 
 class Throttle:
@@ -28,37 +28,48 @@ class Throttle:
     def __init__(self, executor: "Executor") -> None:
         self._executor = executor
         self.is_on = False
-        self.left = Allowance()  # that no queue has drawn yet
-        self.credits: dict[bytes, int] = {}  # of the queues that were used since the THROTTLE
+        self.left = Allowance()  # the credits that no queue has drawn yet
+        self.credits: dict[bytes, int] = {}  # by name, for each queue used since the last THROTTLE
 
     def set(self, allowance: Allowance) -> None:
         """Execute a THROTTLE: all queues start again with the new allowance."""
-        executor, was_on = self._executor, self.is_on
-        self.is_on, self.left, self.credits = bool(allowance.few), allowance, {}
-        for name, queue in executor.queues.by_name.items() if was_on else ():
+        executor = self._executor
+        was_on = self.is_on
+        self.is_on = bool(allowance.few)
+        self.left = allowance
+        self.credits = {}
+        if not was_on:
+            return
+        # The old allowance may have stopped some queues, so note their deadlines again.
+        for name, queue in executor.queues.by_name.items():
             if not queue.ordinary or queue.expiries:
                 executor.deliveries.expiries.note_first(name)
                 executor.limits.due.note_first(name)
 
     def credit(self, name: bytes) -> int:
-        """Return the credits that a queue has, or would draw."""
+        """Return the credits that a queue has, or those that it would draw on its first use."""
         left = self.left
-        return self.credits.get(
-            name, max(left.few, left.spare // _SHARE_DIVISOR) if left.queues else 0
-        )
+        share = 0
+        if left.queues:  # more queues may still draw
+            share = max(left.few, left.spare // _SHARE_DIVISOR)
+        return self.credits.get(name, share)
 
     def add(self, name: bytes, change: int) -> None:
-        """Spend credits of a queue, or return them. The throttle must be on."""
-        executor, left, credit = self._executor, self.left, self.credit(name)
+        """Change a queue's credits: a negative `change` spends them, and a positive one returns
+        them. The throttle must be on."""
+        executor = self._executor
+        left = self.left
+        credit = self.credit(name)
         if executor.journal is not None:
             executor.journal.append((self._undo, name, self.credits.get(name), left))
-        if name not in self.credits and left.queues:
+        if name not in self.credits and left.queues:  # the queue draws its share
             self.left = left._replace(spare=max(0, left.spare - credit), queues=left.queues - 1)
         self.credits[name] = credit + change
-        if not credit:
+        if not credit:  # the queue's expiries may have been stopped
             executor.deliveries.expiries.note_first(name)
 
     def _undo(self, name: bytes, credit: int | None, left: Allowance) -> None:
+        """Undo an `add`. `credit` is None if the queue had not been used before."""
         self.left = left
         if credit is None:
             del self.credits[name]
@@ -71,7 +82,10 @@ class Throttle:
 
     def stops_waiters(self, name: bytes, queue: Queue) -> bool:
         """Return whether the queue's first waiter may get no message."""
-        return self.is_on and not self.permitted(name, queue, 1, queue.first_waiter().lease_ms > 0)
+        if not self.is_on:
+            return False
+        is_lease = queue.first_waiter().lease_ms > 0
+        return not self.permitted(name, queue, 1, is_lease)
 
     def permitted(self, name: bytes, queue: Queue, count: int, is_lease: bool) -> int:
         """Return how many of `count` messages the queue may deliver. It delivers none while expired
@@ -82,8 +96,11 @@ class Throttle:
             and (queue.expiries.due_ms() <= self._executor.now_ms)
         ):
             return 0
-        return min(count, self.credit(name)) if is_lease else count
+        if is_lease:
+            return min(count, self.credit(name))
+        return count
 
 
 def _buries_expired(queue: Queue) -> bool:
+    """Return whether the queue turns expired messages into dead letters."""
     return queue.settings is not None and queue.settings.buries_expired
