@@ -1,10 +1,11 @@
 """LIST_MESSAGES and WAITERS, which only read (protocol.md, Listing messages).
 
 A page examines a bounded number of messages, whether or not they match, and says where the next
-page continues. The other rules are those of queueoperations.py.
+page continues. The state WAITING is that of a delayed message that was released; it is reported
+only if the query asks for it. The other rules are those of queueoperations.py.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from heapq import merge
 from itertools import islice
 from typing import TYPE_CHECKING
@@ -33,7 +34,8 @@ if TYPE_CHECKING:
     from raftnet.machine.executor import Executor
 
 _READY, _SCHEDULED, _RETRYING, _LEASED, _BEHIND, _WAITING = map(int, State)
-_BYTES_PER_WORK = 1_024
+_BYTES_PER_WORK = 1_024  # examining this many bytes of a body counts as examining one message
+_WAITING_COUNT_BYTES = 8  # at the end of a page, if the query asks for WAITING
 # A search also finds the reasons that have no text.
 _REASON_WORDS: dict[int, bytes] = {
     Reason.LEASE_EXPIRED: b"lease expired",
@@ -41,12 +43,13 @@ _REASON_WORDS: dict[int, bytes] = {
     Reason.OVERFLOW: b"overflow",
 }
 
-# State, place, priority, the message (its body if it is plain), and its due time or its lease.
+# A message to examine: its state, place and priority, the Message (or only the body, if it is
+# plain), and its due time if it is delayed, its Lease if it is leased, or else 0.
 Found = tuple[int, int, int, Body | Message, int | Lease]
 
 
 class MessageListing:
-    """The handlers of these commands."""
+    """The handlers of LIST_MESSAGES and WAITERS."""
 
     __slots__ = ("_executor",)
 
@@ -56,89 +59,119 @@ class MessageListing:
     @handles(Operation.LIST_MESSAGES)
     def _prepare_list(self, command: bytes) -> Prepared:
         query = listings.decode_list_messages(command)
-        if _tells_waiting(query) and self._executor.state_version < listings.WAITING_SINCE:
+        if _asks_for_waiting(query) and self._executor.state_version < listings.WAITING_SINCE:
             return MALFORMED, b""  # as on older nodes
-        return self._limited(query.limit, (self._list, query.queue, query))
+        return self._check_limit(query.limit, (self._list, query.queue, query))
 
     @handles(Operation.WAITERS)
     def _prepare_waiters(self, command: bytes) -> Prepared:
         name, limit = commands.decode_peek(command)
-        return self._limited(limit, (self._waiters, name, limit))
+        return self._check_limit(limit, (self._waiters, name, limit))
 
-    def _limited(self, limit: int, action: tuple) -> Prepared:
+    def _check_limit(self, limit: int, action: tuple) -> Prepared:
+        """Accept the command with this action, or refuse it if its limit is out of range."""
         if not 1 <= limit <= self._executor.config.shown_count_max:
             return LIMIT, b"limit: 1 to shown_count_max"
         return OK, action
 
     def _begin(self, name: bytes) -> Queue | None:
-        """Count a listing, and return its queue. Returns None if the request has too many."""
+        """Use up one of the listings that a request may make, and return the queue to list.
+
+        Returns None if the request has no listing left, and an empty queue if the name is unknown.
+        """
         executor = self._executor
         if not executor.listings:
             return None
         executor.listings -= 1
-        return executor.queues.by_name.get(name) or executor.queues.forgotten  # always empty
+        return executor.queues.by_name.get(name) or executor.queues.forgotten
 
     def _finish(self, payload: bytes) -> Result:
+        """Return the payload as the result, or a refusal if it does not fit into the reply."""
         if len(payload) > self._executor.room:
             return self._executor.no_room()
         self._executor.room -= len(payload)
         return OK, payload
 
     def _waiters(self, name: bytes, limit: int) -> Result:
-        if (queue := self._begin(name)) is None:
+        """Perform a WAITERS: return the number of waiting consumers, and the first `limit`."""
+        queue = self._begin(name)
+        if queue is None:
             return REPLY_FULL, b""
-        waits = islice(queue.waiters.values() if queue.waiters else (), limit)
-        return self._finish(
-            listings.encode_waiters_result(
-                len(queue.waiters or ()),
-                [Waiter(wait.consumer, wait.count, wait.lease_ms) for wait in waits],
-            )
-        )
+        total = 0
+        shown = []
+        if queue.waiters:
+            total = len(queue.waiters)
+            for wait in islice(queue.waiters.values(), limit):
+                shown.append(Waiter(wait.consumer, wait.count, wait.lease_ms))
+        return self._finish(listings.encode_waiters_result(total, shown))
 
     def _list(self, name: bytes, query: Query) -> Result:
-        if (queue := self._begin(name)) is None:
+        """Perform a LIST_MESSAGES: return one page of the messages that match the query.
+
+        The page ends when it reaches the query's limit, the limit on work, or the size of the
+        reply.
+        """
+        queue = self._begin(name)
+        if queue is None:
             return REPLY_FULL, b""
         executor = self._executor
-        work, room = executor.config.page_work_max, executor.room - listings.PAGE_BYTES_MAX
-        states, limit, text = query.states, query.limit, query.find.lower()
-        waiting = queue.released if _tells_waiting(query) else None
-        room -= 0 if waiting is None else 8
+        work_left = executor.config.page_work_max
+        room = executor.room - listings.PAGE_BYTES_MAX
+        states = query.states
+        limit = query.limit
+        text = query.find.lower()
+        waiting_count = None
+        if _asks_for_waiting(query):
+            waiting_count = queue.released
+            room -= _WAITING_COUNT_BYTES
+
+        candidates: Iterable[Found]
+        if query.id:
+            candidates = _by_id(queue, query.id)
+        else:
+            examined_max = work_left if text else limit
+            # One more message shows whether another page follows.
+            candidates = _in_order(queue, executor.leases, query, examined_max + 1)
+
         rows: list[bytes] = []
-        last, following = None, START
-        for found in (
-            _by_id(queue, query.id)
-            if query.id
-            else _in_order(queue, executor.leases, query, 1 + (work if text else limit))
-        ):
-            if last is not None and (work <= 0 or len(rows) == limit):
-                following = _position(last)
+        last_examined = None
+        continue_after = START  # START means that no page follows
+        for found in candidates:
+            if last_examined is not None and (work_left <= 0 or len(rows) == limit):
+                continue_after = _position(last_examined)
                 break
-            what = found[3]
-            if waiting and type(what) is Waiting:
+            message = found[3]
+            if waiting_count and type(message) is Waiting:
                 found = (_WAITING, *found[1:])
-            body, history = (what.body, what.history) if isinstance(what, Message) else (what, ())
+            if isinstance(message, Message):
+                body, history = message.body, message.history
+            else:
+                body, history = message, ()
+            # The state must be wanted, and the text must be in the body or in a failure reason.
             # `find` is faster than `in`, which first tries to read the text as a number.
             if found[0] & states and (
                 not text
                 or bytes(body).lower().find(text) >= 0
-                or history
-                and _has_reason(history, text)
+                or (history and _has_reason(history, text))
             ):
                 row = _encode_row(queue, found, query)
                 if len(row) > room:
-                    if last is None:
+                    if last_examined is None:
                         return executor.no_room()
-                    following = _position(last)
+                    continue_after = _position(last_examined)
                     break
                 room -= len(row)
                 rows.append(row)
-            work -= 1 + len(body) // _BYTES_PER_WORK + len(history)
-            last = found
-        page = listings.encode_page(executor.now_ms, counts_of(queue), following, rows, waiting)
+            work_left -= 1 + len(body) // _BYTES_PER_WORK + len(history)
+            last_examined = found
+        page = listings.encode_page(
+            executor.now_ms, counts_of(queue), continue_after, rows, waiting_count
+        )
         return self._finish(page)
 
 
-def _tells_waiting(query: Query) -> bool:
+def _asks_for_waiting(query: Query) -> bool:
+    """Return whether the query selects the state WAITING, which ALL_STATES does not include."""
     return query.states > listings.ALL_STATES
 
 
@@ -157,6 +190,7 @@ def counts_of(queue: Queue) -> Counts:
 
 
 def _by_id(queue: Queue, message_id: int) -> list[Found]:
+    """Return a list of the one message with this id, or [] if the queue does not have it."""
     entry = queue.indexed(message_id)
     if entry is None:
         return [
@@ -167,51 +201,66 @@ def _by_id(queue: Queue, message_id: int) -> list[Found]:
         return [(_LEASED, entry.message.place, entry.message.priority, entry.message, entry)]
     if isinstance(entry, tuple):
         return [_delayed(entry)]
-    return [(_BEHIND if queue.is_behind(entry) else _READY, entry.rank, entry.priority, entry, 0)]
+    if queue.is_behind(entry):
+        return [(_BEHIND, entry.rank, entry.priority, entry, 0)]
+    return [(_READY, entry.rank, entry.priority, entry, 0)]
 
 
 def _in_order(queue: Queue, leases: Leases, query: Query, most: int) -> Iterator[Found]:
-    """Yield the messages after the query's position. The caller takes at most `most` ready ones."""
-    states, (state, number, place, group) = query.states, query.after
-    if states & _READY and state <= _READY:
+    """Yield the messages after the query's position: first the ready ones, then the delayed and the
+    leased ones, and last those behind in their groups. States that the query does not select are
+    skipped. The caller must take at most `most` ready messages."""
+    wanted = query.states
+    # The last message of the previous page. Depending on its state, `number` is its priority, its
+    # due time or its delivery.
+    last_state, number, place, group = query.after
+    if wanted & _READY and last_state <= _READY:
         yield from _ready(queue, query.after, most)
-    if states & (DELAYED | _WAITING) and state < _LEASED and queue.delayed:
-        first = (number, place + 1) if state & DELAYED else ()
-        yield from map(_delayed, queue.delayed.after(first))
-    if states & _LEASED and state <= _LEASED and queue.leased:
+    if wanted & (DELAYED | _WAITING) and last_state < _LEASED and queue.delayed:
+        start: tuple[int | bytes, ...] = ()
+        if last_state & DELAYED:
+            start = (number, place + 1)
+        yield from map(_delayed, queue.delayed.after(start))
+    if wanted & _LEASED and last_state <= _LEASED and queue.leased:
         lease_of = leases.by_delivery.get
-        for delivery in queue.leased.after(number if state == _LEASED else 0):
+        last_delivery = 0
+        if last_state == _LEASED:
+            last_delivery = number
+        for delivery in queue.leased.after(last_delivery):
             lease = lease_of(delivery)
             message = lease.message
             yield _LEASED, message.place, message.priority, message, lease
-    if states & _BEHIND and queue.groups:
-        for _, rank, message in queue.groups.behind.after(
-            (group, place + 1) if state == _BEHIND else ()
-        ):
+    if wanted & _BEHIND and queue.groups:
+        start = ()
+        if last_state == _BEHIND:
+            start = (group, place + 1)
+        for _, rank, message in queue.groups.behind.after(start):
             yield _BEHIND, rank, message.priority, message, 0
 
 
 def _ready(queue: Queue, after: Position, most: int) -> Iterator[Found]:
+    """Yield the ready messages after a position, in the order of delivery. Only the first `most`
+    are sure to be complete, because no more plain ones are read from each priority."""
     levels = {0: queue, **(queue.levels or {})}
     for priority in sorted(levels, reverse=True):
-        if after.state and priority > after.number:
-            continue
+        first_place = 0
+        if after.state:  # not the first page; `after.number` is a priority
+            if priority > after.number:
+                continue
+            if priority == after.number:
+                first_place = after.place + 1
         level = levels[priority]
-        first = after.place + 1 if after.state and priority == after.number else 0
-        special = level.special.after((first,)) if level.special else ()
-        for place, what in merge(plainbyid.starting_at(level, first, most), special):
-            yield _READY, place, priority, what, 0
+        special = level.special.after((first_place,)) if level.special else ()
+        for place, message in merge(plainbyid.starting_at(level, first_place, most), special):
+            yield _READY, place, priority, message, 0
 
 
 def _delayed(entry: tuple[int, int, Message]) -> Found:
+    """Convert an entry of `Queue.delayed`."""
     due_ms, place, message = entry
-    return (
-        _RETRYING if was_delivered(message) else _SCHEDULED,
-        place,
-        message.priority,
-        message,
-        due_ms,
-    )
+    if was_delivered(message):
+        return _RETRYING, place, message.priority, message, due_ms
+    return _SCHEDULED, place, message.priority, message, due_ms
 
 
 # --- one message
@@ -226,22 +275,31 @@ def _has_reason(history: tuple[Event, ...], text: bytes) -> bool:
 
 
 def _position(found: Found) -> Position:
-    state, place, priority, what, until = found
-    due_ms, delivery = (0, until.delivery) if isinstance(until, Lease) else (until, 0)
-    return listings.position_of(
-        state, priority, due_ms, delivery, place, what.group if isinstance(what, Message) else b""
-    )
+    """Return the position with which the next page continues after this message."""
+    state, place, priority, message, due_or_lease = found
+    if isinstance(due_or_lease, Lease):
+        due_ms, delivery = 0, due_or_lease.delivery
+    else:
+        due_ms, delivery = due_or_lease, 0
+    group = b""
+    if isinstance(message, Message):
+        group = message.group
+    return listings.position_of(state, priority, due_ms, delivery, place, group)
 
 
 def _encode_row(queue: Queue, found: Found, query: Query) -> bytes:
-    state, place, priority, what, until = found
-    message = queue.message_of((place, what, priority))
-    times, consumer = (
-        ((until.deadline_ms, until.delivery, until.taken_ms), until.consumer)
-        if isinstance(until, Lease)
-        else ((until, 0, 0), b"")
-    )
-    history = message.history[-query.events_max :] if query.events_max else ()
+    """Encode one message of a page, with as much of its body and history as the query wants."""
+    state, place, priority, message_or_body, due_or_lease = found
+    message = queue.message_of((place, message_or_body, priority))
+    if isinstance(due_or_lease, Lease):
+        timing = (due_or_lease.deadline_ms, due_or_lease.delivery, due_or_lease.taken_ms)
+        consumer = due_or_lease.consumer
+    else:
+        timing = (due_or_lease, 0, 0)
+        consumer = b""
+    history: tuple[Event, ...] = ()
+    if query.events_max:
+        history = message.history[-query.events_max :]
     return listings.encode_row(
         (
             message.id,
@@ -252,7 +310,7 @@ def _encode_row(queue: Queue, found: Found, query: Query) -> bytes:
             history,
             bytes(message.body)[: query.body_bytes_max],
         ),
-        (message.sent_ms, state, place, len(message.body), *times),
+        (message.sent_ms, state, place, len(message.body), *timing),
         consumer,
         message.tags,
     )

@@ -31,13 +31,15 @@ if TYPE_CHECKING:
     from raftnet.machine.executor import Executor
 
 _CANCELLED = b"cancelled"  # the reason in a job's result
-_READY_PER_MOVE = 10_000  # reaching the middle of a long queue counts as moving messages
+# Reaching the middle of a long queue takes time, so this many ready messages count as one move.
+_READY_PER_MOVE = 10_000
 
-Change = Callable[[bytes, Queue, list[int]], dict[int, IdOutcome]]  # unknown ids are left out
+# Cancels or promotes the messages with these ids. Returns the outcome by id, without unknown ids.
+Change = Callable[[bytes, Queue, list[int]], dict[int, IdOutcome]]
 
 
 class MessageOperations:
-    """The handlers of these commands."""
+    """The handlers of CANCEL_MESSAGES, PROMOTE and PROMOTE_WITH."""
 
     __slots__ = ("_executor",)
 
@@ -49,8 +51,9 @@ class MessageOperations:
         name, ids = messagecommands.decode_ids(command)
         if len(ids) > self._executor.config.ids_per_command_max:
             return LIMIT, b"ids_per_command_max"
-        change = self._promote if command[0] == Operation.PROMOTE else self.cancel
-        return OK, (self._perform, name, (change, ids))
+        if command[0] == Operation.PROMOTE:
+            return OK, (self._perform, name, (self._promote, ids))
+        return OK, (self._perform, name, (self.cancel, ids))
 
     @handles(Operation.PROMOTE_WITH)
     def _prepare_promote_with(self, command: bytes) -> Prepared:
@@ -61,55 +64,67 @@ class MessageOperations:
             return LIMIT, b"delay_ms_max"
         return OK, (self._perform, name, (partial(self._promote, delay=delay), ids))
 
-    def _perform(self, name: bytes, what: tuple[Change, tuple[int, ...]]) -> Result:
+    def _perform(self, name: bytes, arguments: tuple[Change, tuple[int, ...]]) -> Result:
+        """Apply a change to the messages with these ids, and return one outcome for each id.
+
+        Each id counts against `executor.moves`, the number of messages that a request may move.
+        """
         executor = self._executor
-        change, ids = what
+        change, ids = arguments
         if executor.moves < len(ids):
             return REPLY_FULL, b""
         executor.moves -= len(ids)
         queue = executor.queues.by_name.get(name)
-        found = {}
+        outcome_by_id = {}
         if queue is not None:
             executor.moves = max(0, executor.moves - queue.ready() // _READY_PER_MOVE)
-            found = change(name, queue, list(dict.fromkeys(ids)))
-        outcomes = bytes(found.get(message_id, IdOutcome.UNKNOWN) for message_id in ids)
-        status = WRONG_STATE if executor.journal is not None and any(outcomes) else OK
+            distinct_ids = list(dict.fromkeys(ids))
+            outcome_by_id = change(name, queue, distinct_ids)
+        outcomes = bytes(outcome_by_id.get(message_id, IdOutcome.UNKNOWN) for message_id in ids)
+        status = OK
+        if executor.journal is not None and any(outcomes):  # an id failed in a transaction
+            status = WRONG_STATE
         return status, queueresults.encode_outcomes_result(outcomes)
 
     def cancel(
         self, name: bytes, queue: Queue, ids: list[int], reason: bytes = _CANCELLED
     ) -> dict[int, IdOutcome]:
-        """Remove these messages unless they are leased. Their jobs fail with the reason."""
+        """Remove these messages unless they are leased, and return the outcome by id. Their jobs
+        fail with the reason."""
         executor = self._executor
         plain = plainbyid.take_out(queue, _not_indexed(queue, ids))
         if plain:
-            self._note(plainbyid.put_back, queue, plain)
-        found = {place: IdOutcome.DONE for place, _, _ in plain}
+            self._record_undo(plainbyid.put_back, queue, plain)
+        outcomes = {place: IdOutcome.DONE for place, _, _ in plain}
         for message_id in ids:
             entry = queue.indexed(message_id)
             if isinstance(entry, Lease):
-                found[message_id] = IdOutcome.LEASED
+                outcomes[message_id] = IdOutcome.LEASED
             elif entry is not None:
                 self._remove(name, queue, entry, reason)
-                found[message_id] = IdOutcome.DONE
-        if removed := list(found.values()).count(IdOutcome.DONE):
+                outcomes[message_id] = IdOutcome.DONE
+        removed = list(outcomes.values()).count(IdOutcome.DONE)
+        if removed:
             count_events(executor, queue, PURGED, removed)
             executor.touched(name)
-        return found
+        return outcomes
 
     def _remove(
         self, name: bytes, queue: Queue, entry: Message | tuple[int, int, Message], reason: bytes
     ) -> None:
+        """Remove a message that is not plain. `entry` is its entry in `Queue.by_id`: a tuple if it
+        is delayed, and the Message if it is ready or behind in its group."""
         groups_and_jobs = self._executor.groups_and_jobs
         if isinstance(entry, tuple):
             due_ms, _, message = entry
             self._take_delayed(queue, due_ms, message)
             is_inside = was_delivered(message)
         else:
-            message, is_inside = entry, not queue.is_behind(entry)
+            message = entry
+            is_inside = not queue.is_behind(entry)
             if is_inside:
                 queue.remove(message)
-                self._note(queue.put, message.place, message, message.priority)
+                self._record_undo(queue.put, message.place, message, message.priority)
             else:
                 groups_and_jobs.remove_behind(queue, message)
         if message.tags:
@@ -118,35 +133,49 @@ class MessageOperations:
     def _promote(
         self, name: bytes, queue: Queue, ids: list[int], delay: NewDelay = NO_DELAY
     ) -> dict[int, IdOutcome]:
-        found = dict.fromkeys(plainbyid.present(queue, _not_indexed(queue, ids)), IdOutcome.READY)
+        """Give the delayed messages among `ids` a new delay, by default none. Returns the outcome
+        by id, which for any other message is its state."""
+        plain_ids = plainbyid.present(queue, _not_indexed(queue, ids))
+        outcomes = dict.fromkeys(plain_ids, IdOutcome.READY)
         for message_id in ids:
             entry = queue.indexed(message_id)
+            if entry is None:  # plain or unknown
+                continue
             if isinstance(entry, tuple):
-                self._replace_delay(name, queue, entry[0], entry[2], delay)
-                found[message_id] = IdOutcome.DONE
+                due_ms, _, message = entry
+                self._replace_delay(name, queue, due_ms, message, delay)
+                outcomes[message_id] = IdOutcome.DONE
             elif isinstance(entry, Lease):
-                found[message_id] = IdOutcome.LEASED
-            elif entry is not None:
-                found[message_id] = IdOutcome.BEHIND if queue.is_behind(entry) else IdOutcome.READY
-        return found
+                outcomes[message_id] = IdOutcome.LEASED
+            elif queue.is_behind(entry):
+                outcomes[message_id] = IdOutcome.BEHIND
+            else:
+                outcomes[message_id] = IdOutcome.READY
+        return outcomes
 
     def _replace_delay(
         self, name: bytes, queue: Queue, old_due_ms: int, message: Message, delay: NewDelay
     ) -> None:
+        """Give a delayed message a new due time, or end its delay if that time has passed."""
         now_ms = self._executor.now_ms
-        start_ms = message.sent_ms if delay.since_enqueue and message.sent_ms else now_ms
+        start_ms = now_ms
+        if delay.since_enqueue and message.sent_ms:
+            start_ms = message.sent_ms
         due_ms = later(start_ms, delay.delay_ms)
         if due_ms <= now_ms:
             self._end_delay(name, queue, old_due_ms, message)
             return
         self._take_delayed(queue, old_due_ms, message)
         if message.expires_ms and was_delivered(message):
+            # The time to live is already running, and the delay must not outlast it.
             due_ms = min(due_ms, message.expires_ms)
         elif message.expires_ms:
+            # The time to live starts when the delay ends, so the expiry moves with the due time.
             message = message.expiring(later(due_ms, message.expires_ms - old_due_ms))
         self._executor.deliveries.delay(name, queue, due_ms, message)
 
     def _end_delay(self, name: bytes, queue: Queue, due_ms: int, message: Message) -> None:
+        """End the delay of a message now. `due_ms` is when the delay would have ended."""
         executor = self._executor
         self._take_delayed(queue, due_ms, message)
         executor.touched(name)
@@ -157,10 +186,11 @@ class MessageOperations:
         executor.deliveries.after_delay(name, queue, ready_ms, message)
 
     def _take_delayed(self, queue: Queue, due_ms: int, message: Message) -> None:
+        """Remove a message from the queue's delayed messages."""
         queue.undo_delay(due_ms, message)
-        self._note(queue.delay, due_ms, message)
+        self._record_undo(queue.delay, due_ms, message)
 
-    def _note(self, *undo: object) -> None:
+    def _record_undo(self, *undo: object) -> None:
         """Record the call that undoes a change, if a transaction is running."""
         if self._executor.journal is not None:
             self._executor.journal.append(undo)

@@ -22,28 +22,36 @@ def prepare_page(
     limit: int,
     encode_row: EncodeRow,
 ) -> Prepared:
-    """Check a command that lists the pairs after `after` whose first name has the prefix."""
+    """Check a listing command, and return the action that lists one page (see handlers.py).
+
+    The page has up to `limit` of the pairs that follow `after` and whose first name starts with
+    `prefix`.
+    """
     if not 1 <= limit <= pages.ROWS_MAX:
         return LIMIT, b"limit: 1 to %d" % pages.ROWS_MAX
 
     def perform(*_: object) -> Result:
+        """List the page. It uses up one of the request's listings, and room in the reply."""
         if not executor.listings:
             return REPLY_FULL, b""
         executor.listings -= 1
         rows: list[bytes] = []
-        room, more = executor.room - pages.HEAD_BYTES, False
-        for pair in pairs.after(max(after, (prefix, b""))):
+        room = executor.room - pages.HEAD_BYTES
+        has_more = False
+        start = max(after, (prefix, b""))  # skip the pairs that sort before the prefix
+        for pair in pairs.after(start):
             if not pair[0].startswith(prefix):
                 break
-            if row := encode_row(pair):
-                more = len(rows) == limit or len(row) > room
-                if more:
+            row = encode_row(pair)
+            if row:
+                has_more = len(rows) == limit or len(row) > room
+                if has_more:
                     break
                 room -= len(row)
                 rows.append(row)
-        if room < 0 or more and not rows:
+        if room < 0 or (has_more and not rows):  # not even the head, or the first row, fits
             return executor.no_room()
         executor.room = room
-        return OK, pages.encode_page(more, rows)
+        return OK, pages.encode_page(has_more, rows)
 
     return OK, (perform, prefix, None)
