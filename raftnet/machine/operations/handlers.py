@@ -12,7 +12,7 @@ from typing import TypeVar
 from raftnet.wire.commands import Status
 from raftnet.wire.operations import Operation
 
-# Plain numbers: looking a member up in an enum class costs more than a command may.
+# The statuses as plain integers, because looking up a member of an enum is too slow for a command.
 (
     OK,
     EMPTY,
@@ -48,9 +48,9 @@ def handles(*operations: Operation) -> Callable[[Method], Method]:
 
 def handlers_of(*parts: object) -> dict[int, Callable[[bytes], Prepared]]:
     """Return the marked methods of these objects, by operation number."""
-    return {
-        int(operation): getattr(part, name)
-        for part in parts
-        for name, method in inspect.getmembers(type(part), inspect.isfunction)
-        for operation in getattr(method, "operations", ())
-    }
+    handlers = {}
+    for part in parts:
+        for name, method in inspect.getmembers(type(part), inspect.isfunction):
+            for operation in getattr(method, "operations", ()):
+                handlers[int(operation)] = getattr(part, name)
+    return handlers

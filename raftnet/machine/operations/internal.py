@@ -1,7 +1,7 @@
 """The commands that only the leader's own session may send (peers.md, Internal commands).
 
-They have no session's guard, so a repetition must do no harm. Each handler executes its command and
-returns the status. It raises nothing but MalformedError.
+No session protects them against being executed twice, so a repetition must do no harm. Each handler
+executes its command and returns the status. It raises nothing but MalformedError.
 """
 
 from typing import TYPE_CHECKING
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 
 class InternalCommands:
-    """The handlers of these commands."""
+    """The handlers of CANCEL, TIME, TICK and THROTTLE."""
 
     __slots__ = ("_executor",)
 
@@ -24,6 +24,7 @@ class InternalCommands:
 
     @handles(Operation.CANCEL)
     def _cancel(self, command: bytes) -> int:
+        """End a waiting request with CANCELLED. Returns EMPTY if it is no longer waiting."""
         wait = self._executor.waits.pending.get(commands.decode_cancel(command))
         if wait is None:
             return EMPTY
@@ -32,6 +33,7 @@ class InternalCommands:
 
     @handles(Operation.TIME)
     def _time(self, command: bytes) -> int:
+        """Do nothing: a TIME exists only so that its entry advances the replicated time."""
         commands.decode_nothing(command)
         return OK
 

@@ -1,13 +1,15 @@
-"""PURGE and REDRIVE, and their newer forms: messages leave a queue without being delivered, for
-good or to another queue.
+"""PURGE and REDRIVE, and their newer forms: they remove messages from a queue without delivering
+them. PURGE drops the messages, and REDRIVE moves them to another queue, by default their *origin*,
+the queue in which they became dead letters.
 
-Rules: as in queueoperations.py. What they remove or look at counts against what a request may move.
-REDRIVE looks at the messages from the head on, ten for each that it may move. REDRIVE_WITH passes
-over those that were only enqueued, at no cost, and says where the next one is to go on.
-Both leave a message where it is if its original queue is on another shard.
+The rules are those of queueoperations.py. Each message that these commands remove or examine counts
+against `executor.moves`, the number of messages that one request may move. REDRIVE examines
+messages from the head of the queue, ten for each that it may move. REDRIVE_WITH skips plain
+messages at no cost, and returns the position at which the next command should continue. Both leave
+a message where it is if its original queue is on another shard.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING
 
 from raftnet.machine.contents import plainbyid
@@ -33,18 +35,19 @@ if TYPE_CHECKING:
     from raftnet.machine.executor import Executor
 
 _REDRIVEN = int(Reason.REDRIVEN)
-_MOVED_BYTES = 16  # the result of PURGE and REDRIVE
+_RESULT_BYTES = 16  # the size of the result of PURGE and REDRIVE
 _PASSED_PER_MOVED = 10  # messages that REDRIVE looks at for each that it may move
 _NO_ROOM_LIMIT = 1 << 62
 _INDEXED_SINCE = 4  # from this state version, REDRIVE_WITH examines only the given ids
 
-# Of a REDRIVE_WITH: where to, limit, (priority, place) behind which to look, ids in their order.
+# The arguments of a REDRIVE_WITH: the destination (empty: each message's origin), the limit, the
+# (priority, place) after which to start, and the sorted ids (empty: all dead letters).
 Choice = tuple[bytes, int, tuple[int, int] | None, list[int]]
-_Found = tuple[int, Message, int]  # an Item that is not plain
+_SpecialItem = tuple[int, Message, int]  # an Item that is not plain
 
 
 class PurgeRedrive:
-    """The handlers of these commands."""
+    """The handlers of PURGE, PURGE_WITH, REDRIVE and REDRIVE_WITH."""
 
     __slots__ = ("_config", "_deliveries", "_executor")
 
@@ -65,6 +68,8 @@ class PurgeRedrive:
         return self._checked_purge(*queuecommands.decode_purge_with(command))
 
     def _checked_purge(self, name: bytes, limit: int, leased: bool) -> Prepared:
+        """Check the limit, and return the purge or its refusal. With `leased`, it removes leased
+        messages too."""
         if not 1 <= limit <= self._config.purge_count_max:
             return LIMIT, b"limit: 1 to purge_count_max"
         return OK, (self._purge, name, (limit, leased))
@@ -72,17 +77,23 @@ class PurgeRedrive:
     @handles(Operation.REDRIVE)
     def _prepare_redrive(self, command: bytes) -> Prepared:
         name, to, limit = queuecommands.decode_redrive(command)
-        return self._checked_redrive(name, to, limit) or (OK, (self._redrive, name, (to, limit)))
+        refusal = self._checked_redrive(name, to, limit)
+        if refusal is not None:
+            return refusal
+        return OK, (self._redrive, name, (to, limit))
 
     @handles(Operation.REDRIVE_WITH)
     def _prepare_redrive_with(self, command: bytes) -> Prepared:
         name, to, limit, after, ids = queuecommands.decode_redrive_with(command)
-        refused = self._checked_redrive(name, to, limit)
-        if refused is None and len(ids) > limit:
-            refused = LIMIT, b"ids: as many as the limit"
-        return refused or (OK, (self._redrive_with, name, (to, limit, after, sorted(set(ids)))))
+        refusal = self._checked_redrive(name, to, limit)
+        if refusal is not None:
+            return refusal
+        if len(ids) > limit:
+            return LIMIT, b"ids: as many as the limit"
+        return OK, (self._redrive_with, name, (to, limit, after, sorted(set(ids))))
 
     def _checked_redrive(self, name: bytes, to: bytes, limit: int) -> Prepared | None:
+        """Return the refusal of a redrive with these arguments, or None if they are valid."""
         if to == name:
             return LIMIT, b"a queue's dead letters go to another queue"
         if not 1 <= limit <= self._config.redrive_count_max:
@@ -91,105 +102,127 @@ class PurgeRedrive:
 
     # --- perform
 
-    def _purge(self, name: bytes, what: tuple[int, bool]) -> Result:
+    def _purge(self, name: bytes, arguments: tuple[int, bool]) -> Result:
+        """Perform a PURGE. `arguments` is (limit, whether to remove leased messages too). The
+        result has the number of removed messages, and the number that are left to remove."""
         executor = self._executor
-        if executor.room < _MOVED_BYTES or not executor.moves:
+        if executor.room < _RESULT_BYTES or not executor.moves:
             return REPLY_FULL, b""
-        executor.room -= _MOVED_BYTES
+        executor.room -= _RESULT_BYTES
         queue = executor.queues.by_name.get(name)
         if queue is None:
             return OK, queueresults.encode_purge_result(0, 0)
-        limit, leased = min(what[0], executor.moves), what[1]
+        limit, includes_leased = arguments
+        limit = min(limit, executor.moves)
         executor.touched(name)
-        removed = self._remove(name, queue, limit, leased)
+        removed = self._remove(name, queue, limit, includes_leased)
         if removed:
             count_events(executor, queue, PURGED, removed)
         executor.moves -= removed
-        left = queue.held() - (0 if leased else len(queue.leased or ()))
+        left = queue.held()
+        if not includes_leased:
+            left -= len(queue.leased or ())
         return OK, queueresults.encode_purge_result(removed, left)
 
-    def _remove(self, name: bytes, queue: Queue, limit: int, leased: bool) -> int:
-        """Remove up to `limit` messages, and return their number. Those that are behind go first,
-        so that none is let in."""
+    def _remove(self, name: bytes, queue: Queue, limit: int, includes_leased: bool) -> int:
+        """Remove up to `limit` messages, and return their number.
+
+        The messages that are behind in their groups go first, so that none of them is let in. Then
+        follow the ready, the delayed and, if asked for, the leased messages.
+        """
         executor = self._executor
-        journal, has_tags = executor.journal, queue.has_tags
+        journal = executor.journal
+        has_tags = queue.has_tags
         removed = 0
         while removed < limit and queue.groups is not None and queue.groups.behind:
-            message = queue.groups.behind.first()[2]
+            _, _, message = queue.groups.behind.first()
             executor.groups_and_jobs.remove_behind(queue, message)
-            self._purged(name, queue, message, is_inside=False)
+            self._fail_purged(name, queue, message, is_inside=False)
             removed += 1
-        while removed < limit and (item := queue.take_oldest()) is not None:
+        while removed < limit:
+            item = queue.take_oldest()
+            if item is None:
+                break
             if journal is not None:
                 journal.append((queue.put_back, [item]))
             if has_tags:
-                self._purged(name, queue, queue.message_of(item))
+                self._fail_purged(name, queue, queue.message_of(item))
             removed += 1
         while removed < limit and queue.delayed:
             due_ms, message = queue.end_delay()
             if journal is not None:
                 journal.append((queue.delay, due_ms, message))
             if has_tags:
-                self._purged(name, queue, message, was_delivered(message))
+                self._fail_purged(name, queue, message, is_inside=was_delivered(message))
             removed += 1
-        while removed < limit and leased and queue.leased:
+        while removed < limit and includes_leased and queue.leased:
             lease = executor.leases.by_delivery[queue.leased.first()]
             self._deliveries.finish(lease)
             count_events(executor, queue, PURGED_LEASED)
             if has_tags:
-                self._purged(name, queue, lease.message)
+                self._fail_purged(name, queue, lease.message)
             removed += 1
         return removed
 
-    def _purged(self, name: bytes, queue: Queue, message: Message, is_inside: bool = True) -> None:
+    def _fail_purged(
+        self, name: bytes, queue: Queue, message: Message, is_inside: bool = True
+    ) -> None:
+        """Mark the job of a purged message as failed, and free its place in its group."""
         self._executor.groups_and_jobs.fail(
             name, queue, message, groupsandjobs.PURGED, is_inside=is_inside
         )
 
-    def _redrive(self, name: bytes, what: tuple[bytes, int]) -> Result:
+    def _redrive(self, name: bytes, arguments: tuple[bytes, int]) -> Result:
+        """Perform a REDRIVE. `arguments` is (destination or b"", limit).
+
+        Messages are taken from the head of the queue, and those that cannot move are put back.
+        """
         executor = self._executor
-        if executor.room < _MOVED_BYTES or not executor.moves:
+        if executor.room < _RESULT_BYTES or not executor.moves:
             return REPLY_FULL, b""
-        executor.room -= _MOVED_BYTES
+        executor.room -= _RESULT_BYTES
         queue = executor.queues.by_name.get(name)
         if queue is None:
             return OK, queueresults.encode_redrive_result(0, 0)
-        to, limit = what
+        to, limit = arguments
         executor.touched(name)
-        passed: list[Item] = []
-        stay: list[Item] = []
+        examined: list[Item] = []
+        staying: list[Item] = []
         moving: list[tuple[bytes, Item]] = []
         for _ in range(min(limit * _PASSED_PER_MOVED, executor.moves)):
             items, _ = queue.take_mixed(1, _NO_ROOM_LIMIT)
             if not items:
                 break
-            passed += items
+            examined += items
             destination = _destination(items[0], name, to)
             if destination and executor.shards.owns(destination):
                 moving.append((destination, items[0]))
                 if len(moving) == limit:
                     break
             else:
-                stay += items
-        executor.moves -= len(passed)
-        queue.put_back(stay)
+                staying += items
+        executor.moves -= len(examined)
+        queue.put_back(staying)
         if executor.journal is not None:
-            executor.journal.append((queue.put_back, passed))
-            executor.journal.append((queue.take_mixed, len(stay), _NO_ROOM_LIMIT))
+            # The journal is undone in reverse: take the staying ones out, then put all back.
+            executor.journal.append((queue.put_back, examined))
+            executor.journal.append((queue.take_mixed, len(staying), _NO_ROOM_LIMIT))
         self._send_back(name, queue, moving)
         return OK, queueresults.encode_redrive_result(len(moving), queue.ready())
 
     def _redrive_with(self, name: bytes, choice: Choice) -> Result:
+        """Perform a REDRIVE_WITH. The result has the number of moved messages, the number that are
+        still ready, and the position at which to continue."""
         executor = self._executor
         to, _, after, ids = choice
         queue = executor.queues.by_name.get(name)
-        if not executor.moves or to and executor.moves < len(ids):
+        if not executor.moves or (to and executor.moves < len(ids)):
             return REPLY_FULL, b""
-        found: list[_Found] = []
-        following = b""
+        selected: list[_SpecialItem] = []
+        next_position = b""
         if queue is not None:
-            found, following = self._look(name, queue, choice)
-        size = _MOVED_BYTES + 1 + len(following)
+            selected, next_position = self._select(name, queue, choice)
+        size = _RESULT_BYTES + 1 + len(next_position)  # one byte has the position's length
         if size > executor.room:
             return REPLY_FULL, b""
         executor.room -= size
@@ -197,42 +230,58 @@ class PurgeRedrive:
             return OK, queueresults.encode_redrive_with_result(0, 0, b"")
         executor.touched(name)
         journal = executor.journal
-        for place, message, priority in found:
+        for place, message, priority in selected:
             queue.remove(message)
             if journal is not None:
                 journal.append((queue.put, place, message, priority))
-        items: Sequence[Item] = found
+        items: Sequence[Item] = selected
         if to and ids and after is None:
+            # Plain messages have no origin, so they move only by id and to a given destination.
             plain = plainbyid.take_out(queue, ids)
             executor.moves = max(0, executor.moves - len(plain))
             if journal is not None:
                 journal.append((plainbyid.put_back, queue, plain))
-            items = sorted([*found, *plain], key=lambda item: (-item[2], item[0]))
+            # In the order of delivery: the highest priority first, then by place.
+            items = sorted([*selected, *plain], key=lambda item: (-item[2], item[0]))
         self._send_back(name, queue, [(_destination(item, name, to), item) for item in items])
-        return OK, queueresults.encode_redrive_with_result(len(items), queue.ready(), following)
+        return OK, queueresults.encode_redrive_with_result(len(items), queue.ready(), next_position)
 
-    def _look(self, name: bytes, queue: Queue, choice: Choice) -> tuple[list[_Found], bytes]:
-        """The messages that are to go, of those that are not plain; and where to go on, empty where
-        nothing is left to look at."""
+    def _select(
+        self, name: bytes, queue: Queue, choice: Choice
+    ) -> tuple[list[_SpecialItem], bytes]:
+        """Select the messages that a REDRIVE_WITH moves, among those that are not plain.
+
+        Returns them with the position at which to continue, which is b"" if all were examined.
+        """
         executor = self._executor
         to, limit, after, ids = choice
-        wanted = frozenset(ids)
-        found: list[_Found] = []
-        last = None
-        is_indexed = ids and executor.state_version >= _INDEXED_SINCE
-        for message in _chosen(queue, ids, after) if is_indexed else queue.special_behind(after):
-            if last is not None and (not executor.moves or len(found) == limit):
-                return found, queuecommands.encode_position(last.priority, last.place)
+        wanted_ids = frozenset(ids)
+        candidates: Iterable[Message]
+        if ids and executor.state_version >= _INDEXED_SINCE:
+            candidates = _chosen(queue, ids, after)
+        else:
+            candidates = queue.special_behind(after)
+
+        selected: list[_SpecialItem] = []
+        previous = None
+        for message in candidates:
+            if previous is not None and (not executor.moves or len(selected) == limit):
+                return selected, queuecommands.encode_position(previous.priority, previous.place)
             executor.moves -= 1
-            last = message
-            if wanted and message.id not in wanted or not wanted and not message.origin:
+            previous = message
+            if wanted_ids:
+                if message.id not in wanted_ids:
+                    continue
+            elif not message.origin:  # without ids, only dead letters move
                 continue
             destination = to or message.origin
             if destination not in (b"", name) and executor.shards.owns(destination):
-                found.append((message.place, message, message.priority))
-        return found, b""
+                selected.append((message.place, message, message.priority))
+        return selected, b""
 
     def _send_back(self, name: bytes, queue: Queue, moving: list[tuple[bytes, Item]]) -> None:
+        """Add messages that were removed from `queue` to their destinations, each with a REDRIVEN
+        event in its history. `moving` has (destination, item) for each message."""
         executor = self._executor
         if moving:
             count_events(executor, queue, _REDRIVEN, len(moving))
@@ -248,17 +297,30 @@ class PurgeRedrive:
 
 
 def _chosen(queue: Queue, ids: list[int], after: tuple[int, int] | None) -> list[Message]:
-    """Return those messages of `queue.special_behind(after)` that have one of these ids."""
-    found = sorted(
+    """Return the ready messages with these ids that are not plain, in the order of delivery and
+    after the (priority, place) `after`. They are a subset of `queue.special_behind(after)`."""
+    ordered = sorted(
         (-entry.priority, entry.place, entry)
         for entry in map(queue.indexed, ids)
         if isinstance(entry, Message) and not queue.is_behind(entry)
     )
-    return [item[2] for item in found if after is None or item[:2] > (-after[0], after[1])]
+    if after is None:
+        return [message for _, _, message in ordered]
+    after_priority, after_place = after
+    return [
+        message
+        for negated_priority, place, message in ordered
+        if (negated_priority, place) > (-after_priority, after_place)
+    ]
 
 
 def _destination(item: Item, name: bytes, to: bytes) -> bytes:
-    """Where a message of the queue `name` is sent back to; empty: it stays."""
-    what = item[1]
-    destination = to or (what.origin if isinstance(what, Message) else b"")
-    return b"" if destination == name else destination
+    """Return the queue to which a message of the queue `name` is redriven: `to`, or else its
+    origin. Returns b"" if the message stays."""
+    _, message, _ = item
+    destination = to
+    if not to and isinstance(message, Message):
+        destination = message.origin
+    if destination == name:
+        return b""
+    return destination

@@ -1,8 +1,9 @@
 """Schedules: messages that are enqueued at given times (protocol.md, Schedules).
 
-Replicated time is no calendar, and zone data differs between machines. So the leader reads clock
-and rule, and proposes a TICK. The machine only compares and sets: a TICK takes effect if it names
-the schedule's version and next time. Each tick therefore happens once, whichever node leads.
+Replicated time is not calendar time, and time zone data differs between machines. So the leader
+reads its clock and the schedule's rule, and proposes a TICK. The machine only compares and sets: a
+TICK takes effect if it names the schedule's version and next time. Each tick therefore happens
+once, whichever node is the leader.
 """
 
 from typing import TYPE_CHECKING
@@ -60,25 +61,32 @@ class Schedules:
             return b"schedule_message_bytes_max"
         if schedule.priority >= config.priorities:
             return b"priorities"
-        return b"ttl_ms_max" if schedule.ttl_ms > config.ttl_ms_max else b""
+        if schedule.ttl_ms > config.ttl_ms_max:
+            return b"ttl_ms_max"
+        return b""
 
     @handles(Operation.SCHEDULE)
     def _prepare_schedule(self, command: bytes) -> Prepared:
         schedule = schedules.decode_schedule(command)
-        if limit := self.why_invalid(schedule):
-            return LIMIT, limit
+        exceeded_limit = self.why_invalid(schedule)
+        if exceeded_limit:
+            return LIMIT, exceeded_limit
         return OK, (self._schedule, (schedule.queue, schedule.name), schedule)
 
     def _schedule(self, key: Cursor, wanted: Schedule) -> Result:
-        executor, before = self._executor, self.by_key.get(key)
+        """Perform a SCHEDULE: add or replace a schedule, or delete it if `wanted` has no rule.
+        Returns EMPTY if nothing changes."""
+        executor = self._executor
+        before = self.by_key.get(key)
         if before is None:
             if not wanted.rule:
                 return EMPTY, b""
             if len(self.by_key) >= executor.config.schedules_max:
                 return executor.text(LIMIT, b"schedules_max")
         elif before._replace(version=0, last_s=0, next_s=0, offset_s=0) == wanted:
-            return EMPTY, b""
-        after = wanted._replace(version=executor.index, last_s=before.last_s if before else 0)
+            return EMPTY, b""  # only the fields that the machine maintains differ
+        last_s = before.last_s if before else 0
+        after = wanted._replace(version=executor.index, last_s=last_s)
         if (
             before is not None
             and (before.rule, before.zone) == (wanted.rule, wanted.zone)
@@ -88,13 +96,17 @@ class Schedules:
             after = after._replace(
                 version=before.version, next_s=before.next_s, offset_s=before.offset_s
             )
-        self.set(key, after if wanted.rule else None)
+        if wanted.rule:
+            self.set(key, after)
+        else:
+            self.set(key, None)
         if executor.journal is not None:
             executor.journal.append((self.set, key, before))
         return OK, b""
 
     @handles(Operation.SCHEDULES)
     def _prepare_list(self, command: bytes) -> Prepared:
+        """Prepare a page of schedules, without their messages."""
         return prepare_page(
             self._executor,
             self.keys,
@@ -104,20 +116,25 @@ class Schedules:
 
     @handles(Operation.SCHEDULE_GET)
     def _prepare_get(self, command: bytes) -> Prepared:
-        key, only = schedules.decode_schedule_get(command), SortedSet()
-        only.add(key)
+        """Prepare a page that has only the requested schedule, or no row if it does not exist."""
+        keys = SortedSet()
+        keys.add(schedules.decode_schedule_get(command))
+
+        def encode_row(key: Cursor) -> bytes:
+            if key not in self.by_key:
+                return b""
+            return schedules.encode_row(self.by_key[key])
+
         return prepare_page(
-            self._executor,
-            only,
-            b"",
-            START,
-            1,
-            lambda key: schedules.encode_row(self.by_key[key]) if key in self.by_key else b"",
+            self._executor, keys, prefix=b"", after=START, limit=1, encode_row=encode_row
         )
 
     def tick(self, tick: Tick) -> int:
-        """Execute the leader's TICK, and return its status. If the enqueue is refused, the tick
-        stays due and the status is that of the enqueue."""
+        """Execute the leader's TICK: enqueue the schedule's message, and set its next time.
+
+        Returns OK, or EMPTY if the TICK is out of date. If the enqueue is refused, the tick stays
+        due and the status is that of the enqueue.
+        """
         key = tick.queue, tick.name
         schedule = self.by_key.get(key)
         if (
@@ -126,7 +143,7 @@ class Schedules:
             or tick.following_s <= max(schedule.next_s, schedule.last_s)
         ):
             return EMPTY
-        if tick.next_s:
+        if tick.next_s:  # with 0, the TICK only plans the first time
             command = jobs.encode_send(schedules.send_of(schedule, tick.next_s))
             self._executor.begin_request()
             status, _ = self._executor.perform(command[_LENGTH_BYTES:])

@@ -34,7 +34,7 @@ class Tokens:
     def __init__(self) -> None:
         self.by_name: dict[str, TokenRow] = {}
         self._names = SortedSet()
-        self.serial = 0  # the highest that was given to a token
+        self.serial = 0  # the highest serial number that was given to a token
         self.removals = 0  # not replicated: starts at 0 in a machine loaded from a snapshot
 
     def add(self, row: TokenRow) -> None:
@@ -68,8 +68,9 @@ class TokenOperations:
     @handles(Operation.TOKEN_PUT)
     def _prepare_put(self, command: bytes) -> Prepared:
         name, role, prefix, expires_ms, random = tokens.decode_token_put(command)
-        if rule := tokens.why_invalid(name, role, prefix):
-            return LIMIT, rule.encode()
+        broken_rule = tokens.why_invalid(name, role, prefix)
+        if broken_rule:
+            return LIMIT, broken_rule.encode()
         return OK, (self._put, name, (Role(role), prefix, expires_ms, random))
 
     @handles(Operation.TOKEN_DELETE)
@@ -93,16 +94,19 @@ class TokenOperations:
         return FORBIDDEN, b""
 
     def _refuse_unless_alone(self) -> Result | None:
+        """Return a refusal unless the command is the only one in its request, or else None."""
         executor = self._executor
-        if executor.journal is not None:  # in a list
+        if executor.journal is not None:  # in a transaction
             return UNKNOWN, b""
         if not executor.is_alone:
             return executor.text(LIMIT, b"a change of tokens is alone in its request")
         return None
 
-    def _put(self, name: str, what: tuple[Role, bytes, int, int]) -> Result:
-        executor, table = self._executor, self._executor.tokens
-        role, prefix, expires_ms, random = what
+    def _put(self, name: str, arguments: tuple[Role, bytes, int, int]) -> Result:
+        """Create a token, and return its id: the next serial number, followed by 32 random bits."""
+        executor = self._executor
+        table = executor.tokens
+        role, prefix, expires_ms, random = arguments
         if refusal := self._refuse_unless_alone():
             return refusal
         if name in table.by_name:
@@ -117,6 +121,7 @@ class TokenOperations:
         return OK, tokens.encode_token_put_result(token_id)
 
     def _delete(self, name: str, _: None) -> Result:
+        """Revoke a token. Returns EMPTY if no token has this name."""
         table = self._executor.tokens
         if refusal := self._refuse_unless_alone():
             return refusal
@@ -126,38 +131,46 @@ class TokenOperations:
         return OK, b""
 
     def _copy(self, serial: int, changes: tuple[set[int], list[TokenRow]]) -> Result:
-        """A row is taken only if its serial is new here, so a revoked token never returns."""
-        executor, table = self._executor, self._executor.tokens
+        """Perform a TOKEN_COPY, which brings a shard's tokens up to date with the sender's.
+
+        `changes` is (ids of revoked tokens, rows to add), and `serial` is the serial number that
+        the table has afterwards. A row is added only if its serial number is new here, so a revoked
+        token never returns.
+        """
+        executor = self._executor
+        table = executor.tokens
         if refusal := self._refuse_unless_alone():
             return refusal
         if not executor.shards.number:
             return executor.text(LIMIT, b"only a shard takes copies of tokens")
-        revoked, rows = changes
-        for name in [row.name for row in table.by_name.values() if row.id in revoked]:
+        revoked_ids, rows = changes
+        revoked_names = [row.name for row in table.by_name.values() if row.id in revoked_ids]
+        for name in revoked_names:
             table.remove(name)
         for row in rows:
             if tokens.serial_of(row.id) > table.serial:
                 if row.name in table.by_name:
                     table.remove(row.name)
                 if len(table.by_name) >= TOKENS_MAX:
-                    return OK, b""  # the sender sees the lower serial, and repeats
+                    return OK, b""  # the sender sees the lower serial, and sends the rest again
                 table.add(row)
                 table.serial = tokens.serial_of(row.id)
         table.serial = max(table.serial, serial)
         return OK, b""
 
     def _list(self, after: str, limit: int) -> Result:
+        """Return one page of the tokens whose names sort after `after`."""
         executor = self._executor
         room = executor.room - pages.HEAD_BYTES
-        found: list[bytes] = []
-        more = False
+        rows: list[bytes] = []
+        has_more = False
         for row in map(tokens.encode_row, executor.tokens.rows(after)):
-            more = len(row) > room or len(found) == limit
-            if more:
+            has_more = len(row) > room or len(rows) == limit
+            if has_more:
                 break
             room -= len(row)
-            found.append(row)
-        if room < 0 or (more and not found):
+            rows.append(row)
+        if room < 0 or (has_more and not rows):  # not even the head, or the first row, fits
             return executor.no_room()
         executor.room = room
-        return OK, pages.encode_page(more, found)
+        return OK, pages.encode_page(has_more, rows)

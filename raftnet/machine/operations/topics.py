@@ -57,9 +57,12 @@ class Topics:
 
     def index(self, topic: bytes, name: bytes, subscribed: bool) -> None:
         """Add a subscription to the listings, or remove it from them."""
-        change = SortedSet.add if subscribed else SortedSet.discard
-        change(self.by_topic, (topic, name))
-        change(self.by_queue, (name, topic))
+        if subscribed:
+            self.by_topic.add((topic, name))
+            self.by_queue.add((name, topic))
+        else:
+            self.by_topic.discard((topic, name))
+            self.by_queue.discard((name, topic))
 
     @handles(Operation.SUBSCRIBE)
     def _prepare_subscribe(self, command: bytes) -> Prepared:
@@ -67,6 +70,8 @@ class Topics:
         return OK, (self._subscribe, topic, (name, subscribed))
 
     def _subscribe(self, topic: bytes, change: tuple[bytes, bool]) -> Result:
+        """Perform a SUBSCRIBE. `change` is (queue name, True to subscribe or False to unsubscribe).
+        Returns EMPTY if nothing changes."""
         executor = self._executor
         name, subscribed = change
         queue = executor.queues.make(topic)
@@ -74,7 +79,8 @@ class Topics:
         if (name in queue.subscribers) == subscribed:
             return EMPTY, b""
         if subscribed:
-            if not queue.subscribers and name != topic and (queue.held() or queue.waiters):
+            stops_being_a_queue = not queue.subscribers and name != topic
+            if stops_being_a_queue and (queue.held() or queue.waiters):
                 return executor.text(
                     IN_USE,
                     b"the topic's name is a queue with messages or "
@@ -94,16 +100,13 @@ class Topics:
         prefix, by_queue, after, limit = topics.decode_subscriptions(command)
 
         def encode_row(pair: Cursor) -> bytes:
-            return encode_pair(pair) if pair[1].startswith(prefix) else b""
+            # Both names must have the prefix, and `prepare_page` checks only the first.
+            if not pair[1].startswith(prefix):
+                return b""
+            return encode_pair(pair)
 
-        return prepare_page(
-            self._executor,
-            self.by_queue if by_queue else self.by_topic,
-            prefix,
-            after,
-            limit,
-            encode_row,
-        )
+        pairs = self.by_queue if by_queue else self.by_topic
+        return prepare_page(self._executor, pairs, prefix, after, limit, encode_row)
 
     def publish(
         self, name: bytes, topic: Queue, messages: list[bytes], options: Options
@@ -115,10 +118,13 @@ class Topics:
             return executor.text(LIMIT, b"copies_per_request_max")
         executor.copies -= copies
         bodies = self._bodies(name, messages, options)
-        queues = [(each, executor.queues.make(each)) for each in topic.subscribers]
+        queues = [
+            (subscriber, executor.queues.make(subscriber)) for subscriber in topic.subscribers
+        ]
         for subscriber in topic.subscribers:
             executor.touched(subscriber)
-        # Only a maximum can refuse a copy, so most topics need no journal.
+        # If one copy is refused, the others must be undone. A running transaction does that by
+        # itself. And only a queue's maximum can refuse a copy, so most topics need no journal.
         if executor.journal is not None or not any(
             queue.settings.has_maximum for _, queue in queues if queue.settings is not None
         ):
@@ -136,39 +142,50 @@ class Topics:
         options: Options,
         is_alone: bool = False,
     ) -> Result | int:
-        executor, first_id = self._executor, 0
+        """Add the messages to each of the (name, queue) pairs. Returns the first id, or the first
+        refusal, after which the caller must undo the earlier copies.
+
+        `bodies` yields the bodies for each queue in turn. `is_alone` says that the journal was
+        started only for these copies, and not by a client's transaction.
+        """
+        executor = self._executor
         enqueues = executor.enqueues
+        first_id = 0
         for name, queue in queues:
             if queue.settings is not None:
                 refusal = enqueues.make_room(name, queue, messages, options, is_alone)
                 if refusal is not None:
                     status, maximum = refusal
-                    return (
-                        executor.text(FULL, b"%b of subscriber %b" % (maximum, name))
-                        if status == FULL
-                        else refusal
-                    )
+                    if status == FULL:
+                        return executor.text(FULL, b"%b of subscriber %b" % (maximum, name))
+                    return refusal
             first_id = first_id or executor.next_message_id
             enqueues.add(name, queue, next(bodies), options)
         return first_id
 
     def _bodies(self, name: bytes, messages: list[bytes], options: Options) -> Iterator[list[Body]]:
-        """Return the bodies for each subscriber in turn: shared large ones, and new small ones."""
+        """Return an endless iterator with one list of bodies for each subscriber. Large bodies are
+        the same objects in every list, and small ones are separate copies."""
         largest = max(map(len, messages))
         if largest < SHARED_BYTES_MIN and not self._executor.pager.pages_size(largest):
-            return map(marshal.loads, repeat(marshal.dumps(messages, 2)))  # faster than a loop
+            # All are small and stay in memory. marshal copies them faster than a loop does.
+            return map(marshal.loads, repeat(marshal.dumps(messages, 2)))
         bodies = self._executor.enqueues.bodies_of(name, messages, options)
         if min(map(len, messages)) >= SHARED_BYTES_MIN:
             return repeat(bodies)
-        return (
-            [
-                body if len(message) >= SHARED_BYTES_MIN else _separate(body)
-                for message, body in zip(messages, each, strict=True)
-            ]
-            for each in repeat(bodies)
-        )
+        return map(_separate_small, repeat(messages), repeat(bodies))
+
+
+def _separate_small(messages: list[bytes], bodies: list[Body]) -> list[Body]:
+    """Return the bodies of these messages, with a separate copy of each small one."""
+    return [
+        body if len(message) >= SHARED_BYTES_MIN else _separate(body)
+        for message, body in zip(messages, bodies, strict=True)
+    ]
 
 
 def _separate(body: Body) -> Body:
     """Return an equal body that is another object."""
-    return body[:1] + body[1:] if isinstance(body, bytes) else PagedBody(body.page, body.number)
+    if isinstance(body, bytes):
+        return body[:1] + body[1:]  # bytes(body) and body[:] would return the same object
+    return PagedBody(body.page, body.number)
