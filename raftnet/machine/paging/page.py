@@ -11,7 +11,7 @@ from operator import attrgetter, sub
 from typing import Any
 from weakref import ReferenceType
 
-SHARED_BYTES_MIN = 256  # the copies of a smaller body are separate, also in a snapshot
+SHARED_BYTES_MIN = 256  # a topic's copies of a smaller body are separate, also in a snapshot
 _PAGE, _NUMBER = attrgetter("page"), attrgetter("number")
 
 
@@ -35,13 +35,14 @@ class Page:
     def __init__(self, load: Callable[["Page"], bytes]) -> None:
         self.data: bytes | bytearray | None = bytearray()  # None: only in the page files
         self.ends = array("I", (0,))  # body n is data[ends[n]:ends[n + 1]]
-        self.load = load  # reads `data` back
+        self.load = load  # reads `data` back from the page files
         self.extent: Any = None  # its place in the page files, once it is written
         self.following: ReferenceType[Page] | None = None  # the next page of the same queue
         self.is_prefetched = self.was_loaded = False
         self.is_lost = False  # its bodies read as placeholders (../losses.py)
-        self.read_body: Callable[[Page, int], bytes] | None = None  # without loading the page
-        self.freed: deque[int] | None = None  # gets its size when it is freed
+        # If set, this reads one body, by its number, without loading the whole page.
+        self.read_body: Callable[[Page, int], bytes] | None = None
+        self.freed: deque[int] | None = None  # the page appends its size here when it is freed
 
     def __del__(self) -> None:
         if self.freed is not None:
@@ -74,24 +75,29 @@ Body = bytes | PagedBody
 
 
 def read_first(bodies: list[Body], room: int, overhead: int) -> tuple[list[int], list[bytes]]:
-    """Read as many of the first bodies as fit into `room`, with `overhead` bytes for each. Returns
-    their lengths, and their bytes in pieces: neighbours in a page are copied together."""
+    """Read as many of the first bodies as fit into `room`, with `overhead` bytes for each.
+
+    Returns (lengths, pieces). Joined, the pieces are the bodies: consecutive bodies of one page are
+    copied as one piece.
+    """
     lengths: list[int] = []
     pieces = []
-    one_by_one_until = 0
-    while (at := len(lengths)) < len(bodies):
-        body = bodies[at]
-        if isinstance(body, PagedBody) and at >= one_by_one_until:
+    one_by_one_until = 0  # up to this index, the bodies could not be copied together
+    while (index := len(lengths)) < len(bodies):
+        body = bodies[index]
+        if isinstance(body, PagedBody) and index >= one_by_one_until:
+            # The next bodies may be the rest of this page. If so, copy them at once.
             page, first = body.page, body.number
-            run = bodies[at : at + len(page.ends) - 1 - first]
+            bodies_left_in_page = len(page.ends) - 1 - first
+            run = bodies[index : index + bodies_left_in_page]
             ends = page.ends[first : first + len(run) + 1]
             size = ends[-1] - ends[0] + overhead * len(run)
             if size <= room and len(run) > 1 and _are_neighbours(run, page, first):
                 room -= size
-                lengths += map(sub, ends[1:], ends)
+                lengths += map(sub, ends[1:], ends)  # each body's end minus its start
                 pieces.append(bytes((page.data or page.load(page))[ends[0] : ends[-1]]))
                 continue
-            one_by_one_until = at + len(run)
+            one_by_one_until = index + len(run)
         room -= len(body) + overhead
         if room < 0:
             break
@@ -101,6 +107,7 @@ def read_first(bodies: list[Body], room: int, overhead: int) -> tuple[list[int],
 
 
 def _are_neighbours(run: list[Any], page: Page, first: int) -> bool:
+    """Return whether `run` consists of consecutive bodies of `page`, from number `first` on."""
     return (
         bytes not in map(type, run)
         and set(map(_PAGE, run)) == {page}

@@ -8,8 +8,8 @@ Bodies that will be read in another order get small pages, because a page is rea
 A full page is written only after some newer ones are full, or after a second at most. So the pages
 of a queue whose consumers keep up are freed before they reach the disk.
 
-The budget has four equal shares: bodies that are not paged, open pages, pages that wait to be
-written, and pages that were read back.
+The memory budget has four equal *shares*: bodies that are not paged, open pages, pages that wait
+to be written, and pages that were read back.
 """
 
 from collections import deque
@@ -25,14 +25,15 @@ from raftnet.machine.paging.pagestore import Files, PageStore
 
 _BODIES_MAX = 256  # per page, so that their numbers are integers that Python shares
 _BYTES_PER_QUEUE = 256  # more input between two checks, because a check visits every queue
-_SHARED_PAGE = b""  # takes the place of a queue's name, if too many pages are open
+_SHARED_PAGE = b""  # the key of the page that all other queues share if too many pages are open
 _MOVED = (b"",)  # the key for bodies that were moved out of sparse pages
 _SMALL_PAGE_DIVISOR = 9  # not 8: with its last body, a page should still fit into 16 KiB
-_RECENT_WRITES = 4  # full pages wait until newer ones would fill so many writes
+_RECENT_WRITES = 4  # full pages wait until newer ones would fill this many writes
 _CACHED_PER_QUEUE = 10  # pages; each priority is read at its own place
 _NEVER_BYTES = 1 << 62
 
-Key = bytes | tuple[bytes]  # of an open page: a queue's name, or `(name,)` for its small pages
+# The key of an open page: a queue's name, or `(name,)` for the queue's small pages.
+Key = bytes | tuple[bytes]
 
 
 class Pager:
@@ -65,7 +66,9 @@ class Pager:
     ) -> None:
         self._config = config or PagingConfig()
         self._must_write = must_write
-        self.store = None if files is None else PageStore(self._config, files)
+        self.store: PageStore | None = None
+        if files is not None:
+            self.store = PageStore(self._config, files)
         self.is_paging = False  # whether callers should pass new bodies to `page_out`
         self.has_pages = False  # False: every body is bytes
         self.losses: Any = None  # a Losses, in a replay that may meet lost pages
@@ -74,14 +77,16 @@ class Pager:
         self._open: dict[Key, Page] = {}
         self._open_bytes = 0  # added since all open pages were last closed
         self._filled: set[Key] = set()  # the queues that have filled a page since then
-        self._closed_bytes = self._idle_bytes = 0  # of all pages so far; at `write_idle`
+        self._closed_bytes = 0  # the total size of all pages that were closed so far
+        self._idle_bytes = 0  # the value of `_closed_bytes` at the last `write_idle`
         # The closed pages that the store does not have yet, each with `_closed_bytes` before it.
         self._recent: deque[tuple[ReferenceType[Page], int]] = deque()
-        self._live_bytes = 0  # of the closed pages, including `_freed`
-        self._freed: deque[int] = deque()  # sizes; any thread may free a page
+        self._live_bytes = 0  # the size of the closed pages, before `_freed` is subtracted
+        self._freed: deque[int] = deque()  # the sizes of freed pages; any thread may append
 
     def expect(self, queues: Collection[object], size: int) -> None:
-        """Decide about the next `size` bytes of input as if the queues held them already."""
+        """Decide now whether to page the next `size` bytes of input, as if the queues held them
+        already. The next check is postponed until after those bytes."""
         if self.store is not None:
             self.check(queues, size)
             self.unchecked_bytes_left += size
@@ -95,8 +100,9 @@ class Pager:
         self.store.cache_bytes = min(
             config.share_bytes, _CACHED_PER_QUEUE * config.page_bytes * (len(queues) + 1)
         )
-        held = sum(sum(map(attrgetter(name), queues)) for name in ("size_bytes", "away_bytes"))
-        self.is_paging = held + coming_bytes > min(config.unpaged_bytes, config.share_bytes)
+        held_bytes = sum(map(attrgetter("size_bytes"), queues))  # ready messages
+        held_bytes += sum(map(attrgetter("away_bytes"), queues))  # all other messages
+        self.is_paging = held_bytes + coming_bytes > min(config.unpaged_bytes, config.share_bytes)
         if self.is_paging:
             self.has_pages = True
         else:
@@ -106,7 +112,7 @@ class Pager:
             raise self.store.failure
         while self._freed:
             self._live_bytes -= self._freed.popleft()
-        return self._live_bytes > 2 * held + config.share_bytes
+        return self._live_bytes > 2 * held_bytes + config.share_bytes
 
     def write_idle(self) -> None:
         """Write the full pages that were already waiting at the last call."""
@@ -116,7 +122,7 @@ class Pager:
         self.store.flush()
 
     def adopt(self, page: Page) -> None:
-        """Count a page that gets no more bodies, until it is freed."""
+        """Count a page that gets no more bodies in `_live_bytes`, until it is freed."""
         self._live_bytes += page.ends[-1]
         page.freed = self._freed
 
@@ -127,7 +133,8 @@ class Pager:
             self.store.flush()
 
     def page_out(self, name: Key, body: bytes) -> Body:
-        """Return what the queue with this name should hold for a new body."""
+        """Append a new body to the open page of the queue `name`, and return its PagedBody. A body
+        that is too small for paging is returned unchanged."""
         size = len(body)
         if size < self._config.body_bytes_min:
             return body
@@ -155,49 +162,48 @@ class Pager:
         return self.is_paging and size >= self._config.body_bytes_min
 
     def page_out_joined(self, name: Key, data: memoryview, sizes: Sequence[int]) -> list[Body]:
-        """Page the consecutive bodies in `data`. `pages_size` must be true for each size."""
+        """Page the bodies that lie one after another in `data`, and return their PagedBodies.
+        `pages_size` must be true for each of their `sizes`."""
         largest = max(sizes)
         paged: list[Body] = []
-        while (first := len(paged)) < len(sizes):
+        while (first := len(paged)) < len(sizes):  # each pass adds bodies to one page
             key, page = self._open_page(name)
             assert isinstance(page.data, bytearray)
-            number, before = len(page.ends) - 1, page.ends.pop()
-            count = min(_BODIES_MAX - number, (self._page_bytes(key) - before) // largest + 1)
-            page.ends.extend(accumulate(sizes[first : first + count], initial=before))
-            size = page.ends[-1] - before
-            page.data += data[:size]
-            data = data[size:]
-            paged += map(PagedBody, repeat(page), range(number, len(page.ends) - 1))
-            self._added(key, page, size)
+            first_number = len(page.ends) - 1
+            old_end = page.ends.pop()  # `accumulate` puts it back
+            # Assume the largest size for each body. Only the last one may exceed the page's size.
+            fitting = (self._page_bytes(key) - old_end) // largest + 1
+            count = min(_BODIES_MAX - first_number, fitting)
+            page.ends.extend(accumulate(sizes[first : first + count], initial=old_end))
+            added_bytes = page.ends[-1] - old_end
+            page.data += data[:added_bytes]
+            data = data[added_bytes:]
+            paged += map(PagedBody, repeat(page), range(first_number, len(page.ends) - 1))
+            self._added(key, page, added_bytes)
         return paged
 
     def page_again(self, name: bytes, body: Body) -> Body:
-        """Return what to hold for a body that outlives its neighbours, such as a dead letter. It
-        is copied, so that it does not keep a mostly unused page alive."""
-        if isinstance(body, PagedBody) and (
-            2 * len(body) > body.page.ends[-1] or body.page.is_lost
-        ):
-            return body
-        return self.page_out(name, bytes(body)) if self.is_paging else bytes(body)
+        """Return a copy of a body that outlives its neighbours, such as a dead letter, so that it
+        does not keep a mostly unused page alive. A body that fills more than half of its page, or
+        whose page is lost, is returned unchanged."""
+        if isinstance(body, PagedBody):
+            fills_most_of_page = 2 * len(body) > body.page.ends[-1]
+            if fills_most_of_page or body.page.is_lost:
+                return body
+        if self.is_paging:
+            return self.page_out(name, bytes(body))
+        return bytes(body)
 
     def move(self, page: Page, bodies: list[PagedBody]) -> None:
         """Copy these bodies of one page to a new page, and point them there."""
-        data, ends = page.data or page.load(page), page.ends
-        pieces = {
-            number: data[ends[number] : ends[number + 1]]
-            for number in sorted({body.number for body in bodies})
-        }
-        copies = dict(
-            zip(
-                pieces,
-                self.page_out_joined(
-                    _MOVED, memoryview(b"".join(pieces.values())), list(map(len, pieces.values()))
-                ),
-                strict=True,
-            )
-        )
+        data = page.data or page.load(page)
+        ends = page.ends
+        numbers = sorted({body.number for body in bodies})
+        pieces = [data[ends[number] : ends[number + 1]] for number in numbers]
+        copies = self.page_out_joined(_MOVED, memoryview(b"".join(pieces)), list(map(len, pieces)))
+        copy_by_number = dict(zip(numbers, copies, strict=True))
         for body in set(bodies):  # the copies that a topic makes may be one object
-            copy = copies[body.number]
+            copy = copy_by_number[body.number]
             assert isinstance(copy, PagedBody)
             body.page, body.number = copy.page, copy.number
 
@@ -208,8 +214,11 @@ class Pager:
         body.page, body.number = copy.page, copy.number
 
     def _page_bytes(self, name: Key) -> int:
-        is_large = name and isinstance(name, bytes)
-        return self._config.page_bytes // (1 if is_large else _SMALL_PAGE_DIVISOR)
+        """Return the size at which the open page with this key is full. Only a queue's own pages
+        are large; those for `(name,)` and the shared page are small."""
+        if name and isinstance(name, bytes):
+            return self._config.page_bytes
+        return self._config.page_bytes // _SMALL_PAGE_DIVISOR
 
     def _open_page(self, name: Key) -> tuple[Key, Page]:
         """Return the key and the open page for the queue's next body."""
@@ -221,7 +230,8 @@ class Pager:
         return name, self._open[name]
 
     def _added(self, name: Key, page: Page, size: int) -> None:
-        """Close the page if it is full, and all pages if they may have used up their share."""
+        """Count `size` bytes that were added to an open page. Close the page if it is full, and
+        close all open pages if they may have used up their share of the memory."""
         self._open_bytes += size
         if page.ends[-1] >= self._page_bytes(name) or len(page.ends) > _BODIES_MAX:
             self._filled.add(name)
@@ -238,16 +248,18 @@ class Pager:
         self.adopt(page)
         self._recent.append((ref(page), self._closed_bytes))
         self._closed_bytes += page.ends[-1]
-        self._write_before(
-            self._closed_bytes
-            - min(_RECENT_WRITES * self._config.write_bytes, self._config.share_bytes // 2)
-        )
+        # The newest pages stay in memory, because their messages may be consumed soon.
+        recent_bytes = min(_RECENT_WRITES * self._config.write_bytes, self._config.share_bytes // 2)
+        self._write_before(self._closed_bytes - recent_bytes)
 
     def _write_before(self, closed_bytes: int) -> None:
-        """Pass the pages that were closed before that point to the store, unless they are freed."""
+        """Pass the pages that were closed before `_closed_bytes` reached `closed_bytes` to the
+        store, which writes them. Pages that were freed meanwhile are skipped."""
         assert self.store is not None
         while self._recent and self._recent[0][1] < closed_bytes:
-            if (page := self._recent.popleft()[0]()) is not None:
+            reference, _ = self._recent.popleft()
+            page = reference()
+            if page is not None:
                 self.store.add(page)
 
     def _close_all(self) -> None:
@@ -255,7 +267,9 @@ class Pager:
         for name, page in list(self._open.items()):
             if page.data:
                 self._close(name)
-            elif name not in self._filled:  # else reading ahead would stop at its last page
+            elif name not in self._filled:
+                # A queue that has just filled a page keeps its empty one, which links its pages.
+                # Otherwise, reading ahead would stop at the full page.
                 del self._open[name]
         self._filled.clear()
         self._open_bytes = 0

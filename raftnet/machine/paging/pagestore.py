@@ -34,44 +34,46 @@ class Files(Protocol):
         """Write all pieces, and return their extents. Raises StorageError."""
 
     def read(self, extent: Any) -> bytes:
-        """Return the piece that was written there, verified. Raises StorageError."""
+        """Return the piece that was written at this extent, after verifying it. Raises
+        StorageError."""
 
     def read_part(self, extent: Any, start: int, size: int) -> bytes:
-        """Return a part of that piece, not verified; b"" after an error."""
+        """Return a part of the extent's piece without verifying it, or b"" after an error."""
 
     def prefetch(self, extents: list[Any]) -> None:
         """Have the system load these extents into its cache."""
 
     def run(self, work: Callable[[], None]) -> None:
-        """Do this in the background, after all earlier work."""
+        """Call `work` in the background, after all earlier work."""
 
     def wait(self) -> None:
         """Return when all background work is done."""
 
 
 class PageStore:
-    """The full pages of one machine. It refers to them only weakly."""
+    """Writes and reads the full pages of one machine. It refers to the pages only weakly."""
 
     def __init__(self, config: PagingConfig, files: Files) -> None:
-        self.failure: StorageError | None = None  # of the last write
+        self.failure: StorageError | None = None  # the error of the last write, if it failed
         self.cache_bytes = config.share_bytes  # for pages that were read back
         self._config = config
         self._files = files
         self._unwritten: deque[tuple[ReferenceType[Page], int]] = deque()  # with their sizes
-        self._added_bytes = self._flushed_bytes = self._written_bytes = 0  # totals
+        self._added_bytes = 0  # the total size of all pages that were added
+        self._flushed_bytes = 0  # the value of `_added_bytes` at the last flush
+        self._written_bytes = 0  # the total size of the pages that have left `_unwritten`
         self._cached: deque[tuple[ReferenceType[Page], int]] = deque()  # read back, in order
         self._cached_bytes = 0
 
     def add(self, page: Page) -> None:
-        """Take a page that gets no more bodies. Waits if the disk is too far behind."""
+        """Queue a page that gets no more bodies for writing. Blocks if the disk is too far
+        behind."""
         self._unwritten.append((ref(page), page.ends[-1]))
         self._added_bytes += page.ends[-1]
         if self._added_bytes - self._flushed_bytes >= self._config.write_bytes:
             self.flush()
-            if (
-                self._added_bytes - self._written_bytes > self._config.share_bytes
-                and self.failure is None
-            ):
+            unwritten_bytes = self._added_bytes - self._written_bytes
+            if unwritten_bytes > self._config.share_bytes and self.failure is None:
                 self._files.wait()
 
     def flush(self) -> None:
@@ -81,16 +83,23 @@ class PageStore:
             self._files.run(self._write)
 
     def _write(self) -> None:
+        """Write the unwritten pages in batches, and drop their bytes from memory. This runs in the
+        background. After an error, the batch stays queued and `failure` is set."""
         unwritten = self._unwritten
         while unwritten:
             batch = [unwritten.popleft() for _ in range(min(len(unwritten), _PAGES_PER_WRITE_MAX))]
-            pages = [page for reference, _ in batch if (page := reference()) is not None]
+            pages = []
+            for reference, _ in batch:
+                page = reference()
+                if page is not None:  # not freed yet
+                    pages.append(page)
             pieces = [page.data or b"" for page in pages]
             try:
                 extents = self._files.write(pieces)
             except StorageError as error:
                 unwritten.extendleft(reversed(batch))
-                self.failure = type(error)(str(error))  # its traceback would hold the pages
+                # Store a copy, because the error's traceback would keep the pages alive.
+                self.failure = type(error)(str(error))
                 return
             for page, extent in zip(pages, extents, strict=True):
                 page.extent = extent
@@ -103,45 +112,53 @@ class PageStore:
         self._read_ahead(page)
         data = self._files.read(page.extent)
         if page.was_loaded and page.read_body is None:
-            page.read_body = partial(
-                self._read_body,
-                array("I", [crc32(data[start:end]) for start, end in pairwise(page.ends)]),
-            )
+            checksums = array("I", [crc32(data[start:end]) for start, end in pairwise(page.ends)])
+            page.read_body = partial(self._read_body, checksums)
         page.was_loaded = True
+
+        # Make room in the cache by dropping the pages that were read longest ago.
         cached = self._cached
         self._cached_bytes += len(data)
         while cached and self._cached_bytes > self.cache_bytes:
             reference, size = cached.popleft()
             self._cached_bytes -= size
-            if (oldest := reference()) is not None:
+            oldest = reference()
+            if oldest is not None:
                 oldest.data = None
         cached.append((ref(page), len(data)))
         page.data = data
         return data
 
     def _read_body(self, checksums: "array[int]", page: Page, number: int) -> bytes:
+        """Read one body from the page files without loading its page, and verify it."""
         start, end = page.ends[number], page.ends[number + 1]
         body = self._files.read_part(page.extent, start, end - start)
         if len(body) == end - start and crc32(body) == checksums[number]:
             return body
-        return self.load(page)[start:end]  # which reports the damage
+        return self.load(page)[start:end]  # loading the whole page reports the damage
 
     def _read_ahead(self, page: Page) -> None:
-        """Prefetch the pages after this one, once half of the distance is not prefetched."""
+        """Prefetch the next `read_ahead_pages` pages of the same queue.
+
+        Nothing is done while the nearer half of them are in memory or already prefetched, so that
+        pages are prefetched in batches.
+        """
         page.is_prefetched = False
         distance = self._config.read_ahead_pages
-        missing = []
-        for number in range(distance):
-            following = None if page.following is None else page.following()
+        to_prefetch = []
+        for step in range(distance):
+            if page.following is None:
+                break
+            following = page.following()
             if following is None:
                 break
             page = following
             if page.data is None and not page.is_prefetched:
-                missing.append(page)
-            elif 2 * number >= distance and not missing:
+                to_prefetch.append(page)
+            elif 2 * step >= distance and not to_prefetch:
                 return
-        if missing:
-            for page in missing:
+        if to_prefetch:
+            for page in to_prefetch:
                 page.is_prefetched = True
-            extents = [page.extent for page in missing]
+            extents = [page.extent for page in to_prefetch]
             self._files.run(lambda: self._files.prefetch(extents))
