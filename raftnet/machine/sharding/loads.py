@@ -1,8 +1,9 @@
 """The Load of each kind of item: its size in a parcel, and the memory of its objects.
 
-A size is an upper bound of what machine/snapshot/ writes, and counts each of several equal bodies.
-It is also at least half of the memory that PACK needs for the item. Sizes decide what PACK does, so
-they use only replicated state, and a change needs a new state version.
+A *parcel* is the snapshot in which slots move to another shard (parcels.py). A size is an upper
+bound of what machine/snapshot/ writes, and counts each of several equal bodies. It is also at least
+half of the memory that PACK needs for the item. Sizes decide what PACK does, so they use only
+replicated state, and a change needs a new state version.
 """
 
 from raftnet.machine.clients import keptleases
@@ -28,49 +29,59 @@ CLOSED_SESSION = Load(_RECORD_BYTES, memory.KEY_BYTES)
 def of_queue(name: bytes, queue: Queue) -> Load:
     """Return the load of a queue with its messages, settings, subscribers and deduplication ids."""
     levels = [queue, *(queue.levels or {}).values()]
-    plain, leased = sum(len(level.ids) for level in levels), len(queue.leased or ())
-    special, dedup_ids = queue.held() - plain, len(queue.dedup or ())
-    size = queue.size_bytes + queue.away_bytes + _PLAIN_BYTES * plain
-    heads = size // _REPEAT_BYTES + 2 * sum(bool(level.ids) for level in levels)
-    size += (len(name) + _PLAIN_BYTES) * heads + (len(name) + _ITEM_BYTES) * special
-    size += _RECORD_BYTES + _LEASE_BYTES * leased
-    events = 0
-    for _, entry in queue.by_id.pairs() if queue.by_id else ():  # compact ones have none of this
-        if type(entry) is Lease:
-            size += len(entry.consumer)
-        message = (
-            entry if type(entry) is Message else entry.message if type(entry) is Lease else entry[2]
-        )
-        size += len(message.origin) + len(message.tags)
-        if message.events:
-            size += sum(map(len, message.events)) + len(message.events)
-            events += len(message.events) // 2
+    plain_count = sum(len(level.ids) for level in levels)
+    special_count = queue.held() - plain_count
+    leased_count = len(queue.leased or ())
+    dedup_count = len(queue.dedup or ())
+
+    # The size in a parcel. Plain messages are written in runs, each with a head that has the name.
+    size = queue.size_bytes + queue.away_bytes + _PLAIN_BYTES * plain_count
+    levels_with_plain = [level for level in levels if level.ids]
+    head_count = size // _REPEAT_BYTES + 2 * len(levels_with_plain)
+    size += (len(name) + _PLAIN_BYTES) * head_count + (len(name) + _ITEM_BYTES) * special_count
+    size += _RECORD_BYTES + _LEASE_BYTES * leased_count
+    event_count = 0
+    if queue.by_id:  # plain and compact messages have no consumer, origin, tags or history
+        for _, entry in queue.by_id.pairs():
+            if type(entry) is Message:
+                message = entry
+            elif type(entry) is Lease:
+                size += len(entry.consumer)
+                message = entry.message
+            else:
+                _, _, message = entry  # delayed
+            size += len(message.origin) + len(message.tags)
+            if message.events:
+                size += sum(map(len, message.events)) + len(message.events)
+                event_count += len(message.events) // 2
     if queue.settings is not None:
         size += len(name) + _RECORD_BYTES + len(queue.settings.dead_letter)
     size += sum(len(name) + _RECORD_BYTES + len(subscriber) for subscriber in queue.subscribers)
     if queue.dedup:
-        size += (len(name) + KEY_BYTES) * dedup_ids + sum(map(len, queue.dedup.by_id))
+        size += (len(name) + KEY_BYTES) * dedup_count + sum(map(len, queue.dedup.by_id))
         size += (len(name) + _PLAIN_BYTES) * len(queue.dedup.shortened())
-    indexes = len(levels) - 1 + sum(map(bool, (special, leased, dedup_ids, queue.groups)))
-    objects = (
+
+    # The memory. There is an index for each priority above 0, and for each of these that is used.
+    index_count = len(levels) - 1
+    for is_used in (special_count, leased_count, dedup_count, queue.groups):
+        if is_used:
+            index_count += 1
+    memory_bytes = (
         memory.QUEUE_BYTES
-        + memory.INDEX_BYTES * indexes
-        + memory.EVENT_BYTES * events
-        + memory.PLAIN_BYTES * (plain + special)
-        + memory.SPECIAL_BYTES * special
-        + memory.LEASE_BYTES * leased
+        + memory.INDEX_BYTES * index_count
+        + memory.EVENT_BYTES * event_count
+        + memory.PLAIN_BYTES * (plain_count + special_count)
+        + memory.SPECIAL_BYTES * special_count
+        + memory.LEASE_BYTES * leased_count
         + memory.GROUP_BYTES * len(queue.groups or ())
-        + memory.KEY_BYTES * (dedup_ids + len(queue.subscribers))
+        + memory.KEY_BYTES * (dedup_count + len(queue.subscribers))
     )
-    return Load(
-        size,
-        objects,
-        Totals(
-            settings=queue.settings is not None,
-            dedup_ids=dedup_ids,
-            subscriptions=len(queue.subscribers),
-        ),
+    totals = Totals(
+        settings=queue.settings is not None,
+        dedup_ids=dedup_count,
+        subscriptions=len(queue.subscribers),
     )
+    return Load(size, memory_bytes, totals)
 
 
 def of_keys(count: int, size: int) -> Load:
@@ -86,32 +97,35 @@ def of_schedule(schedule: Schedule) -> Load:
 
 
 def of_session(machine: MachineState, session_id: bytes) -> Load:
-    """Return the load of a slot session. A reply with leases of another slot may be written out."""
-    replies, size = machine.sessions.by_id[session_id].replies, _ITEM_BYTES
+    """Return the load of a session that moves with a slot.
+
+    A stored reply that refers to leases of another slot also counts at its full size, because the
+    move may have to store it with its messages (transfer.py).
+    """
+    replies = machine.sessions.by_id[session_id].replies
+    size = _ITEM_BYTES
     for reply in replies:
         size += _RECORD_BYTES + len(reply or b"")
-        if (
-            reply
-            and keptleases.is_kept(reply)
-            and any(
-                slot_of_delivery(delivery) != slot_of_session(session_id)
-                for delivery, _ in keptleases.references(reply)
-            )
-        ):
+        if not reply or not keptleases.is_kept(reply):
+            continue
+        refers_to_other_slot = any(
+            slot_of_delivery(delivery) != slot_of_session(session_id)
+            for delivery, _ in keptleases.references(reply)
+        )
+        if refers_to_other_slot:
             size += len(keptleases.sent_again(reply, machine.executor.leases, machine.time_ms))
     return Load(size, memory.SESSION_BYTES + memory.PLAIN_BYTES * len(replies))
 
 
 def totals_left(machine: MachineState) -> Totals:
     """Return how many more items of each kind the machine may hold."""
-    executor, config = machine.executor, machine.executor.config
-    return Totals._make(
-        max(left, 0)
-        for left in (
-            config.keys_max - len(executor.kv.by_key),
-            config.settings_max - executor.configured,
-            config.dedup_ids_max - executor.dedup_count,
-            config.schedules_max - len(executor.schedules.by_key),
-            config.subscriptions_max - len(executor.topics.by_topic),
-        )
+    executor = machine.executor
+    config = executor.config
+    remaining = (
+        config.keys_max - len(executor.kv.by_key),
+        config.settings_max - executor.configured,
+        config.dedup_ids_max - executor.dedup_count,
+        config.schedules_max - len(executor.schedules.by_key),
+        config.subscriptions_max - len(executor.topics.by_topic),
     )
+    return Totals._make(max(count, 0) for count in remaining)

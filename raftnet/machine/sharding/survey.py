@@ -1,5 +1,11 @@
 """Survey: the names that a machine has in some slots, and which of those slots can move.
 
+A set of slots is an integer with one bit for each slot. Two slots are *linked* if a queue in one
+has a subscriber or its dead-letter queue in the other; they can only move together. An *old lease*
+dates from before the cluster was sharded, so its receipt does not name its slot, and the slot
+cannot move until the lease ends. Such reasons are *obstacles*. A slot's *load* is its size in a
+parcel and in memory.
+
 Every node must choose the same slots, so the estimates use only replicated state. State version 4
 has estimates of its own, which can be far too low. The later ones are in loads.py.
 """
@@ -32,7 +38,7 @@ class Contents(NamedTuple):
     slots: int
     queues: list[bytes]
     keys: list[bytes]
-    items: list[Item]  # of those keys
+    items: list[Item]  # the item of each key, in the same order
     schedules: list[Cursor]
     sessions: list[bytes]
     closed_sessions: list[tuple[bytes, int]]  # id, last sequence
@@ -44,68 +50,58 @@ class Survey:
     def __init__(self, machine: MachineState, slots: int) -> None:
         self._machine = machine
         self._slots = slots
-        self._is_wanted = is_wanted = _flags(slots)
-        self._is_exact = machine.state_version >= Operation.SIZES.row.since
+        self._is_wanted = _flags(slots)
+        self._is_exact = machine.state_version >= Operation.SIZES.row.since  # False in version 4
+        # These are all by slot.
         self._sizes = [0] * SLOTS
-        self._loads: dict[int, Load] = {}  # by slot
-        self._largest = [(0, b"")] * SLOTS  # the size and name of a slot's largest item
-        self._obstacles: dict[int, Obstacle] = {}  # by slot: its first old lease
+        self._loads: dict[int, Load] = {}
+        self._largest = [(0, b"")] * SLOTS  # the size and name of the largest item
+        self._obstacles: dict[int, Obstacle] = {}  # the first queue with an old lease
+        # (name in this slot, name in another slot) for each link
         self._links: defaultdict[int, list[tuple[bytes, bytes]]] = defaultdict(list)
-        self._queues: list[tuple[bytes, int]] = []
-        self._keys: list[list[bytes]] = [[] for _ in range(SLOTS)]
-        self._blocks: defaultdict[int, list[Block]] = defaultdict(list)
-        executor = machine.executor
-        for name in executor.queues.names():
-            self._add_queue(name, executor.queues.by_name[name])
+        self._keys: list[list[bytes]] = [[] for _ in range(SLOTS)]  # those that are not packed
+        self._blocks: defaultdict[int, list[Block]] = defaultdict(list)  # the packed keys
+
+        self._queues: list[tuple[bytes, int]] = []  # (name, slot)
+        self._sessions: list[tuple[bytes, int]] = []  # (id, slot)
+        self._closed: list[tuple[bytes, int, int]] = []  # (id, last sequence number, slot)
+
+        queues = machine.executor.queues
+        for name in queues.names():
+            self._add_queue(name, queues.by_name[name])
         self._add_keys()
-        for (name, _), schedule in executor.schedules.by_key.items():
-            if is_wanted[slot := slot_of(name)]:
-                self._count(
-                    slot,
-                    name,
-                    loads.of_schedule(schedule)
-                    if self._is_exact
-                    else Load(len(schedule.message) + _SPECIAL_BYTES),
-                )
-        self._sessions = sorted(
-            (session_id, home)
-            for session_id in machine.sessions.by_id
-            if (home := slot_of_session(session_id)) is not None and is_wanted[home]
-        )
-        for session_id, slot in self._sessions:
-            replies = machine.sessions.by_id[session_id].replies
-            self._add(
-                slot,
-                loads.of_session(machine, session_id)
-                if self._is_exact
-                else Load(_SPECIAL_BYTES + sum(len(reply or b"") for reply in replies)),
-            )
-        self._closed = [
-            (session_id, last, home)
-            for session_id, last in machine.sessions.closed.marked()
-            if (home := slot_of_session(session_id)) is not None and is_wanted[home]
-        ]
-        for _, _, slot in self._closed if self._is_exact else ():
-            self._add(slot, loads.CLOSED_SESSION)
+        self._add_schedules()
+        self._add_sessions()
+        self._add_closed_sessions()
 
     def _add_queue(self, name: bytes, queue: Queue) -> None:
+        """Record the queue's links to other slots, and its load if its slot is surveyed."""
         slot = slot_of(name)
-        dead_letter = queue.settings and queue.settings.dead_letter
-        for other in (*queue.subscribers, *filter(None, [dead_letter])):
+        linked_names = list(queue.subscribers)
+        if queue.settings and queue.settings.dead_letter:
+            linked_names.append(queue.settings.dead_letter)
+        for other in linked_names:
             if slot_of(other) != slot:
                 self._links[slot].append((name, other))
                 self._links[slot_of(other)].append((other, name))
         if not self._is_wanted[slot]:
             return
         self._queues.append((name, slot))
-        self._count(slot, name, loads.of_queue(name, queue) if self._is_exact else _old_load(queue))
-        if queue.leased and queue.leased.first() <= COUNTER_MASK:
+        if self._is_exact:
+            self._count(slot, name, loads.of_queue(name, queue))
+        else:
+            self._count(slot, name, _old_load(queue))
+        if queue.leased and queue.leased.first() <= COUNTER_MASK:  # a delivery without a slot
             self._obstacles.setdefault(slot, Obstacle(Reason.OLD_LEASE, name))
 
     def _add_keys(self) -> None:
-        """There may be millions, so `slot_of` and `_count` are written out."""
-        is_wanted, keys, sizes, largest = self._is_wanted, self._keys, [0] * SLOTS, self._largest
+        """Record the keys in the surveyed slots, and their load."""
+        is_wanted = self._is_wanted
+        keys = self._keys
+        largest = self._largest
+        sizes = [0] * SLOTS
         key_bytes = loads.KEY_BYTES if self._is_exact else _KEY_BYTES
+        # There may be millions of keys, so this loop inlines `slot_of` and `_count`.
         for key, item in self._machine.executor.kv.plain.pairs():
             end = key.find(b"/", 1)
             slot = crc32((key if end < 0 else key[:end]).removesuffix(b".dead")) % SLOTS
@@ -115,78 +111,142 @@ class Survey:
                 sizes[slot] += size
                 if size >= largest[slot][0] and (size, key) > largest[slot]:
                     largest[slot] = size, key
+
         counts = list(map(len, keys))
         for _, block in self._machine.executor.kv.packed.blocks:
-            if is_wanted[slot := slot_of(block.stem)]:
+            slot = slot_of(block.stem)
+            if is_wanted[slot]:
                 self._blocks[slot].append(block)
                 counts[slot] += len(block.sizes)
                 sizes[slot] += block.data_bytes + key_bytes * len(block.sizes)
                 size, key = block.largest()
                 largest[slot] = max(largest[slot], (size + key_bytes, key))
+
         for slot, size in enumerate(sizes):
             if size:
                 self._add(slot, loads.of_keys(counts[slot], size))
 
+    def _add_schedules(self) -> None:
+        """Record the load of the schedules in the surveyed slots."""
+        for (queue_name, _), schedule in self._machine.executor.schedules.by_key.items():
+            slot = slot_of(queue_name)
+            if not self._is_wanted[slot]:
+                continue
+            if self._is_exact:
+                load = loads.of_schedule(schedule)
+            else:
+                load = Load(len(schedule.message) + _SPECIAL_BYTES)
+            self._count(slot, queue_name, load)
+
+    def _add_sessions(self) -> None:
+        """Record the open sessions that belong to the surveyed slots, and their load."""
+        machine = self._machine
+        for session_id in machine.sessions.by_id:
+            slot = slot_of_session(session_id)
+            if slot is not None and self._is_wanted[slot]:
+                self._sessions.append((session_id, slot))
+        self._sessions.sort()
+        for session_id, slot in self._sessions:
+            if self._is_exact:
+                load = loads.of_session(machine, session_id)
+            else:
+                replies = machine.sessions.by_id[session_id].replies
+                load = Load(_SPECIAL_BYTES + sum(len(reply or b"") for reply in replies))
+            self._add(slot, load)
+
+    def _add_closed_sessions(self) -> None:
+        """Record the closed sessions that belong to the surveyed slots, and their load."""
+        for session_id, last_sequence in self._machine.sessions.closed.marked():
+            slot = slot_of_session(session_id)
+            if slot is not None and self._is_wanted[slot]:
+                self._closed.append((session_id, last_sequence, slot))
+                if self._is_exact:
+                    self._add(slot, loads.CLOSED_SESSION)
+
     def _add(self, slot: int, load: Load) -> None:
+        """Add to the load of a slot."""
         self._sizes[slot] += load.size
-        self._loads[slot] = self._loads[slot].plus(load) if slot in self._loads else load
+        if slot in self._loads:
+            self._loads[slot] = self._loads[slot].plus(load)
+        else:
+            self._loads[slot] = load
 
     def _count(self, slot: int, name: bytes, load: Load) -> None:
+        """Add the load of a named item to its slot, and remember the slot's largest item."""
         self._add(slot, load)
         self._largest[slot] = max(self._largest[slot], (load.size, name))
 
     def slot_loads(self) -> list[SlotLoad]:
-        """Return the slots that hold anything, or are linked."""
+        """Return a SlotLoad for each surveyed slot that holds anything or is linked."""
+        groups = self._linked_groups()
+        slot_loads = []
+        for slot in slots_in(self._slots):
+            if slot not in self._loads and slot not in groups:
+                continue
+            # Name the slot by its largest item, or else by its first link.
+            _, name = self._largest[slot]
+            if not name and slot in self._links:
+                name, _ = self._links[slot][0]
+            old_lease_queue = b""
+            if slot in self._obstacles:
+                old_lease_queue = self._obstacles[slot].name
+            load = self._loads.get(slot, Load())
+            slot_loads.append(SlotLoad(slot, groups.get(slot, slot), load, name, old_lease_queue))
+        return slot_loads
+
+    def _linked_groups(self) -> dict[int, int]:
+        """Map each linked slot to the lowest slot of its group, which is all the slots that it is
+        linked with, directly or through others."""
         groups: dict[int, int] = {}
         for lowest in sorted(self._links):
-            reached = [lowest]
-            while reached:
-                if (slot := reached.pop()) not in groups:
+            to_visit = [lowest]
+            while to_visit:
+                slot = to_visit.pop()
+                if slot not in groups:
                     groups[slot] = lowest
-                    reached += {slot_of(other) for _, other in self._links[slot]}
-        return [
-            SlotLoad(
-                slot,
-                groups.get(slot, slot),
-                self._loads.get(slot, Load()),
-                self._largest[slot][1] or self._links.get(slot, [(b"",)])[0][0],
-                self._obstacles[slot].name if slot in self._obstacles else b"",
-            )
-            for slot in slots_in(self._slots)
-            if slot in self._loads or slot in groups
-        ]
+                    to_visit += {slot_of(other) for _, other in self._links[slot]}
+        return groups
 
     def obstacles(self, slots: int, limit: int) -> list[Obstacle]:
-        """Return the reasons why these slots cannot move together: at most one for each slot."""
+        """Return the reasons why these slots cannot move together: at most one for each slot, and
+        one more if their total size exceeds `limit`."""
         members = slots_in(slots)
-        found = [obstacle for slot in members for obstacle in self._of_slot(slot, slots)]
+        obstacles: list[Obstacle] = []
+        for slot in members:
+            obstacles += self._obstacles_of(slot, slots)
         size = sum(self._sizes[slot] for slot in members)
         if size > limit:
-            found.append(
-                Obstacle(Reason.SIZE, max(self._largest[slot] for slot in members)[1], size=size)
-            )
-        return found
+            _, largest_name = max(self._largest[slot] for slot in members)
+            obstacles.append(Obstacle(Reason.SIZE, largest_name, size=size))
+        return obstacles
 
-    def _of_slot(self, slot: int, together: int) -> Iterator[Obstacle]:
+    def _obstacles_of(self, slot: int, together: int) -> Iterator[Obstacle]:
+        """Yield the first reason, if any, why a slot cannot move with the set of slots `together`:
+        a link to a slot outside that set, or an old lease."""
         for name, other in self._links.get(slot, ()):
-            if not together >> slot_of(other) & 1:
+            if not (together >> slot_of(other)) & 1:
                 yield Obstacle(Reason.LINK, name, other)
                 return
         if slot in self._obstacles:
             yield self._obstacles[slot]
 
     def pick(self, count: int, limit: int) -> tuple[int, list[Obstacle]]:
-        """Return up to `count` slots without links that fit into the limit together, the highest
-        first, and the obstacles of the slots that cannot move even alone."""
+        """Choose up to `count` slots that can each move alone and together fit into `limit` bytes,
+        the highest slot first. Returns (set of chosen slots, obstacles of the slots that cannot
+        move even alone)."""
         picked: list[int] = []
-        obstacles, room = [], limit
+        obstacles: list[Obstacle] = []
+        room = limit
         for slot in reversed(slots_in(self._slots)):
             size = self._sizes[slot]
-            found = list(self._of_slot(slot, 1 << slot))
-            if found or size > limit:
-                obstacles += found or [Obstacle(Reason.SIZE, self._largest[slot][1], size=size)]
+            slot_obstacles = list(self._obstacles_of(slot, together=1 << slot))
+            if slot_obstacles:
+                obstacles += slot_obstacles
+            elif size > limit:
+                _, largest_name = self._largest[slot]
+                obstacles.append(Obstacle(Reason.SIZE, largest_name, size=size))
             elif size > room and self._is_exact:
-                count = 0  # or else the empty slots would be picked first
+                count = 0  # pick no more, or the empty slots would be picked before this one
             elif size <= room and len(picked) < count:
                 picked.append(slot)
                 room -= size
@@ -194,38 +254,40 @@ class Survey:
 
     def contents(self, slots: int) -> Contents:
         """Return everything in these slots, which must be among those that were surveyed."""
-        is_chosen, machine = _flags(slots), self._machine
-        keys = [key for slot in slots_in(slots) for key in self._keys[slot]]
-        keys += [
-            block.stem + id
-            for slot in slots_in(slots)
-            for block in self._blocks[slot]
-            for id in block.ids()
-        ]
+        is_chosen = _flags(slots)
+        executor = self._machine.executor
+        keys: list[bytes] = []
+        for slot in slots_in(slots):
+            keys += self._keys[slot]
+            for block in self._blocks[slot]:
+                keys += [block.stem + id for id in block.ids()]
         keys.sort()
         return Contents(
-            slots,
-            [name for name, slot in self._queues if is_chosen[slot]],
-            keys,
-            list(map(machine.executor.kv.by_key.get, keys)),
-            [key for key in machine.executor.schedules.keys if is_chosen[slot_of(key[0])]],
-            [session_id for session_id, slot in self._sessions if is_chosen[slot]],
-            sorted(
+            slots=slots,
+            queues=[name for name, slot in self._queues if is_chosen[slot]],
+            keys=keys,
+            items=list(map(executor.kv.by_key.get, keys)),
+            # The key of a schedule is (queue, name).
+            schedules=[key for key in executor.schedules.keys if is_chosen[slot_of(key[0])]],
+            sessions=[session_id for session_id, slot in self._sessions if is_chosen[slot]],
+            closed_sessions=sorted(
                 (session_id, last) for session_id, last, slot in self._closed if is_chosen[slot]
             ),
         )
 
 
 def _old_load(queue: Queue) -> Load:
-    plain = sum(len(level.ids) for level in (queue, *(queue.levels or {}).values()))
+    """Return the load of a queue as state version 4 estimates it."""
+    plain_count = sum(len(level.ids) for level in (queue, *(queue.levels or {}).values()))
     return Load(
         queue.size_bytes
         + queue.away_bytes
-        + _PLAIN_BYTES * plain
-        + _SPECIAL_BYTES * (1 + queue.held() - plain)
+        + _PLAIN_BYTES * plain_count
+        + _SPECIAL_BYTES * (1 + queue.held() - plain_count)
         + _KEY_BYTES * len(queue.dedup or ())
     )
 
 
 def _flags(slots: int) -> bytes:
-    return bytes(slots >> slot & 1 for slot in range(SLOTS))
+    """Return one byte for each slot: 1 if the slot is in the set, and 0 if not."""
+    return bytes((slots >> slot) & 1 for slot in range(SLOTS))
