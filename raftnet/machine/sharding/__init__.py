@@ -1,5 +1,10 @@
 """A machine as one shard of a store (design.md, Sharding).
 
+Each name belongs to one of 1,024 *slots*, and the *map* says which shard owns each slot. A set of
+slots is an integer with one bit for each. Slots move between shards in a *parcel*: a snapshot of
+their contents. A *slot session* is a client's session that belongs to a slot, its *home*, and moves
+with that slot.
+
 table.py        the map, the parcels, and the check that a request's slots are here
 operations.py   the handlers of the commands
 maps.py         what MAP does

@@ -10,7 +10,12 @@ from raftnet.wire.slots import SLOTS
 
 
 def follow(machine: MachineState, number: int, given: ShardMap, resumes: bool) -> Result:
-    """Apply a MAP."""
+    """Apply a MAP: merge the `given` map into that of this shard, which has this `number`.
+
+    An unsharded cluster becomes that shard. With `resumes`, a shard that was restored from a backup
+    accepts the given owners of all slots, discards the slots that it no longer owns, and starts to
+    serve again.
+    """
     table = machine.shards
     if not table.number:
         return _join(machine, number, given)
@@ -25,36 +30,41 @@ def follow(machine: MachineState, number: int, given: ShardMap, resumes: bool) -
         if max(given.owners) > len(merged.shards):
             return LIMIT, b"the owner of a slot is not in the list of shards"
         merged = merged._replace(owners=given.owners, epochs=given.epochs)
-        if gone := table.owned & ~merged.slots_of(number):
-            _discard(machine, gone)
-            transfer.cut_links(machine, gone)
+        gone_slots = table.owned & ~merged.slots_of(number)
+        if gone_slots:
+            _discard(machine, gone_slots)
+            transfer.cut_links(machine, gone_slots)
         table.is_restored = False
     table.set_map(number, merged)
-    lost = table.lost(machine.state_version)
+    # Drop the partly received parcels that can no longer be installed.
+    lost_shards = table.lost(machine.state_version)
     table.incoming = {
         source: parcel
         for source, parcel in table.incoming.items()
-        if table.is_new(parcel.label) and source not in lost
+        if table.is_new(parcel.label) and source not in lost_shards
     }
     return OK, b""
 
 
 def _join(machine: MachineState, number: int, given: ShardMap) -> Result:
     """Make an unsharded cluster shard 1 with every slot, or another shard without any."""
-    executor, table = machine.executor, machine.shards
-    first = given._replace(owners=b"\1" * SLOTS, epochs=(0,) * SLOTS)
+    executor = machine.executor
+    table = machine.shards
+    # In a store's first map, shard 1 owns every slot.
+    first_map = given._replace(owners=b"\1" * SLOTS, epochs=(0,) * SLOTS)
     if number > 1:
         if holds_names(executor):
             return IN_USE, b"the cluster holds queues, keys or schedules"
-        _discard(machine, table.owned)  # the sessions of earlier streams
+        _discard(machine, table.owned)  # only the slot sessions of earlier streams are left
         executor.tokens.clear()
         table.received_index = executor.index  # the indexes of watches change
-    table.set_map(number, first.merged(given, number))
+    table.set_map(number, first_map.merged(given, number))
     table.since_ms = machine.time_ms
     return OK, b""
 
 
 def _discard(machine: MachineState, slots: int) -> None:
+    """Delete everything that the machine has in these slots."""
     contents = Survey(machine, slots).contents(slots)
     transfer.release(machine, contents)
     transfer.remove(machine, contents)

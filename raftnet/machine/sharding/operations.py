@@ -24,7 +24,7 @@ from raftnet.wire.operations import Operation
 
 
 class ShardOperations:
-    """The handlers of these operations."""
+    """The handlers of MAP, PACK, CHUNK, DROP, TAKE_OVER and SIZES."""
 
     def __init__(self, machine: MachineState) -> None:
         self._machine = machine
@@ -54,26 +54,29 @@ class ShardOperations:
         return OK, (self._sizes, moves.decode_sizes(command), None)
 
     def _sizes(self, slots: int, _: None) -> Result:
-        machine, executor = self._machine, self._machine.executor
+        """Perform a SIZES: return the load of each of these slots that the shard owns, and how many
+        more items the shard may hold."""
+        machine = self._machine
+        executor = machine.executor
         if not executor.listings:
             return REPLY_FULL, b""
         executor.listings -= 1
         slots &= machine.shards.owned
-        payload = moves.encode_sizes_result(
-            moves.Sizes(
-                moves.Room(),
-                loads.totals_left(machine),
-                Survey(machine, slots).slot_loads() if slots else [],
-            )
-        )
+        totals_left = loads.totals_left(machine)
+        slot_loads = []
+        if slots:
+            slot_loads = Survey(machine, slots).slot_loads()
+        payload = moves.encode_sizes_result(moves.Sizes(moves.Room(), totals_left, slot_loads))
         if len(payload) > executor.room:
             return REPLY_FULL, b""
         executor.room -= len(payload)
         return OK, payload
 
     def _perform(self, execute: Callable[..., Result], arguments: tuple) -> Result:
-        machine, executor = self._machine, self._machine.executor
-        if executor.journal is not None:  # in a list
+        """Call `execute(machine, *arguments)`, unless a change of shards is not allowed here."""
+        machine = self._machine
+        executor = machine.executor
+        if executor.journal is not None:  # in a transaction
             return UNKNOWN, b""
         if not executor.is_alone:
             return executor.text(

@@ -1,6 +1,8 @@
 """PACK, CHUNK and DROP: making, installing and dropping a parcel (protocol.md, Moves).
 
-A parcel is the snapshot of a scratch machine, with a length before each piece.
+A *parcel* carries the contents of some slots to another shard. It is the snapshot of a temporary
+*scratch* machine, with a length before each piece, and is sent in *chunks*. Its *label* names the
+source, the target and the slots. A slot's *epoch* rises each time the slot changes its owner.
 """
 
 from collections.abc import Iterator
@@ -27,15 +29,25 @@ from raftnet.wire.shards import CHUNK_BYTES, EPOCH_MAX, Label
 from raftnet.wire.slots import COUNTER_MASK, first_delivery
 
 _NO_LIMIT = 1 << 64
+_LENGTH_BYTES = 4  # before each piece
 _PARCELS_SINCE = Operation.PACK.row.since  # the target may be upgraded during a move
 COUNTER_MAX = COUNTER_MASK - (1 << 40)  # leaves room to continue counting
 
 
 def pack(machine: MachineState, slots: int, target: int, count: int, limit: int) -> Result:
-    """Apply a PACK."""
+    """Apply a PACK: move slots into a parcel of up to `limit` bytes for the shard `target`.
+
+    With a `count`, up to that many of `slots` are chosen. With 0, either all of them are packed or
+    none. The result has the packed slots, the parcel's size, and the obstacles that kept slots from
+    moving.
+    """
     table = machine.shards
-    listed = table.map.shards
-    if not 1 <= target <= len(listed) or target == table.number or listed[target - 1].is_removed:
+    all_shards = table.map.shards
+    if (
+        not 1 <= target <= len(all_shards)
+        or target == table.number
+        or all_shards[target - 1].is_removed
+    ):
         return LIMIT, b"the target is not another shard of this store"
     if table.parcel is not None:
         return OK, moves.encode_packed(Packed(0, 0, [Obstacle(Reason.PARCEL)]))
@@ -45,25 +57,34 @@ def pack(machine: MachineState, slots: int, target: int, count: int, limit: int)
     survey = Survey(machine, slots)
     if count:
         slots, obstacles = survey.pick(count, limit)
-    elif obstacles := survey.obstacles(slots, limit):
-        slots = 0
-    size = _make_parcel(machine, survey.contents(slots), target) if slots else 0
+    else:
+        obstacles = survey.obstacles(slots, limit)
+        if obstacles:
+            slots = 0
+    size = 0
+    if slots:
+        size = _make_parcel(machine, survey.contents(slots), target)
     return OK, moves.encode_packed(Packed(slots, size, obstacles))
 
 
 def _make_parcel(machine: MachineState, contents: Contents, target: int) -> int:
     """Replace the contents by a parcel, give their slots to the target, and return the size."""
-    table, index = machine.shards, machine.executor.index
+    table = machine.shards
+    index = machine.executor.index
     transfer.release(machine, contents)
     with _scratch(machine) as scratch:
         scratch.applied_index = scratch.executor.index = index
-        scratch.time_ms, scratch.state_version = machine.time_ms, machine.state_version
+        scratch.time_ms = machine.time_ms
+        scratch.state_version = machine.state_version
         transfer.copy(machine, scratch, contents)
         transfer.remove(machine, contents)
-        if (losses := machine.executor.pager.losses) is not None:
+        losses = machine.executor.pager.losses
+        if losses is not None:
             losses.pack(scratch, contents.slots)
         chunks = list(_chunks(encode_state(scratch, is_parcel=True)))
-    rows = tuple((slot, table.map.epochs[slot] + 1) for slot in shards.slots_in(contents.slots))
+    new_epochs = tuple(
+        (slot, table.map.epochs[slot] + 1) for slot in shards.slots_in(contents.slots)
+    )
     table.parcel = Parcel(
         Label(
             table.map.store_id,
@@ -73,23 +94,32 @@ def _make_parcel(machine: MachineState, contents: Contents, target: int) -> int:
             machine.time_ms,
             sum(map(len, chunks)),
             _checksum(chunks),
-            rows,
+            new_epochs,
         ),
         chunks,
     )
-    table.set_map(table.number, table.map.with_rows((slot, target, epoch) for slot, epoch in rows))
+    table.set_map(
+        table.number, table.map.with_rows((slot, target, epoch) for slot, epoch in new_epochs)
+    )
     return table.parcel.label.size
 
 
 def chunk(machine: MachineState, label: Label, number: int, data: bytes) -> Result:
-    """Apply a CHUNK."""
+    """Apply a CHUNK: store chunk `number` of a parcel, and install the parcel when it is complete.
+
+    The result is the number of the next chunk that this shard needs, or INSTALLED. A chunk that is
+    out of order is ignored.
+    """
     table = machine.shards
-    if refusal := table.why_refused(label, machine.state_version):
+    refusal = table.why_refused(label, machine.state_version)
+    if refusal:
         return LIMIT, refusal
     if not table.is_new(label):
         return OK, moves.encode_chunk_result(INSTALLED)
     parcel = table.incoming.get(label.source)
-    chunks = parcel.chunks if parcel is not None and parcel.label == label else []
+    chunks = []
+    if parcel is not None and parcel.label == label:
+        chunks = parcel.chunks
     if number == len(chunks):
         chunks.append(data)
         table.incoming[label.source] = Parcel(label, chunks)
@@ -103,9 +133,14 @@ def chunk(machine: MachineState, label: Label, number: int, data: bytes) -> Resu
 
 
 def install(machine: MachineState, parcel: Parcel, slots: int) -> None:
-    """Add these slots of the parcel, and cut their links with its other slots. Raises
-    MalformedError, with nothing changed."""
-    table, label, index = machine.shards, parcel.label, machine.executor.index
+    """Add the parcel's contents in `slots` to the machine, which becomes the owner of those slots.
+
+    Subscriptions and dead-letter settings that name queues in the parcel's other slots are removed.
+    Raises MalformedError, with nothing changed, if the parcel is invalid.
+    """
+    table = machine.shards
+    label = parcel.label
+    index = machine.executor.index
     if _checksum(parcel.chunks) != label.checksum:
         raise MalformedError("the checksum does not match")
     with _scratch(machine) as scratch:
@@ -122,49 +157,49 @@ def install(machine: MachineState, parcel: Parcel, slots: int) -> None:
             or survey.obstacles(label.slots, _NO_LIMIT)
         ):
             raise MalformedError("no PACK has made this parcel")
-        if others := label.slots & ~slots:
-            transfer.release(scratch, survey.contents(others))
-            transfer.cut_links(scratch, others)
+        other_slots = label.slots & ~slots
+        if other_slots:
+            transfer.release(scratch, survey.contents(other_slots))
+            transfer.cut_links(scratch, other_slots)
             survey = Survey(scratch, slots)
         contents = survey.contents(slots)
         times.shift(scratch, contents, machine.time_ms, index)
         transfer.copy(scratch, machine, contents)
     for name in contents.queues:
         eventcounts.begin(machine.executor.queues.by_name[name])
-    table.set_map(
-        table.number,
-        table.map.with_rows(
-            (slot, table.number, epoch) for slot, epoch in label.rows if slots >> slot & 1
-        ),
-    )
+    new_rows = ((slot, table.number, epoch) for slot, epoch in label.rows if (slots >> slot) & 1)
+    table.set_map(table.number, table.map.with_rows(new_rows))
     table.received_index = index
 
 
 def _can_move(scratch: MachineState) -> bool:
-    """Return whether a loaded parcel keeps the rules that a snapshot need not keep."""
+    """Return whether a loaded parcel obeys the rules that apply to parcels but not to other
+    snapshots: no request waits, the counters can still rise, and each delivery number contains the
+    slot of its queue."""
     executor = scratch.executor
-    return (
-        not executor.waits.pending
-        and max(executor.next_message_id, executor.leases.next_delivery, executor.kv.version)
-        <= COUNTER_MAX
-        and all(
-            delivery & ~COUNTER_MASK == first_delivery(lease.queue)
-            for delivery, lease in executor.leases.by_delivery.items()
-        )
+    if executor.waits.pending:
+        return False
+    highest = max(executor.next_message_id, executor.leases.next_delivery, executor.kv.version)
+    if highest > COUNTER_MAX:
+        return False
+    return all(
+        (delivery & ~COUNTER_MASK) == first_delivery(lease.queue)
+        for delivery, lease in executor.leases.by_delivery.items()
     )
 
 
 def drop(machine: MachineState, label: Label) -> Result:
-    """Apply a DROP."""
-    table, losses = machine.shards, machine.executor.pager.losses
-    # A parcel that was packed again without its lost messages has another size and checksum.
-    was_repacked = (
-        losses is not None
-        and table.parcel is not None
-        and table.parcel.label[:4] == label[:4]
-        and losses.packed.pop(label.entry, None)
-    )
-    if table.parcel is None or table.parcel.label != label and not was_repacked:
+    """Apply a DROP: forget the outgoing parcel with this label. Returns EMPTY if there is none."""
+    table = machine.shards
+    if table.parcel is None:
+        return EMPTY, b""
+    # A parcel that was packed again without its lost messages has another size and checksum. So
+    # only the label's first four fields are compared: store, source, target and entry.
+    losses = machine.executor.pager.losses
+    was_repacked = False
+    if losses is not None and table.parcel.label[:4] == label[:4]:
+        was_repacked = bool(losses.packed.pop(label.entry, None))
+    if table.parcel.label != label and not was_repacked:
         return EMPTY, b""
     table.parcel = None
     return OK, b""
@@ -172,6 +207,7 @@ def drop(machine: MachineState, label: Label) -> Result:
 
 @contextmanager
 def _scratch(machine: MachineState) -> Iterator[MachineState]:
+    """Provide an empty machine with the same configuration, and release it afterwards."""
     scratch = MachineState(machine.executor.config, machine.wire_config)
     try:
         yield scratch
@@ -180,6 +216,7 @@ def _scratch(machine: MachineState) -> Iterator[MachineState]:
 
 
 def _chunks(pieces: Iterator[bytes]) -> Iterator[bytes]:
+    """Join the pieces of a snapshot, each with its length, and cut them into chunks."""
     buffer = bytearray()
     for piece in pieces:
         buffer += fields.encode_counted(piece)
@@ -190,11 +227,15 @@ def _chunks(pieces: Iterator[bytes]) -> Iterator[bytes]:
 
 
 def _pieces(chunks: list[bytes]) -> Iterator[bytes]:
+    """Yield the pieces of the snapshot in these chunks; the reverse of `_chunks`."""
     buffer = bytearray()
     for chunk in chunks:
         buffer += chunk
-        while len(buffer) >= (end := 4 + int.from_bytes(buffer[:4])):
-            yield bytes(buffer[4:end])
+        while True:
+            end = _LENGTH_BYTES + int.from_bytes(buffer[:_LENGTH_BYTES])
+            if len(buffer) < end:
+                break
+            yield bytes(buffer[_LENGTH_BYTES:end])
             del buffer[:end]
 
 

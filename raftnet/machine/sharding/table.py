@@ -1,5 +1,8 @@
 """Shards: the replicated state of sharding, and the check that a request's slots are here.
 
+Each name belongs to a *slot*, and the *map* says which shard owns each slot. A *slot session* is a
+session that belongs to a slot, its *home*. Slots move between shards in *parcels* (parcels.py).
+
 A shard holds only names that it owns, and only slot sessions of its own slots. So a queue, lease or
 slot session that exists needs no check. The texts here are in replies, so they are replicated state
 and must not change.
@@ -45,7 +48,7 @@ RESTORED_TEXT = (
 
 
 class Parcel(NamedTuple):
-    """Packed slots. At the target, the later chunks are still missing."""
+    """The packed contents of some slots. At the target, `chunks` has those received so far."""
 
     label: Label
     chunks: list[bytes]
@@ -58,29 +61,30 @@ class Shards:
         self.number = 0
         self.map = ShardMap()
         self.since_ms = 0  # when it became a shard
-        self.is_restored = False
-        self.parcel: Parcel | None = None
-        self.incoming: dict[int, Parcel] = {}  # by source
+        self.is_restored = False  # it was restored from a backup, and has not been synced yet
+        self.parcel: Parcel | None = None  # the outgoing parcel, until it is dropped
+        self.incoming: dict[int, Parcel] = {}  # partly received parcels, by source shard
         # These follow from the number and the map.
         self.owned = ALL_SLOTS
-        self.is_here = b"\1" * (NO_SHARD + 1)  # by slot
+        self.is_here = b"\1" * (NO_SHARD + 1)  # by slot: 1 if this shard serves it
         self.first_index = 0  # added to the indexes of reads and watches
         # For the node, and not replicated.
         self.has_changed = False  # set with each new map
         self.received_index = 0  # of the last entry that added slots
 
     def set_map(self, number: int, shard_map: ShardMap) -> None:
-        """Become that shard, or follow a new map."""
+        """Set this shard's number and map, and update the fields that follow from them."""
         self.number, self.map, self.owned = number, shard_map, shard_map.slots_of(number)
         self.is_here = bytes(
             [
                 *(owner == number for owner in shard_map.owners),
-                number == shard_map.first,
-                self.owned == ALL_SLOTS,
-                False,
+                # The three numbers after the real slots (wire/slots.py):
+                number == shard_map.first,  # FIRST_SHARD
+                self.owned == ALL_SLOTS,  # EVERY_SLOT
+                False,  # NO_SHARD
             ]
         )
-        self.first_index = number - 1 << INDEX_BITS
+        self.first_index = (number - 1) << INDEX_BITS
         self.has_changed = True
 
     def owns(self, name: bytes) -> bool:
@@ -91,11 +95,15 @@ class Shards:
         """Return why this shard takes no chunk of the parcel, or b"" if it does."""
         if (label.target, label.store_id) != (self.number, self.map.store_id):
             return OTHER_SHARD
-        return _GIVEN_UP if label.source in self.lost(state_version) else b""
+        if label.source in self.lost(state_version):
+            return _GIVEN_UP
+        return b""
 
     def lost(self, state_version: int) -> set[int]:
-        """Return the shards whose chunks and maps this one refuses."""
-        return self.map.lost if state_version >= Operation.TAKE_OVER.row.since else set()
+        """Return the shards that were given up as lost, whose chunks and maps this one refuses."""
+        if state_version < Operation.TAKE_OVER.row.since:
+            return set()
+        return self.map.lost
 
     def is_new(self, label: Label) -> bool:
         """Return whether a parcel for this shard has yet to be installed."""
@@ -106,30 +114,41 @@ class Shards:
     # --- requests for other shards
 
     def missing_slot(self, pieces: list[bytes]) -> int | None:
-        """Return the first slot of these commands that is not here, or None."""
-        is_here, head = self.is_here, None
-        for piece in pieces:
-            if head is not None and piece.startswith(head):  # streams repeat their queue
+        """Return the first slot of the commands in `pieces` that is not here, or None."""
+        is_here = self.is_here
+        checked_head = None  # the operation and the name of the last command with one name
+        for command in pieces:
+            # A stream sends many commands for the same queue, which need only one check.
+            if checked_head is not None and command.startswith(checked_head):
                 continue
-            if len(piece) > 1 and piece[0] in ONE_NAME and 0 < piece[1] <= len(piece) - 2:
-                head = piece[: 2 + piece[1]]
-                if not is_here[slot := slot_of(head[2:])]:
+            # A fast path for a valid command that starts with (operation, name length, name).
+            if len(command) > 1 and command[0] in ONE_NAME and 0 < command[1] <= len(command) - 2:
+                checked_head = command[: 2 + command[1]]
+                slot = slot_of(checked_head[2:])
+                if not is_here[slot]:
                     return slot
                 continue
-            for subject in subjects_of(piece):
-                if not is_here[slot := slot_of(subject)]:
+            for subject in subjects_of(command):
+                slot = slot_of(subject)
+                if not is_here[slot]:
                     return slot
         return None
 
     def why_session_moved(self, session: bytes) -> str:
-        """Return the text of the error MOVED if this is a session of another shard's slot."""
+        """Return the text of the error MOVED if the session's home is on another shard, or else
+        ""."""
         slot = slot_of_session(session)
-        return "" if slot is None or self.is_here[slot] else self.why_moved(slot)
+        if slot is None or self.is_here[slot]:
+            return ""
+        return self.why_moved(slot)
 
     def moved_reply(self, body: bytes, runs: Any = None) -> bytes | None:
-        """Return the REPLY to a request with a slot that is not here, or else None. `runs` is the
-        result of commands.decode_enqueues, if that is known."""
-        session, first, _, count = REQUEST.unpack_from(body)
+        """Return the MOVED reply to a request that needs a slot on another shard, or else None.
+
+        A slot session's request is refused as a whole; in any other, each command gets the status
+        MOVED. `runs` is the result of commands.decode_enqueues, if that is known.
+        """
+        session, first_sequence, _, count = REQUEST.unpack_from(body)
         home = slot = slot_of_session(session)
         if slot is None or self.is_here[slot]:
             slot = self._missing_in_request(body, count, runs)
@@ -137,20 +156,30 @@ class Shards:
                 return None
         text = self.why_moved(slot)
         if home is not None:
-            return requests.encode_reply_refused(first, count, ErrorCode.MOVED, text)
-        return requests.encode_reply_results(
-            first, [(MOVED, text.encode()), *[(MOVED, b"")] * (count - 1)]
-        )
+            return requests.encode_reply_refused(first_sequence, count, ErrorCode.MOVED, text)
+        results = [(MOVED, text.encode())] + [(MOVED, b"")] * (count - 1)
+        return requests.encode_reply_results(first_sequence, results)
 
     def _missing_in_request(self, body: bytes, count: int, runs: Any) -> int | None:
-        """A request whose count is wrong has no slots, because nothing of it is executed."""
-        if runs is not None and runs[1] == count:
-            return next((slot_of(name) for name, _ in runs[0] if not self.owns(name)), None)
+        """Return the first slot of the request's commands that is not here, or None.
+
+        A request that is malformed, or does not have `count` commands, needs no slot, because none
+        of it is executed.
+        """
+        if runs is not None:
+            enqueues, enqueue_count = runs
+            if enqueue_count == count:
+                for name, _ in enqueues:
+                    if not self.owns(name):
+                        return slot_of(name)
+                return None
         try:
             pieces = commands.split_commands(body, REQUEST_HEAD_BYTES)
         except MalformedError:
             return None
-        return self.missing_slot(pieces) if len(pieces) == count else None
+        if len(pieces) != count:
+            return None
+        return self.missing_slot(pieces)
 
     def why_moved(self, slot: int) -> str:
         """Return the text of MOVED, which is meant for clients that do not follow it."""
@@ -162,10 +191,9 @@ class Shards:
         if slot == NO_SHARD:
             return f"the receipt belongs to another shard: {_UPGRADE}"
         owner = self.map.owner_of(slot)
-        return (
-            f"{'the name is on' if slot < SLOTS else 'this belongs to'} shard {owner} "
-            f"({self.map.shards[owner - 1].addresses[0]}): connect to that shard, or " + _UPGRADE
-        )
+        address = self.map.shards[owner - 1].addresses[0]
+        opening = "the name is on" if slot < SLOTS else "this belongs to"
+        return f"{opening} shard {owner} ({address}): connect to that shard, or " + _UPGRADE
 
 
 class ShardReads:
@@ -180,36 +208,38 @@ class ShardReads:
         return OK, (self._view, b"", None)
 
     def _view(self, *_: object) -> Result:
-        executor, table = self._executor, self._executor.shards
+        """Perform a SHARDS: return this shard's number, map and state."""
+        executor = self._executor
+        table = executor.shards
         if not executor.listings:
             return REPLY_FULL, b""
         executor.listings -= 1
-        return self._fitting(
-            shards.encode_view(
-                View(
-                    executor.now_ms,
-                    table.number,
-                    table.since_ms,
-                    executor.tokens.serial,
-                    table.is_restored,
-                    not holds_names(executor),
-                    table.map,
-                    table.parcel and table.parcel.label,
-                )
-            )
+        view = View(
+            executor.now_ms,
+            table.number,
+            table.since_ms,
+            executor.tokens.serial,
+            table.is_restored,
+            not holds_names(executor),
+            table.map,
+            table.parcel and table.parcel.label,
         )
+        return self._fitting(shards.encode_view(view))
 
     @handles(Operation.PARCEL)
     def _prepare_parcel(self, command: bytes) -> Prepared:
         return OK, (self._chunk, *moves.decode_parcel(command))
 
     def _chunk(self, entry: int, number: int) -> Result:
+        """Perform a PARCEL: return chunk `number` of the outgoing parcel that was packed by the log
+        entry with the index `entry`, or EMPTY if there is no such chunk."""
         parcel = self._executor.shards.parcel
         if parcel is None or parcel.label.entry != entry or number >= len(parcel.chunks):
             return EMPTY, b""
         return self._fitting(parcel.chunks[number])
 
     def _fitting(self, payload: bytes) -> Result:
+        """Return the payload as the result, or REPLY_FULL if it does not fit into the reply."""
         if len(payload) > self._executor.room:
             return REPLY_FULL, b""
         self._executor.room -= len(payload)
@@ -222,7 +252,8 @@ def holds_names(executor: "Executor") -> bool:
 
 
 def may_resume(body: bytes) -> bool:
-    """Return whether a restored shard takes this REQUEST: only one command that names nothing."""
+    """Return whether a restored shard accepts this REQUEST before it is synced. The request must
+    have a single command, which names no queue, key or receipt."""
     try:
         pieces = commands.split_commands(body, REQUEST_HEAD_BYTES)
     except MalformedError:

@@ -7,27 +7,43 @@ from raftnet.wire.shards import Takeover, encode_take_over_result, set_of
 
 
 def take_over(machine: MachineState, takeover: Takeover) -> Result:
-    """Apply a TAKE_OVER. It does nothing unless the map and the parcel are as its sender saw them,
-    so one that arrives late cannot give a slot a second owner."""
-    table, executor = machine.shards, machine.executor
-    counter, entry, seen, rows = takeover
-    parcel, lost = table.parcel if entry else None, table.map.lost
-    if seen != table.map or entry != (parcel.label.entry if parcel else 0):
+    """Apply a TAKE_OVER: become the owner of some slots of a lost shard.
+
+    If this shard still has a parcel for the lost shard, the contents of those slots are installed
+    from it. The counters of ids, deliveries and versions are raised to the given value, and the
+    result is the highest of them.
+
+    The command does nothing unless the map and the parcel are as its sender saw them, so one that
+    arrives late cannot give a slot a second owner.
+    """
+    table = machine.shards
+    executor = machine.executor
+    counter, parcel_entry, seen_map, rows = takeover  # each row is (slot, new epoch)
+    if seen_map != table.map:
         return EMPTY, b""
-    if not lost or table.number in lost or parcel and parcel.label.target not in lost:
+    parcel = None
+    if parcel_entry:
+        parcel = table.parcel
+        if parcel is None or parcel.label.entry != parcel_entry:
+            return EMPTY, b""
+
+    lost = table.map.lost
+    target_is_alive = parcel is not None and parcel.label.target not in lost
+    if not lost or table.number in lost or target_is_alive:
         return LIMIT, b"the other shard was not given up as lost"
     if counter > COUNTER_MAX:
         return LIMIT, b"the counter is too high"
-    if any(table.is_here[slot] or epoch <= seen.epochs[slot] for slot, epoch in rows):
+    if any(table.is_here[slot] or epoch <= seen_map.epochs[slot] for slot, epoch in rows):
         return LIMIT, b"a slot is here already, or its epoch does not rise"
+
     if parcel is not None:
-        if returning := parcel.label.slots & set_of(slot for slot, _ in rows):
-            install(machine, parcel, returning)
+        returning_slots = parcel.label.slots & set_of(slot for slot, _ in rows)
+        if returning_slots:
+            install(machine, parcel, returning_slots)
         table.parcel = None
     if rows:
-        table.set_map(
-            table.number, seen.with_rows((slot, table.number, epoch) for slot, epoch in rows)
-        )
+        new_map = seen_map.with_rows((slot, table.number, epoch) for slot, epoch in rows)
+        table.set_map(table.number, new_map)
         table.received_index = executor.index
     executor.next_message_id = max(executor.next_message_id, counter)
     executor.leases.next_delivery = max(executor.leases.next_delivery, counter)

@@ -13,15 +13,19 @@ from raftnet.wire.slots import slot_of, slot_of_delivery, slot_of_session
 
 
 def release(machine: MachineState, contents: Contents) -> None:
-    """Cut the ties between the contents and the rest of the machine."""
+    """Prepare the contents to leave the machine: end their waiting requests, and remove the
+    references between stored replies and leases that will be on different shards."""
     _end_waits(machine, contents)
     _write_out_lease_replies(machine, contents.slots)
 
 
 def _end_waits(machine: MachineState, contents: Contents) -> None:
-    executor, queues, sessions = machine.executor, set(contents.queues), set(contents.sessions)
+    """Cancel the waiting requests whose session or queue is among the contents."""
+    executor = machine.executor
+    queues = set(contents.queues)
+    sessions = set(contents.sessions)
     for wait in list(executor.waits.pending.values()):
-        if wait.session in sessions:  # the reply must be in the session before that leaves
+        if wait.session in sessions:  # store the reply before the session leaves
             machine.sessions.complete(
                 wait.session,
                 wait.first_sequence,
@@ -30,29 +34,32 @@ def _end_waits(machine: MachineState, contents: Contents) -> None:
             )
         if wait.session in sessions or wait.queue in queues:
             executor.end_wait(wait, CANCELLED)
-    contents.queues[:] = filter(executor.queues.by_name.__contains__, contents.queues)
+    # A queue that had nothing but waiters no longer exists.
+    contents.queues[:] = [name for name in contents.queues if name in executor.queues.by_name]
 
 
 def _write_out_lease_replies(machine: MachineState, slots: int) -> None:
-    """A kept reply only refers to its leases. Store it in full if they will be on another shard."""
+    """Store a reply with its messages if moving `slots` separates its session from its leases.
 
-    def leaves(slot: int | None) -> bool:
-        return slot is not None and slots >> slot & 1 == 1
+    A stored reply normally only refers to its leases (clients/keptleases.py).
+    """
+
+    def is_moving(slot: int | None) -> bool:
+        return slot is not None and (slots >> slot) & 1 == 1
 
     sessions = machine.sessions
     for session_id, session in sessions.by_id.items():
-        for at, reply in enumerate(session.replies):
-            if (
-                reply is not None
-                and keptleases.is_kept(reply)
-                and any(
-                    leaves(slot_of_delivery(delivery)) != leaves(slot_of_session(session_id))
-                    for delivery, _ in keptleases.references(reply)
-                )
-            ):
-                full = keptleases.sent_again(reply, machine.executor.leases, machine.time_ms)
-                session.replies[at] = full
-                sessions.kept_bytes += len(full) - len(reply)
+        for index, reply in enumerate(session.replies):
+            if reply is None or not keptleases.is_kept(reply):
+                continue
+            will_be_separated = any(
+                is_moving(slot_of_delivery(delivery)) != is_moving(slot_of_session(session_id))
+                for delivery, _ in keptleases.references(reply)
+            )
+            if will_be_separated:
+                full_reply = keptleases.sent_again(reply, machine.executor.leases, machine.time_ms)
+                session.replies[index] = full_reply
+                sessions.kept_bytes += len(full_reply) - len(reply)
 
 
 def copy(source: MachineState, target: MachineState, contents: Contents) -> None:
@@ -63,25 +70,30 @@ def copy(source: MachineState, target: MachineState, contents: Contents) -> None
     for name in contents.queues:
         queue = old.queues.by_name[name]
         new.queues.adopt(name, queue)
-        new.configured += queue.settings is not None
+        if queue.settings is not None:
+            new.configured += 1
         new.dedup_count += len(queue.dedup or ())
         for lease in queue.leases(old.leases):
             new.leases.restore(lease)
         for subscriber in queue.subscribers:
-            new.topics.index(name, subscriber, True)
+            new.topics.index(name, subscriber, subscribed=True)
     new.kv.adopt(contents.keys, contents.items)
-    for cursor in contents.schedules:
-        new.schedules.set(cursor, old.schedules.by_key[cursor]._replace(version=new.index))
+    for schedule_key in contents.schedules:
+        new.schedules.set(
+            schedule_key, old.schedules.by_key[schedule_key]._replace(version=new.index)
+        )
     for session_id in contents.sessions:
         session = source.sessions.by_id[session_id]
         session.used_ms = target.time_ms
-        target.sessions.restore(session_id, session, sum(map(len, filter(None, session.replies))))
-    for session_id, last in contents.closed_sessions:
-        target.sessions.closed.add(session_id, last, target.time_ms)
+        reply_bytes = sum(map(len, filter(None, session.replies)))
+        target.sessions.restore(session_id, session, reply_bytes)
+    for session_id, last_sequence in contents.closed_sessions:
+        target.sessions.closed.add(session_id, last_sequence, target.time_ms)
 
 
 def raise_counters(source: MachineState, target: MachineState) -> None:
-    """Keep ids, deliveries and versions rising in the slots that move."""
+    """Raise the target's counters to at least the source's, so that message ids, deliveries and key
+    versions keep rising in the slots that move."""
     old, new = source.executor, target.executor
     new.next_message_id = max(new.next_message_id, old.next_message_id)
     new.leases.next_delivery = max(new.leases.next_delivery, old.leases.next_delivery)
@@ -93,15 +105,16 @@ def remove(machine: MachineState, contents: Contents) -> None:
     executor = machine.executor
     for name in contents.queues:
         queue = executor.queues.give_away(name)
-        executor.configured -= queue.settings is not None
+        if queue.settings is not None:
+            executor.configured -= 1
         executor.dedup_count -= len(queue.dedup or ())
         for lease in list(queue.leases(executor.leases)):
             executor.leases.end(lease)
         for subscriber in queue.subscribers:
-            executor.topics.index(name, subscriber, False)
+            executor.topics.index(name, subscriber, subscribed=False)
     executor.kv.give_away(contents.keys, contents.items)
-    for cursor in contents.schedules:
-        executor.schedules.set(cursor, None)
+    for schedule_key in contents.schedules:
+        executor.schedules.set(schedule_key, None)
     for session_id in contents.sessions:
         machine.sessions.give_away(session_id)
     for session_id, _ in contents.closed_sessions:
@@ -114,9 +127,9 @@ def cut_links(machine: MachineState, slots: int) -> None:
     executor = machine.executor
     for name, queue in list(executor.queues.by_name.items()):
         settings = queue.settings
-        if settings and settings.dead_letter and slots >> slot_of(settings.dead_letter) & 1:
+        if settings and settings.dead_letter and (slots >> slot_of(settings.dead_letter)) & 1:
             queue.settings = settings._replace(dead_letter=b"")
         for subscriber in queue.subscribers:
-            if slots >> slot_of(subscriber) & 1:
-                executor.topics.set(name, subscriber, False)
+            if (slots >> slot_of(subscriber)) & 1:
+                executor.topics.set(name, subscriber, subscribed=False)
                 executor.queues.settle(name)
