@@ -18,59 +18,75 @@ from raftnet.machine.paging.page import SHARED_BYTES_MIN, Body, Page, PagedBody
 from raftnet.machine.paging.pager import Pager
 from raftnet.machine.snapshot.pagetable import PageTable, describe
 
-SHARED_SINCE = 4  # the version of the replicated state
-REFERENCE = 1 << 31  # a length field from here on is this plus the number of a body
+SHARED_SINCE = 4  # equal bodies are stored once since this state version
+REFERENCE = 1 << 31  # a length field of REFERENCE + n refers to the large body number n
 IN_PAGE = 1 << 30  # the length field of a single message with a reference to a page
 ROW_WEIGHT = 32  # a packed row counts as this many bytes of a piece, for its load time
+_PAGE_WEIGHT = 8 * ROW_WEIGHT  # the same for the description of a page
+_PAGE_REFERENCE_BYTES = 8
 
 
 class BodyWriter:
-    """The large bodies that one snapshot contains so far. With `reads_pages`, all bodies are
-    compared by a digest of their bytes, so paged ones need not stay in memory. With `extents`,
-    it refers to written pages, and appends their extents."""
+    """Encodes the bodies of one snapshot, and remembers the large ones that it has written.
+
+    With `reads_pages`, all bodies are compared by a digest of their bytes, so paged ones need not
+    stay in memory. With `extents`, the snapshot refers to written pages instead of containing their
+    bodies, and the extent of each such page is appended to that list.
+    """
 
     def __init__(
         self, state_version: int, reads_pages: bool = False, extents: list[Any] | None = None
     ) -> None:
         self.refers = extents is not None
-        self.weight = 0  # of the packed rows of the last item; its reader resets it
+        self.weight = 0  # the weight of the rows encoded since the caller last reset this
         self._extents = [] if extents is None else extents
-        self._firsts: dict[Page, int] = {}  # the reference to each page's first body
+        self._page_references: dict[Page, int] = {}  # the reference to each page's first body
         self._reads_pages = reads_pages
         self._shares = state_version >= SHARED_SINCE
-        self._next = REFERENCE
-        self._in_memory: dict[bytes, int] = {}
-        self._paged: dict[Page, array[int]] = {}  # by the number in the page; 0: not written
+        self._next_reference = REFERENCE
+        self._in_memory: dict[bytes, int] = {}  # the references, by the body or its digest
+        # The references of paged bodies, by page and number in the page; 0 if not written yet.
+        self._paged: dict[Page, array[int]] = {}
 
     def encode(self, body: Body) -> tuple[int, bytes]:
         """Return the length field and the bytes to write for the next body."""
         if self.refers and type(body) is PagedBody and body.page.extent is not None:
-            description = b"" if body.page in self._firsts else self._add(body.page)
-            return IN_PAGE, (self._firsts[body.page] + body.number).to_bytes(8) + description
-        return self._contain(body)
+            description = b""
+            if body.page not in self._page_references:
+                description = self._add_page(body.page)
+            reference = self._page_references[body.page] + body.number
+            return IN_PAGE, reference.to_bytes(_PAGE_REFERENCE_BYTES) + description
+        return self._encode_inline(body)
 
     def encode_rows(
         self, bodies: Iterable[Any], room: int
     ) -> tuple[list[int], list[int], list[bytes]]:
-        """Encode bodies until their weight and bytes reach `room`. Returns their references, the
-        length fields of those whose reference is 0, and the bytes to write."""
+        """Encode the bodies of consecutive messages, until their weight and bytes reach `room`.
+
+        Returns three lists: for each body, its reference into a page, or 0 if the snapshot contains
+        the body; the length fields of the contained bodies; and the bytes to write, which are the
+        contained bodies followed by the descriptions of new pages.
+        """
         references, lengths, contained, descriptions = [], [], [], []
-        page, first, firsts = None, 0, self._firsts
+        page_references = self._page_references
+        page = None  # the last page that was referred to
+        first_reference = 0  # the reference to that page's first body
         for body in bodies:
             if type(body) is PagedBody and body.page is page:
-                references.append(first + body.number)
+                references.append(first_reference + body.number)
                 continue
             if type(body) is PagedBody and body.page.extent is not None:
                 page = body.page
-                if page not in firsts:
-                    descriptions.append(self._add(page))
-                    room -= len(descriptions[-1]) + 8 * ROW_WEIGHT
-                    self.weight += 8 * ROW_WEIGHT
-                first = firsts[page]
-                references.append(first + body.number)
+                if page not in page_references:
+                    descriptions.append(self._add_page(page))
+                    room -= len(descriptions[-1]) + _PAGE_WEIGHT
+                    self.weight += _PAGE_WEIGHT
+                first_reference = page_references[page]
+                references.append(first_reference + body.number)
             else:
+                # A small body in memory is written as it is, which saves a call.
                 if type(body) is PagedBody or (length := len(body)) >= SHARED_BYTES_MIN:
-                    length, body = self._contain(body)
+                    length, body = self._encode_inline(body)
                 references.append(0)
                 lengths.append(length)
                 contained.append(body)
@@ -80,28 +96,34 @@ class BodyWriter:
         self.weight += ROW_WEIGHT * len(references)
         return references, lengths, contained + descriptions
 
-    def _add(self, page: Page) -> bytes:
+    def _add_page(self, page: Page) -> bytes:
+        """Give a page the next number, and return the description to write for it."""
         self._extents.append(page.extent)
-        self._firsts[page] = len(self._firsts) + 1 << 8
+        page_number = len(self._page_references) + 1
+        self._page_references[page] = page_number << 8  # the low byte is for the body's number
         return describe(page)
 
-    def _contain(self, body: Body) -> tuple[int, bytes]:
+    def _encode_inline(self, body: Body) -> tuple[int, bytes]:
+        """Return (length field, bytes) for a body that the snapshot itself contains. If an equal
+        large body was written before, that is (reference to it, b"")."""
         assert not (type(body) is PagedBody and body.page.is_lost), "no placeholder is stored"
         length = len(body)
         if self._shares and length >= SHARED_BYTES_MIN:
+            # Find the reference of an equal body, or else record the next one for this body.
             if self._reads_pages:
                 body = bytes(body)
-                reference = self._in_memory.setdefault(_digest(body), self._next)
+                reference = self._in_memory.setdefault(_digest(body), self._next_reference)
             elif isinstance(body, bytes):
-                reference = self._in_memory.setdefault(body, self._next)
+                reference = self._in_memory.setdefault(body, self._next_reference)
             else:
                 references = self._paged.get(body.page)
                 if references is None:
                     references = self._paged[body.page] = array("I", [0]) * len(body.page.ends)
-                reference = references[body.number] = references[body.number] or self._next
-            if reference != self._next:
+                reference = references[body.number] or self._next_reference
+                references[body.number] = reference
+            if reference != self._next_reference:
                 return reference, b""
-            self._next += 1
+            self._next_reference += 1
         return length, body.__bytes__()  # faster than bytes()
 
 
@@ -112,33 +134,44 @@ def _digest(body: bytes) -> bytes:
 
 
 class BodyReader:
-    """The large bodies that were loaded from one snapshot so far. It pages them as it goes."""
+    """Decodes the bodies of one snapshot, and pages them if the pager is paging. It remembers the
+    large ones, to which later messages may refer."""
 
     def __init__(self, state_version: int, pager: Pager, pages: PageTable | None = None) -> None:
         self._pages = pages  # None: references to pages are invalid
         self._shares = state_version >= SHARED_SINCE
         self._pager = pager
-        self._bodies: list[Body] = []
-        self.taken_bytes = 0  # of the last `take_all`; len() of a paged body is slow
+        self._bodies: list[Body] = []  # the large bodies, by their numbers
+        # The total size of the bodies of the last `take_all` or `take_rows`. Callers use this
+        # because len() of a paged body is slow.
+        self.taken_bytes = 0
 
     def take(
         self, piece: bytes, offset: int, length: int, queue: bytes, place: int = 0
     ) -> tuple[Body, int]:
-        """Return the body that has this length field, and the offset after its bytes."""
+        """Return the body that has the length field `length`, and the offset after its bytes.
+
+        `queue` and `place` are those of its message. Without a place, the body cannot refer to a
+        page.
+        """
         if length >= REFERENCE:
             if length - REFERENCE >= len(self._bodies):
                 raise MalformedError("invalid snapshot: a message refers to an unknown body")
             return self._bodies[length - REFERENCE], offset
-        if length == IN_PAGE and place and offset + 8 <= len(piece):
+        if length == IN_PAGE and place and offset + _PAGE_REFERENCE_BYTES <= len(piece):
+            reference_end = offset + _PAGE_REFERENCE_BYTES
+            reference = int.from_bytes(piece[offset:reference_end])
             (paged,), _, end = self._table().take(
-                piece, offset + 8, (int.from_bytes(piece[offset : offset + 8]),), queue, (place,)
+                piece, reference_end, (reference,), queue, (place,)
             )
             return paged, end
         end = offset + length
         if end > len(piece):
             raise MalformedError("invalid snapshot: a message is truncated")
         data = piece[offset:end]
-        body = self._pager.page_out(queue, data) if self._pager.is_paging else data
+        body: Body = data
+        if self._pager.is_paging:
+            body = self._pager.page_out(queue, data)
         if self._shares and length >= SHARED_BYTES_MIN:
             self._bodies.append(body)
         return body, end
@@ -146,29 +179,31 @@ class BodyReader:
     def take_all(
         self, piece: bytes, offset: int, lengths: Sequence[int], queue: bytes
     ) -> tuple[Sequence[Body], int]:
-        """Call `take` for consecutive bodies, but faster."""
+        """Return the consecutive bodies with these length fields, and the offset after them. This
+        is faster than calling `take` for each."""
         shortest, longest = min(lengths, default=0), max(lengths, default=0)
         ends = list(accumulate(lengths, initial=offset))
         if ends[-1] > len(piece):  # some are references, or the piece is truncated
-            found = []
+            taken = []
             for length in lengths:
                 body, offset = self.take(piece, offset, length, queue)
-                found.append(body)
-            self.taken_bytes = sum(map(len, found))
-            return found, offset
+                taken.append(body)
+            self.taken_bytes = sum(map(len, taken))
+            return taken, offset
         self.taken_bytes = ends[-1] - offset
         bodies: Sequence[Body]
         if self._pager.pages_size(shortest):
             bodies = self._pager.page_out_joined(queue, memoryview(piece)[offset:], lengths)
         else:
             loaded = [piece[start:end] for start, end in pairwise(ends)]
-            bodies = self._pager.page_out_all(queue, loaded) if self._pager.is_paging else loaded
+            bodies = loaded
+            if self._pager.is_paging:
+                bodies = self._pager.page_out_all(queue, loaded)
         if self._shares and longest >= SHARED_BYTES_MIN:
-            self._bodies += (
-                bodies
-                if shortest >= SHARED_BYTES_MIN
-                else [body for body in bodies if len(body) >= SHARED_BYTES_MIN]
-            )
+            if shortest >= SHARED_BYTES_MIN:
+                self._bodies += bodies
+            else:
+                self._bodies += [body for body in bodies if len(body) >= SHARED_BYTES_MIN]
         return bodies, ends[-1]
 
     def take_rows(
@@ -180,19 +215,32 @@ class BodyReader:
         queue: bytes,
         places: Sequence[int],
     ) -> tuple[Sequence[Body], int]:
-        """Return the bodies of one `encode_rows`, and the offset after them."""
+        """Return the bodies that one `encode_rows` wrote, in order, and the offset after them.
+
+        `references` has each body's reference into a page, or 0 if the body is contained in the
+        piece. `lengths` has the length fields of the contained bodies.
+        """
         contained, offset = self.take_all(piece, offset, lengths, queue)
-        wanted = references
-        if lengths:
-            wanted, places = list(filter(None, references)), list(compress(places, references))
-        paged, size, offset = self._table().take(piece, offset, wanted, queue, places)
+        page_references = references
+        if lengths:  # leave out the contained bodies
+            page_references = list(filter(None, references))
+            places = list(compress(places, references))
+        paged, size, offset = self._table().take(piece, offset, page_references, queue, places)
         self.taken_bytes += size
-        if not (paged and contained):
-            return paged or contained, offset
-        these, those = iter(paged), iter(contained)
-        return [next(these if reference else those) for reference in references], offset
+        if not paged:
+            return contained, offset
+        if not contained:
+            return paged, offset
+
+        # Merge both kinds back into the order of the messages.
+        paged_left = iter(paged)
+        contained_left = iter(contained)
+        bodies = [next(paged_left if reference else contained_left) for reference in references]
+        return bodies, offset
 
     def _table(self) -> PageTable:
+        """Return the page table, and tell the pager that the machine has pages. Raises
+        MalformedError if this snapshot may not refer to pages."""
         if self._pages is None:
             raise MalformedError("invalid snapshot: a parcel or an older state refers to pages")
         self._pager.has_pages = True

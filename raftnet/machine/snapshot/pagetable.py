@@ -17,11 +17,12 @@ from raftnet.errors import MalformedError
 from raftnet.machine.paging.page import Page, PagedBody
 from raftnet.machine.paging.pager import Pager
 
-PAGES_SINCE = 5  # the version of the replicated state
+PAGES_SINCE = 5  # snapshots may refer to pages since this state version
 
 
 def describe(page: Page) -> bytes:
-    """Return what follows the first reference to a page."""
+    """Return the description of a page, which follows the first reference to it: the number of its
+    bodies minus 1, and the end offset of each."""
     count = len(page.ends) - 1
     return struct.pack(f">B{count}I", count - 1, *page.ends[1:])
 
@@ -31,9 +32,10 @@ class PageTable:
 
     def __init__(self, pager: Pager) -> None:
         self._pager = pager
-        # Each page, its bodies that are in use, and the queue and place of its first use.
+        # For each page: the Page, its PagedBodies by number (None if unused so far), and the queue
+        # and place of the first message that refers to it.
         self._rows: list[tuple[Page, list[PagedBody | None], tuple[bytes, int]]] = []
-        self._arrived = 0
+        self._arrived = 0  # the number of pages whose bytes or extents have arrived
 
     @property
     def missing(self) -> int:
@@ -48,55 +50,80 @@ class PageTable:
         queue: bytes,
         places: Sequence[int],
     ) -> tuple[list[PagedBody], int, int]:
-        """Return the bodies, their total size, and the offset after the new pages' descriptions.
-        Equal references give the same object, so the copies of a topic share it."""
-        found: list[PagedBody] = []
-        rows, size, first, end = self._rows, 0, 0, 0
-        for reference in (rest := iter(references)):
-            if not first <= reference < end:
-                if is_new := reference >> 8 == len(rows) + 1:
-                    offset = self._add(piece, offset, (queue, places[len(found)]))
-                if not 1 <= reference >> 8 <= len(rows):
+        """Resolve references to bodies in pages. The first reference to a page reads its
+        description from `piece` at `offset`. `queue` and `places` are those of the messages.
+
+        Returns (bodies, their total size, offset after the descriptions). Equal references give the
+        same object, so the copies of a topic share it.
+        """
+        taken: list[PagedBody] = []
+        rows = self._rows
+        size = 0
+        first = end = 0  # the range of the references into the current page
+        remaining = iter(references)
+        for reference in remaining:
+            if not first <= reference < end:  # switch to another page
+                index = len(taken)
+                page_number = reference >> 8
+                is_new = page_number == len(rows) + 1
+                if is_new:
+                    offset = self._add(piece, offset, first_use=(queue, places[index]))
+                if not 1 <= page_number <= len(rows):
                     raise MalformedError("invalid snapshot: a message refers to an unknown page")
-                page, bodies, _ = rows[(reference >> 8) - 1]
-                ends, first = page.ends, reference & ~255
-                if reference >= (end := first + len(bodies)):
+                page, bodies, _ = rows[page_number - 1]
+                ends = page.ends
+                body_count = len(bodies)
+                first = page_number << 8
+                end = first + body_count
+                if reference >= end:
                     raise MalformedError("invalid snapshot: a message refers to an unknown body")
-                if is_new and references[len(found) : len(found) + len(bodies)] == [
-                    *range(first, end)
-                ]:  # the whole page in order, as in a backlog
-                    bodies[:] = whole = list(map(PagedBody, repeat(page), range(len(bodies))))
-                    found += whole
+
+                # In a backlog, the next references are usually the whole page in order.
+                if is_new and references[index : index + body_count] == list(range(first, end)):
+                    bodies[:] = whole_page = list(map(PagedBody, repeat(page), range(body_count)))
+                    taken += whole_page
                     size += ends[-1]
-                    next(islice(rest, len(whole) - 1, len(whole) - 1), None)  # skips them
+                    # Skip the page's other references.
+                    next(islice(remaining, body_count - 1, body_count - 1), None)
                     continue
             number = reference - first
-            if (body := bodies[number]) is None:
+            body = bodies[number]
+            if body is None:
                 body = bodies[number] = PagedBody(page, number)
             size += ends[number + 1] - ends[number]
-            found.append(body)
-        return found, size, offset
+            taken.append(body)
+        return taken, size, offset
 
     def _add(self, piece: bytes, offset: int, first_use: tuple[bytes, int]) -> int:
+        """Add the page whose description (see `describe`) is at `offset`, and return the offset
+        after the description."""
         count = int.from_bytes(piece[offset : offset + 1]) + 1
-        if (end := offset + 1 + 4 * count) > len(piece):
+        end = offset + 1 + 4 * count
+        if end > len(piece):
             raise MalformedError("invalid snapshot: the description of a page is truncated")
         ends = [0, *struct.unpack_from(f">{count}I", piece, offset + 1)]
         if not ends[1] or ends != sorted(ends):
             raise MalformedError("invalid snapshot: the bodies of a page are out of order")
-        page = Page(_not_stored if self._pager.store is None else self._pager.store.load)
-        page.data, page.ends = None, array("I", ends)
+        if self._pager.store is None:
+            page = Page(_not_stored)
+        else:
+            page = Page(self._pager.store.load)
+        page.data = None
+        page.ends = array("I", ends)
         self._pager.adopt(page)
         self._rows.append((page, [None] * count, first_use))
         return end
 
     def link(self) -> None:
-        """Chain the pages for reading ahead. Groups and delays are not listed in order of place."""
-        for (page, _, _), (following, _, _) in pairwise(sorted(self._rows, key=itemgetter(2))):
+        """Link each page to the next, for reading ahead. The pages are first sorted by queue and
+        place, because a snapshot does not list groups and delayed messages in order of place."""
+        pages = [page for page, _, _ in sorted(self._rows, key=itemgetter(2))]
+        for page, following in pairwise(pages):
             page.following = ref(following)
 
     def feed(self, piece: bytes) -> None:
-        """Take the next page's bytes, which are followed by a zero byte, or b"" if it is lost."""
+        """Store the bytes of the next page. `piece` has them followed by a zero byte, or is empty
+        if the page is lost."""
         if not piece and self._pager.losses is not None:
             self._lose()
             return
@@ -108,7 +135,8 @@ class PageTable:
             self._pager.store.add(page)
 
     def adopt(self, extents: Sequence[Any]) -> None:
-        """Take the places of all pages in the store's files; None for a lost page."""
+        """Give each page its extent in the page files, instead of its bytes. An extent of None
+        means that the page is lost."""
         if len(extents) != self.missing:
             raise MalformedError(
                 f"invalid snapshot: it refers to {self.missing} pages, but lists {len(extents)}"
@@ -117,14 +145,18 @@ class PageTable:
             if extent is None:
                 self._lose()
             else:
-                self._arrive(extent.size).extent = extent
+                page = self._arrive(extent.size)
+                page.extent = extent
 
     def _lose(self) -> None:
-        self._pager.losses.lose(self._rows[self._arrived][0])
+        """Mark the next page as lost, so that it reads as placeholders (../losses.py)."""
+        page, _, _ = self._rows[self._arrived]
+        self._pager.losses.lose(page)
         self._arrived += 1
 
     def _arrive(self, size: int) -> Page:
-        page = self._rows[self._arrived][0]
+        """Count the next page as arrived and return it, after checking that it has `size` bytes."""
+        page, _, _ = self._rows[self._arrived]
         self._arrived += 1
         if size != page.ends[-1]:
             raise MalformedError(
@@ -135,4 +167,5 @@ class PageTable:
 
 
 def _not_stored(_: Page) -> bytes:
+    """Stand in for `PageStore.load` in a machine without page files."""
     raise MalformedError("the snapshot's pages were not loaded")
