@@ -24,15 +24,15 @@ def throttle_items(machine: MachineState) -> Iterator[bytes]:
 
 
 class ThrottleLoader:
-    """The loader of that section."""
+    """Loads the items of `throttle_items`."""
 
     def __init__(self, machine: MachineState) -> None:
         self._throttle = machine.executor.throttle
-        self._name = b""
+        self._name = b""  # the queue of the previous item
 
     def item(self, piece: bytes, offset: int, first: bool) -> int:
         """Load the allowance or the credit of one queue, and return the offset after it."""
-        if not self._throttle.is_on:
+        if not self._throttle.is_on:  # the first item
             self._throttle.set(Allowance(*take(LAYOUT, piece, offset)))
             if not self._throttle.is_on:
                 raise MalformedError("invalid snapshot: the throttle is off")
@@ -49,21 +49,22 @@ class ThrottleLoader:
 
 
 def period_items(machine: MachineState) -> Iterator[bytes]:
-    """Yield the periods of deduplication ids whose window was shortened, by queue and age."""
-    found = {
+    """Yield the periods of deduplication ids whose window was shortened, by queue and age. A period
+    is a range of message ids whose deduplication ids expire together."""
+    dedups = {
         name: queue.dedup for name, queue in machine.executor.queues.by_name.items() if queue.dedup
     }
-    for name in sorted(found):
-        for period in found[name].shortened():
+    for name in sorted(dedups):
+        for period in dedups[name].shortened():
             yield name_item(name) + _PERIOD.pack(period.end_id, period.expires_ms)
 
 
 class PeriodLoader:
-    """The loader of that section."""
+    """Loads the items of `period_items`."""
 
     def __init__(self, machine: MachineState) -> None:
         self._executor = machine.executor
-        self._last = (b"", 0)
+        self._last = (b"", 0)  # the queue and the end id of the previous period
 
     def item(self, piece: bytes, offset: int, first: bool) -> int:
         """Load one period, and return the offset after it."""

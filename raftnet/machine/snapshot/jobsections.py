@@ -14,7 +14,7 @@ def subscription_items(machine: MachineState) -> Iterator[bytes]:
 
 
 class SubscriptionLoader:
-    """The loader of that section."""
+    """Loads the items of `subscription_items`."""
 
     def __init__(self, machine: MachineState) -> None:
         self._executor = machine.executor
@@ -30,7 +30,7 @@ class SubscriptionLoader:
         if len(executor.queues.make(topic).subscribers) >= executor.config.subscribers_max:
             raise MalformedError("invalid snapshot: too many subscriptions")
         self._last = topic, name
-        executor.topics.set(topic, name, True)
+        executor.topics.set(topic, name, subscribed=True)
         return offset
 
     def end(self) -> None:
@@ -44,7 +44,7 @@ def schedule_items(machine: MachineState) -> Iterator[bytes]:
 
 
 class ScheduleLoader:
-    """The loader of that section."""
+    """Loads the items of `schedule_items`."""
 
     def __init__(self, machine: MachineState) -> None:
         self._table = machine.executor.schedules
@@ -57,11 +57,15 @@ class ScheduleLoader:
         key = row.queue, row.name
         if key <= self._last:
             raise MalformedError("invalid snapshot: schedules are out of order")
+        if row.next_s:
+            has_valid_plan = row.next_s > row.last_s
+        else:  # no tick is planned yet
+            has_valid_plan = not row.offset_s
         if (
             not row.rule
             or self._table.why_invalid(row)
             or not 1 <= row.version <= self._index
-            or (row.next_s <= row.last_s if row.next_s else row.offset_s)
+            or not has_valid_plan
         ):
             raise MalformedError("invalid snapshot: invalid schedule")
         self._last = key

@@ -1,8 +1,9 @@
-"""The section of a snapshot that says when plain messages were sent (senttimes.py). All others say
-it themselves (messagesection.py).
+"""The section of a snapshot with the enqueue times of plain messages (senttimes.py). Every other
+message is stored with its own time (messagesection.py).
 
-Rules: as in sections.py. For each queue and priority, in that order, how many messages in a row
-have which time. Where nothing is known, there is no item.
+The rules of sections.py apply. The items are sorted by queue and priority. Each has a list of
+*runs*: a number of consecutive messages, and the time that they share. A priority without any known
+time has no item.
 """
 
 import struct
@@ -15,48 +16,50 @@ from raftnet.machine.machinestate import MachineState
 from raftnet.machine.snapshot.queuesections import places_of
 from raftnet.machine.snapshot.sectionitems import name_item, take, take_name
 
-RUNS_MAX = 1_000  # of an item: with more, the next one goes on
-_HEAD = struct.Struct(">BI")  # priority, count
+RUNS_MAX = 1_000  # per item; further runs continue in the next item
+_HEAD = struct.Struct(">BI")  # priority, number of runs
 
 
 def sent_items(machine: MachineState) -> Iterator[bytes]:
-    """The times of all plain messages."""
+    """Yield the enqueue times of all plain messages."""
     by_name = machine.executor.queues.by_name
     for name in sorted(by_name):
         queue = by_name[name]
         for priority, level in ((0, queue), *sorted((queue.levels or {}).items())):
-            times = queue.sent if not priority else (queue.sent_above or {}).get(priority)
+            if priority:
+                times = (queue.sent_above or {}).get(priority)
+            else:
+                times = queue.sent
+            # Times never fall, so if the last message's is unknown (0), all are.
             if times is None or not level.ids or not time_of(times, level.ids[-1]):
                 continue
-            found = runs(times, places_of(level))
-            while some := list(islice(found, RUNS_MAX)):
-                counts, times = zip(*some, strict=True)
-                yield b"".join(
-                    (
-                        name_item(name),
-                        _HEAD.pack(priority, len(some)),
-                        struct.pack(f">{len(some)}I{len(some)}Q", *counts, *times),
-                    )
-                )
+            remaining_runs = runs(times, places_of(level))
+            while item_runs := list(islice(remaining_runs, RUNS_MAX)):
+                counts, run_times = zip(*item_runs, strict=True)
+                run_count = len(item_runs)
+                columns = struct.pack(f">{run_count}I{run_count}Q", *counts, *run_times)
+                yield b"".join((name_item(name), _HEAD.pack(priority, run_count), columns))
 
 
 class SentLoader:
-    """Loads them."""
+    """Loads the items of `sent_items`, after the messages themselves."""
 
     def __init__(self, machine: MachineState) -> None:
         self._queues = machine.executor.queues
         self._time_ms = machine.time_ms
         self._last = (b"", 0)  # queue and priority of the last item
-        self._is_full = False  # it may go on in the next one
-        self._places: Iterator[int] = iter(())  # of its messages that have no time yet
-        self._sent = no_times()
-        self._ms = -1  # the last time
+        self._is_full = False  # the last item had RUNS_MAX runs, so the next may continue it
+        # These three describe the current queue and priority.
+        self._places: Iterator[int] = iter(())  # the places of the messages without a time yet
+        self._sent = no_times()  # the array that is being filled
+        self._previous_ms = -1  # the time of the last run
 
     def item(self, piece: bytes, offset: int, _: bool) -> int:
-        """Some runs; the offset behind them."""
+        """Load the runs of one item, and return the offset after it."""
         name, offset = take_name(piece, offset)
         priority, count = take(_HEAD, piece, offset)
-        layout = struct.Struct(f">{min(count, RUNS_MAX + 1)}I{min(count, RUNS_MAX + 1)}Q")
+        capped_count = min(count, RUNS_MAX + 1)  # `count` is checked below
+        layout = struct.Struct(f">{capped_count}I{capped_count}Q")
         numbers = take(layout, piece, offset + _HEAD.size)
         if (name, priority) > self._last:
             self._begin(name, priority)
@@ -65,40 +68,47 @@ class SentLoader:
         if not 1 <= count <= RUNS_MAX:
             raise MalformedError("invalid snapshot: an item has too many enqueue times, or none")
         self._is_full = count == RUNS_MAX
-        for many, ms in zip(numbers[:count], numbers[count:], strict=True):
-            place = next(self._places, 0)
-            if not (place and many and self._ms < ms <= self._time_ms):
+        for message_count, sent_ms in zip(numbers[:count], numbers[count:], strict=True):
+            place = next(self._places, 0)  # of the run's first message; 0 if none is left
+            if not (place and message_count and self._previous_ms < sent_ms <= self._time_ms):
                 raise MalformedError(
                     "invalid snapshot: enqueue times refer to missing messages or do not increase"
                 )
-            if ms:
-                self._sent.extend((place, ms))
-            self._ms = ms
-            if many > 1 and next(islice(self._places, many - 2, None), 0) == 0:
+            if sent_ms:
+                self._sent.extend((place, sent_ms))
+            self._previous_ms = sent_ms
+            # Skip the run's other messages, and check that its last one exists.
+            if message_count > 1 and next(islice(self._places, message_count - 2, None), 0) == 0:
                 raise MalformedError("invalid snapshot: there are more enqueue times than messages")
         return offset + _HEAD.size + layout.size
 
     def _begin(self, name: bytes, priority: int) -> None:
+        """Finish the previous queue and priority, and start to load the times of this one."""
         self._finish()
         self._last = name, priority
         queue = self._queues.by_name.get(name)
-        level = queue if not priority else queue and (queue.levels or {}).get(priority)
+        level = None
+        if queue is not None:
+            level = (queue.levels or {}).get(priority) if priority else queue
         if queue is None or not level or not level.ids:
             raise MalformedError(
                 "invalid snapshot: there are enqueue times for a queue without messages"
             )
         self._places = iter(level.ids)
         self._sent = no_times()
-        self._ms = -1
+        self._previous_ms = -1
         if not priority:
             queue.sent = self._sent
         else:
             queue.sent_above = (queue.sent_above or {}) | {priority: self._sent}
 
     def _finish(self) -> None:
-        if next(self._places, 0) or self._last[0] and not self._ms:
+        """Check that the runs of the current priority covered all its messages, and that at least
+        one time was known."""
+        name, _ = self._last  # empty before the first item
+        if next(self._places, 0) or (name and self._previous_ms == 0):
             raise MalformedError("invalid snapshot: enqueue times are missing for some messages")
 
     def end(self) -> None:
-        """The last priority is whole."""
+        """Check that the last priority is complete."""
         self._finish()

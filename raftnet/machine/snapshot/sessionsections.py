@@ -1,6 +1,8 @@
-"""The sections of a snapshot about clients: requests that wait, sessions, closed sessions.
+"""The sections of a snapshot about clients: waiting requests, sessions and closed sessions.
 
-Rules: as in sections.py.
+A session stores the replies to its recent requests, for retries. A request is identified by its
+session and its first sequence number, and the list `firsts` has that number for each reply. The
+rules of sections.py apply.
 """
 
 import struct
@@ -24,23 +26,24 @@ from raftnet.machine.snapshot.sectionitems import (
 )
 from raftnet.wire.requests import INTERNAL_SESSION, NO_SESSION
 
-_WAIT = struct.Struct(">16sQQQI")  # session, sequence, deadline, number, count; name
-_SESSION = struct.Struct(">16sQQ")  # id, last, used_ms; column of replies
+_WAIT = struct.Struct(">16sQQQI")  # session, sequence, deadline, number, count; the queue follows
+_SESSION = struct.Struct(">16sQQ")  # id, last sequence, used_ms; a column of replies follows
 
 
-# --- waits: in order of asking
+# --- waiting requests, in the order of their arrival
 
 
 def wait_items(machine: MachineState) -> Iterator[bytes]:
-    """All requests that wait."""
+    """Yield one item for each request that waits for a message."""
     for wait in machine.executor.waits.pending.values():
-        yield _WAIT.pack(
+        head = _WAIT.pack(
             wait.session, wait.first_sequence, wait.deadline_ms, wait.number, wait.count
-        ) + name_item(wait.queue)
+        )
+        yield head + name_item(wait.queue)
 
 
 class WaitLoader:
-    """Loads them."""
+    """Loads the items of `wait_items`."""
 
     def __init__(self, machine: MachineState) -> None:
         self._machine = machine
@@ -49,18 +52,18 @@ class WaitLoader:
         self._number = 0  # of the last wait
 
     def item(self, piece: bytes, offset: int, _: bool) -> int:
-        """One wait; the offset behind it."""
-        session, first, deadline_ms, number, count = take(_WAIT, piece, offset)
+        """Load one waiting request, and return the offset after it."""
+        session, first_sequence, deadline_ms, number, count = take(_WAIT, piece, offset)
         name, offset = take_name(piece, offset + _WAIT.size)
         if not self._number < number < self._waits.next_number or not count:
             raise MalformedError("invalid snapshot: waiting requests are out of order")
-        if (session, first) in self._waits.pending:
+        if (session, first_sequence) in self._waits.pending:
             raise MalformedError("invalid snapshot: a waiting request appears twice")
         queue = self._queues.make(name)
-        if queue.messages:
+        if queue.messages:  # only delivery limits let a queue have both messages and waiters
             check_may_hold_back(self._machine)
         self._number = number
-        wait = Wait(session, first, deadline_ms, number, name, count)
+        wait = Wait(session, first_sequence, deadline_ms, number, name, count)
         self._waits.restore(wait)
         queue.add_waiter(wait)
         return offset
@@ -72,11 +75,11 @@ class WaitLoader:
             self._machine.executor.limits.note(name, self._queues.by_name[name])
 
 
-# --- sessions: as Sessions.in_order; the reply of a request that waits is empty
+# --- sessions, in the order of Sessions.in_order; a waiting request has an empty reply
 
 
 def session_items(machine: MachineState) -> Iterator[bytes]:
-    """All sessions with what is kept for them."""
+    """Yield each session with its stored replies. A large session takes several items."""
     for session_id, session in machine.sessions.in_order():
         replies = [reply or b"" for reply in session.replies]
         yield from columns(
@@ -85,45 +88,47 @@ def session_items(machine: MachineState) -> Iterator[bytes]:
 
 
 class SessionLoader:
-    """Loads them."""
+    """Loads the items of `session_items`."""
 
     def __init__(self, machine: MachineState) -> None:
         self._machine = machine
         self._sessions = machine.sessions
         self._pending = machine.executor.waits.pending
         self._time_ms = machine.time_ms
-        self._head: tuple[bytes, int, int] | None = None  # of the last item
-        self._session: Session | None = None  # begun, not yet among the others
-        self._reply_bytes = 0  # of its replies
-        self._before = (False, 0, b"")  # place of the one before it
-        self._waiting = 0  # requests that wait, of all sessions
-        self._highest_delivery = 0  # to which any reply refers
+        self._head: tuple[bytes, int, int] | None = None  # the _SESSION fields of the last item
+        self._session: Session | None = None  # being loaded, and not yet added to the machine
+        self._reply_bytes = 0  # the total size of that session's replies
+        self._previous_order = (False, 0, b"")  # the sort key of the previous session
+        self._waiting = 0  # the number of waiting requests in all sessions so far
+        self._highest_delivery = 0  # the highest delivery number that any reply refers to
 
     def item(self, piece: bytes, offset: int, first: bool) -> int:
-        """Some replies, those of the session before it where a piece begins; the offset behind."""
+        """Load a session with some of its replies, and return the offset after the item.
+
+        The first item of a piece (`first`) may continue the previous session with more replies.
+        """
         head = take(_SESSION, piece, offset)
-        firsts, found, offset = take_column(piece, offset + _SESSION.size)
-        replies: list[bytes | None] = [*found]
+        session_id, last_sequence, used_ms = head
+        firsts, stored_replies, offset = take_column(piece, offset + _SESSION.size)
+        replies: list[bytes | None] = [*stored_replies]
         if head != self._head:
-            self._add()
+            self._finish_session()
             self._head = head
-            self._session = Session(head[2])
-            self._session.last = head[1]
+            self._session = Session(used_ms)
+            self._session.last = last_sequence
             self._reply_bytes = 0
         elif not (first and firsts):
             raise MalformedError("invalid snapshot: a session appears twice")
         session = self._session
         assert session is not None
-        if firsts and not (
-            ascending(firsts)
-            and firsts[-1] <= session.last
-            and firsts[0] > (session.firsts[-1] if session.firsts else 0)
-        ):
-            raise MalformedError("invalid snapshot: stored replies are out of order")
-        self._reply_bytes += sum(map(len, found))
+        if firsts:
+            previous_first = session.firsts[-1] if session.firsts else 0
+            if not ascending(firsts) or firsts[0] <= previous_first or firsts[-1] > session.last:
+                raise MalformedError("invalid snapshot: stored replies are out of order")
+        self._reply_bytes += sum(map(len, stored_replies))
         if not all(replies):
-            self._mark_waiting(head[0], session, firsts, replies)
-        for reply in found:
+            self._mark_waiting(session_id, session, firsts, replies)
+        for reply in stored_replies:
             if keptleases.is_kept(reply):
                 self._check_leases(reply)
         session.firsts.extend(firsts)
@@ -137,14 +142,16 @@ class SessionLoader:
         firsts: tuple[int, ...],
         replies: list[bytes | None],
     ) -> None:
-        for place, reply in enumerate(replies):
+        """Replace each empty reply by None, which marks a waiting request, and count those."""
+        for index, reply in enumerate(replies):
             if not reply:
-                if (session_id, firsts[place]) not in self._pending:
+                if (session_id, firsts[index]) not in self._pending:
                     raise MalformedError("invalid snapshot: a waiting request has no queue")
-                replies[place] = None
+                replies[index] = None
                 session.waiting += 1
 
     def _check_leases(self, reply: bytes) -> None:
+        """Check a reply that refers to leases, and record its highest delivery number."""
         if self._machine.state_version < SPARING_SINCE:
             raise MalformedError("invalid snapshot: a stored reply needs a newer state version")
         self._highest_delivery = max(
@@ -153,29 +160,35 @@ class SessionLoader:
         )
 
     def end(self) -> None:
-        """The last session is whole; and every wait was one of theirs, every delivery was given."""
-        self._add()
+        """Add the last session. Check that replies refer only to past deliveries, and that each
+        waiting request belongs to a session."""
+        self._finish_session()
         if self._highest_delivery >= self._machine.executor.leases.next_delivery:
             raise MalformedError("invalid snapshot: a stored reply refers to a future delivery")
         if self._waiting != len(self._pending):
             raise MalformedError("invalid snapshot: a waiting request has no session")
 
-    def _add(self) -> None:
-        """The session that was begun is whole."""
+    def _finish_session(self) -> None:
+        """Check the session that is being loaded, if there is one, and add it to the machine."""
         if self._session is None or self._head is None:
             return
-        (session_id, last, used_ms), session = self._head, self._session
-        # Those that wait have no order by time: see Sessions.in_order.
-        place = (True, 0, session_id) if session.waiting else (False, used_ms, b"")
+        session_id, last_sequence, used_ms = self._head
+        session = self._session
+        # Sessions are sorted by their last use. Those with waiting requests follow, sorted by id
+        # (Sessions.in_order).
+        if session.waiting:
+            order = (True, 0, session_id)
+        else:
+            order = (False, used_ms, b"")
         if (
             session_id in self._sessions.by_id
-            or place < self._before
-            or not last
+            or order < self._previous_order
+            or not last_sequence
             or used_ms > self._time_ms
             or session_id in (NO_SESSION, INTERNAL_SESSION)
         ):
             raise MalformedError("invalid snapshot: sessions are out of order")
-        self._before = place
+        self._previous_order = order
         self._waiting += session.waiting
         self._sessions.restore(session_id, session, self._reply_bytes)
 
@@ -184,21 +197,21 @@ class SessionLoader:
 
 
 def closed_items(machine: MachineState) -> Iterator[bytes]:
-    """All of them, those included that have gone on since."""
+    """Return the rows of all closed sessions, including those that were reopened since."""
     return machine.sessions.closed.rows()
 
 
 class ClosedLoader:
-    """Loads them."""
+    """Loads the items of `closed_items`."""
 
     def __init__(self, machine: MachineState) -> None:
         self._sessions = machine.sessions
         self._time_ms = machine.time_ms
-        self._before_ms = 0  # when the one before it was closed
+        self._before_ms = 0  # when the previous session was closed
 
     def item(self, piece: bytes, offset: int, _: bool) -> int:
-        """One session; the offset behind it."""
-        session_id, last, closed_ms = take(ROW, piece, offset)
+        """Load one closed session, and return the offset after it."""
+        session_id, last_sequence, closed_ms = take(ROW, piece, offset)
         closed = self._sessions.closed
         if (
             not self._before_ms <= closed_ms <= self._time_ms
@@ -206,14 +219,15 @@ class ClosedLoader:
             or session_id in (NO_SESSION, INTERNAL_SESSION)
         ):
             raise MalformedError("invalid snapshot: closed sessions are out of order")
-        if last and session_id in self._sessions.by_id:
+        if last_sequence and session_id in self._sessions.by_id:
             raise MalformedError("invalid snapshot: a session is both open and closed")
         self._before_ms = closed_ms
-        closed.add(session_id, last, closed_ms)
+        closed.add(session_id, last_sequence, closed_ms)
         return offset + ROW.size
 
     def end(self) -> None:
-        """The session that was loaded last became one of the others only now."""
+        """Check that the last open session is not also closed. `item` could not check that one,
+        because SessionLoader adds it only in its own `end`."""
         for session_id in islice(reversed(self._sessions.by_id), 1):
             if self._sessions.closed.last(session_id):
                 raise MalformedError("invalid snapshot: a session is both open and closed")

@@ -18,12 +18,12 @@ from raftnet.wire.shards import (
     take_map,
 )
 
-_HEAD = Struct(">BQ")  # number, since
-_COUNT = Struct(">I")  # of the chunks after a label
+_HEAD = Struct(">BQ")  # the shard's number, and when it became a shard
+_COUNT = Struct(">I")  # the number of chunks after a label
 
 
 def shard_items(machine: MachineState) -> Iterator[bytes]:
-    """Yield the section's items."""
+    """Yield the shard's number and map, and then the label and the chunks of each parcel."""
     table = machine.shards
     if not table.number:
         return
@@ -32,20 +32,21 @@ def shard_items(machine: MachineState) -> Iterator[bytes]:
         + bytes((table.is_restored,))
         + encode_map(table.map)
     )
-    for parcel in (table.parcel, *map(table.incoming.get, sorted(table.incoming))):
+    incoming = [table.incoming[source] for source in sorted(table.incoming)]
+    for parcel in (table.parcel, *incoming):
         if parcel is not None:
             yield encode_label(parcel.label) + _COUNT.pack(len(parcel.chunks))
             yield from parcel.chunks
 
 
 class ShardLoader:
-    """The loader of that section."""
+    """Loads the items of `shard_items`."""
 
     def __init__(self, machine: MachineState) -> None:
         self._table = machine.shards
         self._time_ms = machine.time_ms
-        self._parcel: Parcel | None = None
-        self._missing = 0  # chunks of that parcel
+        self._parcel: Parcel | None = None  # the parcel of the last label
+        self._missing = 0  # the number of its chunks that have yet to be loaded
 
     def item(self, piece: bytes, offset: int, first: bool) -> int:
         """Load the map, a label or a chunk, and return the offset after it."""
@@ -54,7 +55,8 @@ class ShardLoader:
         if self._parcel is None or not self._missing:
             return self._load_label(piece, offset)
         label, chunks = self._parcel
-        end = offset + min(CHUNK_BYTES, label.size - CHUNK_BYTES * len(chunks))
+        bytes_left = label.size - CHUNK_BYTES * len(chunks)
+        end = offset + min(CHUNK_BYTES, bytes_left)
         if end > len(piece):
             raise MalformedError("invalid snapshot: a chunk of a parcel is truncated")
         chunks.append(piece[offset:end])
@@ -62,6 +64,7 @@ class ShardLoader:
         return end
 
     def _load_map(self, piece: bytes, offset: int) -> int:
+        """Load the shard's number and map, and return the offset after them."""
         table = self._table
         (number, table.since_ms), offset = fields.take(_HEAD, piece, offset)
         table.is_restored, offset = fields.take_flag(piece, offset)
@@ -72,11 +75,13 @@ class ShardLoader:
         return offset
 
     def _load_label(self, piece: bytes, offset: int) -> int:
+        """Start a parcel with the label at `offset`, and return the offset after the item."""
         table = self._table
         label, offset = take_label(piece, offset)
         (self._missing,), offset = fields.take(_COUNT, piece, offset)
         parcel = Parcel(label, [])
         if label.source == table.number:
+            # The outgoing parcel comes first, and is complete.
             is_valid = (
                 self._parcel is None
                 and self._missing == label.chunks
@@ -84,6 +89,7 @@ class ShardLoader:
             )
             table.parcel = parcel
         else:
+            # Incoming parcels are incomplete, and sorted by their source.
             is_valid = (
                 label.target == table.number
                 and 0 < self._missing < label.chunks

@@ -24,8 +24,9 @@ class StateLoader(PieceLoader):
         A shard may exceed the totals, because it never refuses an install."""
         super().finish()
         machine = self.loaded
-        executor, config = machine.executor, machine.executor.config
-        for count, most, what in (
+        executor = machine.executor
+        config = executor.config
+        for count, limit, kind in (
             (len(executor.kv.by_key), config.keys_max, "keys"),
             (len(executor.leases.by_delivery), config.leases_max, "leases"),
             (executor.configured, config.settings_max, "configured queues"),
@@ -34,6 +35,6 @@ class StateLoader(PieceLoader):
             (len(executor.schedules.by_key), config.schedules_max, "schedules"),
             (len(machine.sessions.closed), config.closed_sessions_max, "closed sessions"),
         ):
-            if count > most and not machine.shards.number:
-                raise MalformedError(f"invalid snapshot: too many {what}")
+            if count > limit and not machine.shards.number:
+                raise MalformedError(f"invalid snapshot: too many {kind}")
         return machine

@@ -15,7 +15,7 @@ _SERIAL = struct.Struct(">I")
 
 
 def token_items(machine: MachineState) -> Iterator[bytes]:
-    """Yield the section's items."""
+    """Yield the highest serial number, and then each token."""
     table = machine.executor.tokens
     if table.serial:
         yield _SERIAL.pack(table.serial)
@@ -23,7 +23,7 @@ def token_items(machine: MachineState) -> Iterator[bytes]:
 
 
 class TokenLoader:
-    """The loader of that section."""
+    """Loads the items of `token_items`."""
 
     def __init__(self, machine: MachineState) -> None:
         self._table = machine.executor.tokens
@@ -33,7 +33,7 @@ class TokenLoader:
     def item(self, piece: bytes, offset: int, first: bool) -> int:
         """Load the serial or one row, and return the offset after it."""
         table = self._table
-        if not table.serial:
+        if not table.serial:  # the first item
             (table.serial,) = take(_SERIAL, piece, offset)
             if not table.serial:
                 raise MalformedError("invalid snapshot: the highest token serial number is 0")
