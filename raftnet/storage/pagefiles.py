@@ -5,8 +5,10 @@ first, and the log protects every newer page. Linux frees a page by punching a h
 free a file when its last page is dead. A snapshot from the leader may become a page file too. Its
 pages are not aligned to blocks, so a page's hole ends where the next page begins.
 
-A page is dead when nothing refers to its Extent. It is freed when also no pinned snapshot was
-ordered during its life. Lives and pins are compared by a counter, the epoch.
+A page is *dead* when nothing refers to its Extent. A snapshot *pins* the pages that were alive when
+it was ordered, and a dead page is freed only when no snapshot pins it. To decide that, a counter,
+the *epoch*, rises with each pin. A page's *life* is the range of epochs in which it was alive, and
+a pin applies to the page if its epoch lies in that range.
 
 Only the background thread writes and frees space. Any thread may read.
 """
@@ -38,7 +40,9 @@ RESTART_ADVICE = (
     "check the disk, then restart the node, which recovers the data from its log or "
     "from the other members"
 )
-_Life = tuple[int, int, int, int, int, int]  # file, offset, size, end, first and last epoch
+# A dead page: its file's number, its offset and size, the end of its space, and the first and last
+# epoch of its life.
+_Life = tuple[int, int, int, int, int, int]
 
 
 @dataclass(slots=True)
@@ -52,13 +56,15 @@ class _Lives:
 
 @dataclass(slots=True)
 class _File:
+    """An open page file."""
+
     number: int
     name: str  # "" if it is temporary
     handle: int
     size: int = 0
     pages: dict[int, Place] = field(default_factory=dict)  # not freed yet, by offset
-    added: int = 0  # bytes of all its pages so far
-    dead: int = 0  # and of those that have died
+    added: int = 0  # the total size of all pages that the file has ever held
+    dead: int = 0  # the total size of those that have died
 
 
 class Usage(NamedTuple):
@@ -76,16 +82,21 @@ class Extent:
     __slots__ = ("_born", "_end", "_lives", "place", "size")
 
     def __init__(self, place: Place, end: int, lives: _Lives) -> None:
-        self.place, self.size, self._end = place, place.size, end
-        self._lives, self._born = lives, lives.epoch
+        self.place = place
+        self.size = place.size
+        self._end = end
+        self._lives = lives
+        self._born = lives.epoch
 
     def __del__(self) -> None:
-        self._lives.ended.append((*self.place[:3], self._end, self._born, self._lives.epoch))
+        """Report the page as dead, so that `PageFiles.free_dead` can free it."""
+        file, offset, size, _ = self.place
+        self._lives.ended.append((file, offset, size, self._end, self._born, self._lives.epoch))
 
 
 def borrowed(place: Place) -> Extent:
     """Return an extent that reads a pinned page without keeping it alive."""
-    return Extent(place, 0, _Lives())
+    return Extent(place, end=0, lives=_Lives())
 
 
 class PageFiles:
@@ -96,24 +107,27 @@ class PageFiles:
     # A file takes no more pages from this size on. The size doubles with each older file, so that
     # even a backlog of terabytes fits into the descriptors that a node reserves.
     FILE_BYTES = 256 << 20
-    # A received file is taken over only if its pages are this share of it, as the rest is copied.
+    # A snapshot file from the leader becomes a page file only if pages make up at least this share
+    # of it, because the rest must be copied.
     RECEIVED_SHARE_MIN = 0.5
 
     def __init__(self, disk: Disk, is_temporary: bool = False) -> None:
         self.live_bytes = 0  # of the pages that are not known to be dead
         self.failures: deque[tuple[Place, str]] = deque()  # failed reads, for the repair
         self._disk = disk
-        self._skipped = 0  # new files get higher numbers
+        self._skipped = 0  # new files get numbers above this one
         self._is_temporary = is_temporary
-        self._is_kept = self._is_forked = False
-        self._files: dict[int, _File] = {}
-        self._last: _File | None = None  # takes new pages
+        self._is_kept = False  # `keep` was called, so new files get their permanent names at once
+        self._is_forked = False  # this is a child process
+        self._files: dict[int, _File] = {}  # by number
+        self._last: _File | None = None  # the file to which new pages are appended
         self._naming = threading.Lock()  # held while a file loses its name
         self._lives = _Lives()
-        self._indexes: dict[int, int] = {}  # of the pinned snapshots, by epoch
-        # Those epochs, until the background releases them, and the only file they pin (0: all).
+        self._indexes: dict[int, int] = {}  # the log index of each pinned snapshot, by epoch
+        # By epoch, the number of the only file that the pin applies to, or 0 for all files. An
+        # entry stays until the background thread releases the pin.
         self._pins: dict[int, int] = {}
-        self._pinned: list[_Life] = []  # dead, but not freed
+        self._pinned: list[_Life] = []  # dead pages that a pin keeps from being freed
         self._thread: PageThread | None = None
 
     # --- pages that are on the disk already
@@ -123,6 +137,8 @@ class PageFiles:
         return self._adopt(index, places)
 
     def _adopt(self, index: int, places: list[Place], only_file: int = 0) -> list[Extent]:
+        """Register pages that are already on the disk, pin them, and return their extents. With
+        `only_file`, the pin applies only to the file with that number."""
         for place in places:
             if place.file not in self._files:
                 self._add(
@@ -131,18 +147,20 @@ class PageFiles:
             self._files[place.file].pages[place.offset] = place
             self._files[place.file].added += place.size
             self.live_bytes += place.size
+        # A page's space ends where the next page of its file begins, or else with its last block.
         ends = {place: self._whole_blocks(place.offset + place.size) for place in places}
-        ends |= {
-            place: following.offset
-            for place, following in pairwise(sorted(places))
-            if following.file == place.file
-        }
+        for place, following in pairwise(sorted(places)):
+            if following.file == place.file:
+                ends[place] = following.offset
         with self.pinning(index, only_file):
             return [Extent(place, ends[place], self._lives) for place in places]
 
     def take_over(self, name: str, index: int, places: list[Place]) -> list[Extent]:
-        """Rename a file with the pages of the snapshot at this index to a new page file, and pin
-        them. Returns their extents. Raises StorageError, or DiskFullError if nothing has changed.
+        """Turn the file `name`, which has the pages of the snapshot at this index, into a page
+        file.
+
+        Pins the pages, and returns their extents. Raises StorageError; after DiskFullError, nothing
+        has changed.
         """
         extents: list[Extent] = []
         refusals: list[str] = []
@@ -154,9 +172,8 @@ class PageFiles:
             except DiskFullError as error:
                 refusals.append(str(error))
                 return
-            extents.extend(
-                self._adopt(index, [place._replace(file=number) for place in places], number)
-            )
+            new_places = [place._replace(file=number) for place in places]
+            extents.extend(self._adopt(index, new_places, only_file=number))
             self._files[number].size = places[-1].offset + places[-1].size
 
         self.run(work)
@@ -166,22 +183,26 @@ class PageFiles:
         return extents
 
     def report_damage(self, damaged: dict[Place, str]) -> None:
-        """Report pages that a start found damaged. A missing file is created empty, so that its
-        pages can be adopted."""
+        """Record the pages that were found damaged at startup, with their errors. A missing file is
+        created empty, so that its pages can be adopted."""
         self.failures.extend(damaged.items())
         for number in sorted({place.file for place in damaged}):
             self._disk.close(self._disk.open(file_name(number)))
 
     def skip_existing(self) -> None:
-        """Write to none of the existing files. Call this instead of `sweep`."""
+        """Leave the existing page files untouched, by giving new files higher numbers. Call this
+        instead of `sweep`."""
         self._skipped = max(map(file_number, self._disk.list()))
 
     def sweep(self, places: list[Place]) -> None:
-        """Free everything except the adopted pages. Replaying the log writes newer pages again."""
+        """Free all space in page files except that of `places`, the adopted pages. Replaying the
+        log writes the newer pages again."""
         disk = self._disk
         for name in disk.list():
-            if file_number(name) not in (0, *self._files):
+            number = file_number(name)
+            if number and number not in self._files:
                 disk.remove(name)
+        # Punch out the gap before each page. `file.size` is the end of the previous page.
         for place in sorted(places):
             self._last = file = self._files[place.file]
             if place.offset > file.size:
@@ -198,55 +219,66 @@ class PageFiles:
         if not pieces:
             return []
         file = self._last
-        if file is None or file.size >= self.FILE_BYTES << len(self._files) - 1:
+        if file is None or file.size >= self.FILE_BYTES << (len(self._files) - 1):
             file = self._last = self._create()
         try:
-            self._disk.write_at(
-                file.handle,
-                file.size,
-                b"".join(
-                    part
-                    for piece in pieces
-                    for part in (piece, bytes(-len(piece) % self.BLOCK_BYTES))
-                ),
-            )
+            self._disk.write_at(file.handle, file.size, self._join_padded(pieces))
         except StorageError:
             with contextlib.suppress(StorageError):
                 self._disk.truncate(file.handle, file.size)
             raise
         extents = []
         for piece in pieces:
-            place = file.pages[file.size] = Place(file.number, file.size, len(piece), crc32(piece))
+            place = Place(file.number, file.size, len(piece), crc32(piece))
+            file.pages[file.size] = place
             file.size += self._whole_blocks(len(piece))
             extents.append(Extent(place, file.size, self._lives))
             self.live_bytes += len(piece)
             file.added += len(piece)
         return extents
 
+    def _join_padded(self, pieces: list[bytes | bytearray]) -> bytes:
+        """Join the pieces, each padded with zeros to whole blocks."""
+        parts = []
+        for piece in pieces:
+            parts.append(piece)
+            parts.append(bytes(-len(piece) % self.BLOCK_BYTES))
+        return b"".join(parts)
+
     def _create(self) -> _File:
+        """Create a page file with the next number. Its name is provisional until `keep`."""
         number = max([self._skipped, *self._files]) + 1
         if self._is_temporary:
             file = _File(number, "", self._disk.open_temporary())
         else:
-            name = ("" if self._is_kept else MADE_PREFIX) + file_name(number)
+            name = file_name(number)
+            if not self._is_kept:
+                name = MADE_PREFIX + name
             file = _File(number, name, self._disk.open(name))
         self._add(file)
         return file
 
     def _add(self, file: _File) -> None:
         self._files[file.number] = file
-        self._disk.punch_hole(file.handle, 0, 0)  # loads a library while descriptors are left
+        # An empty hole loads the library for punching holes while descriptors are still available.
+        self._disk.punch_hole(file.handle, 0, 0)
 
     def _whole_blocks(self, size: int) -> int:
-        return size + -size % self.BLOCK_BYTES
+        """Round a size up to a multiple of BLOCK_BYTES."""
+        return size + (-size % self.BLOCK_BYTES)
 
     def read(self, extent: Extent) -> bytes:
-        """Return the piece that was written there. Raises StorageError."""
+        """Return the bytes of the page at this extent. Raises StorageError."""
         return self.read_place(extent.place)
 
     def read_place(self, place: Place) -> bytes:
-        """Return a page that is alive or pinned. Raises DamagedError, and notes the failure."""
-        disk, file = self._disk, self._files[place.file]
+        """Return the verified bytes of a page that is alive or pinned.
+
+        If that fails, it records the failure for the repair, makes the next start verify all pages,
+        and raises DamagedError.
+        """
+        disk = self._disk
+        file = self._files[place.file]
         try:
             return verified(
                 disk.read_at(file.handle, place.offset, place.size), place, disk.path(file.name)
@@ -260,7 +292,11 @@ class PageFiles:
 
     def held(self) -> list[Place]:
         """Return all pages that are not freed yet."""
-        return [place for file in list(self._files.values()) for place in list(file.pages.values())]
+        # Another thread may change the dictionaries, so copy each before iterating over it.
+        places: list[Place] = []
+        for file in list(self._files.values()):
+            places += list(file.pages.values())
+        return places
 
     def verify(self, places: Iterable[Place]) -> bool:
         """Read these pages like `read_place`, unless they were freed. Returns whether all are
@@ -277,11 +313,12 @@ class PageFiles:
 
     def any_alive(self, places: Iterable[Place]) -> bool:
         """Return False only if all of these pages are known to be dead."""
-        dead = {life[:2] for life in (*self._lives.ended.copy(), *self._pinned)}
-        return any(place[:2] not in dead for place in places)
+        ended_lives = (*self._lives.ended.copy(), *self._pinned)
+        dead = {(number, offset) for number, offset, *_ in ended_lives}
+        return any((place.file, place.offset) not in dead for place in places)
 
     def clear_suspicion(self) -> None:
-        """Let the next start skip reading all pages."""
+        """Remove the marker file that makes the next start verify all pages."""
         if self._disk.exists(SUSPECT_NAME):
             self._disk.remove(SUSPECT_NAME)
 
@@ -318,15 +355,20 @@ class PageFiles:
     # --- snapshots
 
     def keep(self) -> bool:
-        """Give the files their lasting names, and return whether all have them. Until then they
-        have names that every release removes at its start, so a rollback leaves none behind."""
+        """Start to give the files their permanent names, and return whether all had them already.
+
+        Until then they have names that every release removes at startup, so a rollback leaves no
+        page file behind.
+        """
         self._is_kept = True
-        files = [file for file in list(self._files.values()) if not file_number(file.name)]
-        if files:
-            self.run(partial(self._rename, files))
-        return not files
+        provisional = [file for file in list(self._files.values()) if not file_number(file.name)]
+        if provisional:
+            self.run(partial(self._rename, provisional))
+        return not provisional
 
     def _rename(self, files: list[_File]) -> None:
+        """Give these files their permanent names, unless they were removed or renamed meanwhile. On
+        a full disk, a file keeps its name until the next `keep`."""
         for file in files:
             if self._files.get(file.number) is file and not file_number(file.name):
                 with self._naming, contextlib.suppress(DiskFullError):
@@ -344,10 +386,12 @@ class PageFiles:
         lives.epoch += 1
 
     def release_except(self, indexes: Collection[int]) -> None:
-        """Release the pins of all other snapshots. Raises any error of the background."""
+        """Release the pins of all snapshots except those at these indexes. Raises the error of the
+        background thread, if it had one."""
         if self._thread is not None:
             self._thread.raise_error()
-        for epoch in [epoch for epoch, index in self._indexes.items() if index not in indexes]:
+        unneeded = [epoch for epoch, index in self._indexes.items() if index not in indexes]
+        for epoch in unneeded:
             del self._indexes[epoch]
             if self._files:
                 self.run(partial(self._release, epoch))
@@ -355,11 +399,14 @@ class PageFiles:
                 del self._pins[epoch]
 
     def supersede(self, index: int) -> None:
-        """A snapshot has replaced one at the same index, so only its own pin is still needed."""
-        for epoch in [epoch for epoch, each in self._indexes.items() if each == index][:-1]:
+        """Keep only the newest pin for this index, after a snapshot has replaced another one at the
+        same index."""
+        epochs = [epoch for epoch, pinned_index in self._indexes.items() if pinned_index == index]
+        for epoch in epochs[:-1]:
             self._indexes[epoch] = -1  # the next `release_except` releases it
 
     def _release(self, epoch: int) -> None:
+        """Remove the pin of this epoch, and free the dead pages that no other pin keeps."""
         del self._pins[epoch]
         pinned, self._pinned = self._pinned, []
         self._free(pinned)
@@ -368,31 +415,43 @@ class PageFiles:
         """Free the pages that died and are not pinned. Returns whether there are files left."""
         ended = self._lives.ended
         lives = [ended.popleft() for _ in range(len(ended))]
-        for life in lives:
-            self.live_bytes -= life[2]
-            self._files[life[0]].dead += life[2]
+        for number, _, size, _, _, _ in lives:
+            self.live_bytes -= size
+            self._files[number].dead += size
         self._free(lives)
         return bool(self._files)
 
     def _free(self, lives: Iterable[_Life]) -> None:
-        pins = self._pins.copy()  # after these pages died, so no later pin includes them
-        holes: list[list[int]] = []
+        """Free these dead pages, and remove the files that become empty. Pages that are still
+        pinned are added to `_pinned` instead."""
+        pins = self._pins.copy()  # copied after these pages died, so no later pin includes them
+        holes: list[tuple[int, int, int]] = []  # file number, start, end
         for life in sorted(lives):
-            number, offset, _, end, first, last = life
-            if any(first <= pin <= last and pins[pin] in (0, number) for pin in pins):
+            number, offset, _, end, first_epoch, last_epoch = life
+            is_pinned = any(
+                first_epoch <= epoch <= last_epoch and only_file in (0, number)
+                for epoch, only_file in pins.items()
+            )
+            if is_pinned:
                 self._pinned.append(life)
                 continue
             del self._files[number].pages[offset]
-            if not holes or holes[-1][::2] != [number, offset]:
-                holes.append([number, offset, offset])
-            holes[-1][2] = end
-        for file in [file for file in self._files.values() if not file.pages]:
+            if holes:
+                previous_number, previous_start, previous_end = holes[-1]
+                if previous_number == number and previous_end == offset:  # adjacent, so merge them
+                    holes[-1] = (number, previous_start, end)
+                    continue
+            holes.append((number, offset, end))
+
+        empty_files = [file for file in self._files.values() if not file.pages]
+        for file in empty_files:
             self._remove(file)
         for number, start, end in holes:
             if number in self._files:
                 self._disk.punch_hole(self._files[number].handle, start, end - start)
 
     def _remove(self, file: _File) -> None:
+        """Close and delete a file that has no pages left."""
         if file is self._last:
             self._last = None
         with self._naming:
@@ -418,8 +477,9 @@ class PageFiles:
     # --- the background
 
     def run(self, work: Callable[[], object]) -> None:
-        """Do this in the background, after all earlier work."""
-        if self._is_forked:  # it only reads, and must not free the node's pages
+        """Call `work` in the background thread, after all earlier work. In a forked child, or with
+        temporary files, call it at once."""
+        if self._is_forked:  # a child only reads, and must not free the node's pages
             work()
         elif self._is_temporary:
             work()

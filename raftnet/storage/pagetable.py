@@ -19,12 +19,14 @@ if TYPE_CHECKING:
 SUSPECT_NAME = "pages-suspect"  # an empty file: the next start verifies every page
 ROW = struct.Struct(">IQII")
 _NAME = re.compile(r"pages-([1-9][0-9]*)")
-_POLYNOMIAL, _ONE = 0xEDB88320, 1 << 31  # of CRC-32, whose bits are in reverse order
-_STEP_BYTES = 1_024
+# A CRC-32 is a polynomial whose bits are in reverse order: the highest bit is the constant term.
+_POLYNOMIAL = 0xEDB88320  # the modulus
+_ONE = 1 << 31  # the polynomial 1
+_STEP_BYTES = 1_024  # `_factor` is cached for each multiple of this size
 
 
 class Place(NamedTuple):
-    """One row of the table."""
+    """One row of the table: a page's file number, offset, size and CRC-32."""
 
     file: int
     offset: int
@@ -39,7 +41,10 @@ def file_name(number: int) -> str:
 
 def file_number(name: str) -> int:
     """Return the number of a page file, or 0 for any other name."""
-    return int(found[1]) if (found := _NAME.fullmatch(name)) else 0
+    match = _NAME.fullmatch(name)
+    if match is None:
+        return 0
+    return int(match[1])
 
 
 def refuse_page_file(path: str) -> None:
@@ -62,7 +67,8 @@ def open_file(disk: "Disk", number: int, prefix: str = "", advice: str = "") -> 
 
 
 def verified(data: bytes, place: Place, path: str) -> bytes:
-    """Return the bytes that were read from this place. Raises CorruptFileError."""
+    """Return `data`, which was read from `place`, if its size and checksum are right. Otherwise
+    raise CorruptFileError."""
     if len(data) != place.size or crc32(data) != place.checksum:
         raise CorruptFileError(path, place.offset, "the page's checksum does not match")
     return data
@@ -70,21 +76,34 @@ def verified(data: bytes, place: Place, path: str) -> bytes:
 
 def extend_checksum(checksum: int, size: int, own_checksum: int) -> int:
     """Return `crc32(data, checksum)`, given only the size of the data and `crc32(data)`."""
-    steps, rest = divmod(size, _STEP_BYTES)
-    checksum, factor, product = _shift(checksum, rest), _factor(steps), 0
-    while checksum:  # multiplies the two polynomials
+    # The result is `_shift(checksum, size) ^ own_checksum`, but `_shift` takes time for each byte.
+    # So shift by the whole steps with one multiplication of polynomials.
+    steps, remainder = divmod(size, _STEP_BYTES)
+    checksum = _shift(checksum, remainder)
+    factor = _factor(steps)
+    product = 0
+    while checksum:  # for each term of `checksum`, from the constant term up
         if checksum & _ONE:
             product ^= factor
-        checksum = checksum << 1 & 0xFFFFFFFF
-        factor = factor >> 1 ^ _POLYNOMIAL if factor & 1 else factor >> 1
+        checksum = (checksum << 1) & 0xFFFFFFFF
+        # Multiply `factor` by x, modulo the CRC's polynomial.
+        if factor & 1:
+            factor = (factor >> 1) ^ _POLYNOMIAL
+        else:
+            factor >>= 1
     return product ^ own_checksum
 
 
 def without_last_zero(checksum: int) -> int:
     """Return `crc32(data)`, given `crc32(data + b"\\0")`."""
+    # Run the CRC's shift register backwards for the 8 bits of the zero byte. CRC-32 inverts the
+    # register at the end, so invert it before and after.
     checksum ^= 0xFFFFFFFF
     for _ in range(8):
-        checksum = (checksum ^ _POLYNOMIAL) << 1 | 1 if checksum & _ONE else checksum << 1
+        if checksum & _ONE:  # the forward step shifted out a 1, and applied the polynomial
+            checksum = ((checksum ^ _POLYNOMIAL) << 1) | 1
+        else:
+            checksum <<= 1
     return checksum ^ 0xFFFFFFFF
 
 
@@ -96,4 +115,6 @@ def _shift(checksum: int, count: int) -> int:
 
 @functools.cache
 def _factor(steps: int) -> int:
+    """Return the polynomial that shifts a checksum by `steps * _STEP_BYTES` bytes when the checksum
+    is multiplied by it."""
     return _shift(_ONE, steps * _STEP_BYTES)

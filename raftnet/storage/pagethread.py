@@ -9,8 +9,8 @@ _IDLE_S = 1.0
 
 
 class PageThread:
-    """Does work in order. It calls `tidy` after each piece of work, and once a second while `tidy`
-    returns true. An error in the thread is raised by every later `run` and `wait`."""
+    """A thread that calls functions in order. It calls `tidy` after each, and once a second while
+    `tidy` returns true. An error in the thread is raised by every later `run` and `wait`."""
 
     def __init__(self, tidy: Callable[[], bool]) -> None:
         self._tidy = tidy
@@ -23,7 +23,7 @@ class PageThread:
         signal.pthread_sigmask(signal.SIG_SETMASK, mask)
 
     def run(self, work: Callable[[], object]) -> None:
-        """Do this after all earlier work."""
+        """Have the thread call `work` after all earlier work."""
         self.raise_error()
         self._tasks.put(work)
 
@@ -44,18 +44,21 @@ class PageThread:
         return not self._thread.is_alive()
 
     def _work(self) -> None:
-        tasks, may_tidy = self._tasks, False
+        """Run the thread's loop until `stop`."""
+        tasks = self._tasks
+        may_tidy = False
         while True:
+            timeout_s = _IDLE_S if may_tidy else None
             try:
-                work = tasks.get(timeout=_IDLE_S if may_tidy else None)
+                work = tasks.get(timeout=timeout_s)
             except queue.Empty:
-                tasks.put(lambda: None)
+                tasks.put(lambda: None)  # an empty task, so that `tidy` is called
                 continue
             if work is None:
                 return
             try:
                 work()
-                del work  # it may hold extents
+                del work  # it may hold extents, which `tidy` can free only once they are dead
                 may_tidy = self._tidy()
             except Exception as error:  # noqa: BLE001  # the next caller raises it
                 self._error = self._error or error
