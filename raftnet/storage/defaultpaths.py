@@ -43,8 +43,8 @@ def installed_parent(addresses: Iterable[str], warn: Callable[[str], None] | Non
 
 
 def relative_path_warning(data: str) -> str:
-    """Return the warning for a default that depends on the current folder; `data`: the value of
-    --data that names the same place."""
+    """Return the warning for a default directory that depends on the current folder. `data` is the
+    value of --data that names the same place."""
     return (
         "warning: XDG_DATA_HOME or HOME is not an absolute path, so this data will not be "
         f"found if you start from another directory: add --data {shlex.quote(data)}"
@@ -52,8 +52,9 @@ def relative_path_warning(data: str) -> str:
 
 
 def _has_file(parent: str, directories: list[str], *files: str) -> bool:
-    return any(
-        os.path.exists(os.path.join(parent, directory, file))
-        for directory in directories
-        for file in files
-    )
+    """Return whether any of these directories in `parent` contains any of these files."""
+    for directory in directories:
+        for file in files:
+            if os.path.exists(os.path.join(parent, directory, file)):
+                return True
+    return False

@@ -32,7 +32,7 @@ from raftnet.storage.store import Store
 _SETTLED_S = 2.0
 _TRUSTED_S = 10.0
 _RECHECK_S = 0.1  # long enough for a directory that is being deleted to disappear
-_NO_RESOURCES = (errno.EMFILE, errno.ENFILE, errno.ENOMEM)  # say nothing about the file
+_NO_RESOURCES = (errno.EMFILE, errno.ENFILE, errno.ENOMEM)  # these say nothing about the file
 _DIRECTORY_ADVICE = (
     "this node cannot store data and is stopping. Put the directory back or mount it again, then "
     "restart the node. If the data is lost, start a cluster member with a new data directory, or a "
@@ -53,15 +53,18 @@ class FileCheck:
         self._store = store
         self._pages = pages
         self._directory: str = store.disk.directory
-        self._stamp: tuple[int, int, int] | None = None  # of the directory, at the last check
+        self._stamp: tuple[int, int, int] | None = None  # the directory's stamp at the last check
         self._changed_s = 0.0  # when that stamp was first seen
         self._verified_s = 0.0  # when all names were last verified
 
     def check(self) -> None:
-        """Verify that all files still have their names."""
-        stamp, now_s = self._stat_directory(), time.monotonic()
+        """Verify that all open files still have their names. This is skipped if the directory is
+        unchanged since a recent verification."""
+        stamp = self._stat_directory()
+        now_s = time.monotonic()
         if stamp != self._stamp:
-            self._stamp, self._changed_s = stamp, now_s
+            self._stamp = stamp
+            self._changed_s = now_s
         elif (
             self._verified_s - self._changed_s > _SETTLED_S
             and now_s - self._verified_s < _TRUSTED_S
@@ -70,7 +73,7 @@ class FileCheck:
         with self._store.exchanging:
             if self._missing():
                 time.sleep(_RECHECK_S)
-                self._stat_directory()
+                self._stat_directory()  # raises if the whole directory is gone
                 self._raise_lost(self._missing())
         self._verified_s = now_s
 
@@ -80,14 +83,14 @@ class FileCheck:
         spot_check(self._store)
 
     def free_and_total_bytes(self) -> tuple[int, int] | tuple[None, None]:
-        """Return the disk space available to this node, and the disk's size, if known."""
+        """Return (space available to this node, size of the disk), or (None, None) if unknown."""
         try:
-            found = os.statvfs(self._directory)
+            stats = os.statvfs(self._directory)
         except OSError:
             return None, None
-        if not found.f_blocks:  # ramfs and some FUSE file systems report no size
+        if not stats.f_blocks:  # ramfs and some FUSE file systems report no size
             return None, None
-        return found.f_bavail * found.f_frsize, found.f_blocks * found.f_frsize
+        return stats.f_bavail * stats.f_frsize, stats.f_blocks * stats.f_frsize
 
     def explain(self, error: StorageError) -> StorageError:
         """Return FilesLostError if the whole directory is gone, and otherwise `error`. Any thread
@@ -103,9 +106,13 @@ class FileCheck:
         return error
 
     def _stat_directory(self) -> tuple[int, int, int] | None:
-        """Return a stamp that changes if the directory, or any name in it, changes."""
+        """Return a stamp that changes if the directory, or any name in it, changes.
+
+        Raises FilesLostError if the directory is inaccessible. If the system is only short of
+        descriptors or memory, the previous stamp is returned.
+        """
         try:
-            found = os.stat(self._directory)
+            stats = os.stat(self._directory)
         except OSError as error:
             if error.errno in _NO_RESOURCES:
                 return self._stamp
@@ -113,18 +120,20 @@ class FileCheck:
                 f"{self._directory}: the data directory is no longer accessible "
                 f"({error.strerror}): {_DIRECTORY_ADVICE}"
             ) from error
-        return found.st_dev, found.st_ino, found.st_mtime_ns
+        return stats.st_dev, stats.st_ino, stats.st_mtime_ns
 
     def _is_replaced(self) -> bool:
         """Return whether the directory has neither this node's lock nor its meta."""
-        disk, (meta, _, _) = self._store.disk, self._store.files
+        disk = self._store.disk
+        meta, _, _ = self._store.files
         return not (
             disk.is_named(disk.lock_handle, LOCK_NAME) or disk.is_named(meta.handle, META_NAME)
         )
 
     def _missing(self) -> list[str]:
         """Return the names that no longer refer to this node's files."""
-        disk, (meta, log, snapshot) = self._store.disk, self._store.files
+        disk = self._store.disk
+        meta, log, snapshot = self._store.files
         handles = {LOCK_NAME: disk.lock_handle, META_NAME: meta.handle, LOG_NAME: log.handle}
         if snapshot is not None:
             handles[SNAPSHOT_NAME] = snapshot.handle
@@ -145,5 +154,7 @@ class FileCheck:
         if names:
             disk = self._store.disk
             paths = ", ".join(disk.path(name) for name in names)
-            how = "replaced or overwritten" if any(map(disk.exists, names)) else "deleted"
+            how = "deleted"
+            if any(map(disk.exists, names)):
+                how = "replaced or overwritten"
             raise FilesLostError(f"{paths}: {how} while this node was running: {_FILE_ADVICE}")

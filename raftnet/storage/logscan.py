@@ -43,13 +43,14 @@ class LogScan:
         self._read_errors: dict[int, str] = {}  # by the offset of the sector
 
     def header(self) -> LogHeader | None:
-        """Return None if the header is damaged. Raises StorageError for another format."""
+        """Return the header, or None if it is damaged. Raises StorageError for another format."""
         try:
             return decode_header(self._read(0, HEADER_BYTES), self._path)
         except CorruptFileError:
             return None
 
     def __iter__(self) -> Iterator[Record | Gap]:
+        """Yield the records and gaps in order. After a gap, continue at the next record."""
         start: int | None = HEADER_BYTES
         while start is not None:
             records = scan_records(self._read, self._size, start)
@@ -62,6 +63,7 @@ class LogScan:
                     start = self._next_record(offset)
 
     def _next_record(self, offset: int) -> int | None:
+        """Return the offset of the first record head after `offset`, or None."""
         for start, _ in record_heads(self._read, self._size, offset + 1):
             return start
         return None
@@ -72,6 +74,7 @@ class LogScan:
         for sector, error in self._read_errors.items():
             if sector + _SECTOR_BYTES > gap.offset:
                 return error
+        # If a later record says that the gap had been synced, the gap is not an interrupted write.
         for _, synced_offset in record_heads(self._read, self._size, gap.offset + 1):
             if synced_offset > gap.offset:
                 return gap.error
@@ -87,6 +90,7 @@ class LogScan:
             return b"".join(map(self._read_sector, sectors))[skipped : skipped + count]
 
     def _read_sector(self, offset: int) -> bytes:
+        """Read one sector, or return filler and record the error if it is unreadable."""
         if offset not in self._read_errors:  # a failing disk takes long for each try
             try:
                 return self._disk.read_at(self._handle, offset, _SECTOR_BYTES)

@@ -1,7 +1,7 @@
 """Chooses the number from which a restored cluster counts (design.md, Counters after a restore).
 
-Nobody knows how far the old cluster counted after its backup, or whether the backup was restored
-before. So the number comes from the wall clock (wire/counters.py).
+A backup does not show how far the old cluster counted afterwards, or whether the backup was
+restored before. So the number comes from the wall clock (wire/counters.py).
 """
 
 import os
@@ -13,7 +13,9 @@ from raftnet.wire import counters
 
 _NUMBERS_PER_INDEX = 8  # so log indexes stay below 2^45 while numbers stay below 2^48
 _DAY_S = 86_400
-_PLAUSIBLE_AGE_S = (-_DAY_S, 365 * _DAY_S)  # a copied file's date may be off by a time zone
+# The plausible age of a backup file.
+_AGE_S_MIN = -_DAY_S  # a copied file's date may be off by a time zone
+_AGE_S_MAX = 365 * _DAY_S
 _RESTORE_AGAIN = "stop this node, set the clock, and restore again into a new data directory"
 
 
@@ -31,31 +33,31 @@ def choose_numbering(path: str, highest_number: int, last_index: int) -> Numberi
     Raises StorageError if the clock cannot be right, or if no numbers are left.
     """
     now_s = time.time()
-    clock = f"this machine's clock shows {_date(now_s)}"
+    clock_text = f"this machine's clock shows {_date(now_s)}"
     number = counters.number_at(now_s)
     if number is None:
         raise StorageError(
-            f"{clock}, but --restore needs {counters.DATES} to choose unused ids "
+            f"{clock_text}, but --restore needs {counters.DATES} to choose unused ids "
             "and fencing tokens: set the clock and restore again"
         )
-    used = max(highest_number, (last_index + 1) * _NUMBERS_PER_INDEX)
+    highest_used = max(highest_number, (last_index + 1) * _NUMBERS_PER_INDEX)
     written_s = os.path.getmtime(path)
     warning = ""
-    if number <= used:
+    if number <= highest_used:
         # The clock of an earlier restore may have been the wrong one, which nobody can fix now.
-        number = used + counters.NUMBERS_PER_DAY
+        number = highest_used + counters.NUMBERS_PER_DAY
         if number >= counters.NUMBER_LIMIT:
             raise StorageError(
-                f"{path}: its counters have reached {used}, too close to the limit "
+                f"{path}: its counters have reached {highest_used}, too close to the limit "
                 "of 2^48: restore an older backup"
             )
         warning = (
-            f"ids and fencing tokens may repeat: {clock}, but the counters in {path} are "
+            f"ids and fencing tokens may repeat: {clock_text}, but the counters in {path} are "
             f"ahead of that date; if the clock is wrong, {_RESTORE_AGAIN}"
         )
-    elif not _PLAUSIBLE_AGE_S[0] <= now_s - written_s <= _PLAUSIBLE_AGE_S[1]:
+    elif not _AGE_S_MIN <= now_s - written_s <= _AGE_S_MAX:
         warning = (
-            f"{clock}, but {path} was written {_date(written_s)}. A wrong clock can make "
+            f"{clock_text}, but {path} was written {_date(written_s)}. A wrong clock can make "
             f"ids and fencing tokens repeat; if the clock is wrong, {_RESTORE_AGAIN}"
         )
     return Numbering(number, number // _NUMBERS_PER_INDEX, warning)

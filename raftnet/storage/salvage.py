@@ -34,17 +34,20 @@ class Salvage:
 
     @property
     def loss(self) -> str:
-        """The lost entries in words, or ""."""
-        first = self.log.last_index + 1
+        """A description of the lost entries, or "" if none are lost."""
+        first_lost = self.log.last_index + 1
         if not self.error:
             return ""
-        if self.known_index < first:
-            return f"any writes from entry {first} on"
-        return f"all writes from entry {first} on (the log had reached entry {self.known_index})"
+        if self.known_index < first_lost:
+            return f"any writes from entry {first_lost} on"
+        return (
+            f"all writes from entry {first_lost} on (the log had reached entry {self.known_index})"
+        )
 
 
 def salvage(disk: Disk) -> Salvage:
-    """Return the most that the files hold. Raises DamagedError if damage has left nothing."""
+    """Return as much as can be restored from the files. Raises DamagedError if damage has left
+    nothing."""
     snapshot = None
     snapshot_error = ""
     try:
@@ -58,6 +61,8 @@ def salvage(disk: Disk) -> Salvage:
 
 
 def _verified_snapshot(disk: Disk) -> SnapshotFile | None:
+    """Open and verify the snapshot, or return None if there is none. Raises an error if it is
+    damaged or belongs to another cluster."""
     if not disk.exists(SNAPSHOT_NAME):
         return None
     snapshot = SnapshotFile.open(disk, SNAPSHOT_NAME)
@@ -65,7 +70,7 @@ def _verified_snapshot(disk: Disk) -> SnapshotFile | None:
     identity = readable_identity(disk)
     slot = readable_slot(disk)
     if identity is None or slot is None or identity.node_id != slot.node_id:
-        return snapshot
+        return snapshot  # without a trustworthy identity, the cluster cannot be checked
     if snapshot.cluster_id != identity.cluster_id:
         raise CorruptFileError(snapshot.path, 0, "the snapshot belongs to a different cluster")
     return snapshot
@@ -83,12 +88,16 @@ def salvage_after(disk: Disk, snapshot: SnapshotFile | None) -> Salvage:
             chain = installed
 
     slot = readable_slot(disk)
-    floor_term, floor_index = (slot.floor_term, slot.floor_index) if slot else (0, 0)
+    floor_term = floor_index = 0
+    if slot:
+        floor_term, floor_index = slot.floor_term, slot.floor_index
     error = chain.error or _why_too_short(chain, (floor_term, floor_index))
     return Salvage(snapshot, chain.log, error, max(chain.seen_index, floor_index))
 
 
 def _why_too_short(chain: "_Chain", floor: tuple[int, int]) -> str:
+    """Return why the chain must be missing entries, or "" if nothing shows that. `floor` is the
+    (term, index) of an entry that `meta` records as synced."""
     log = chain.log
     if log.last < floor:
         return f"{log.path}: entry {log.last_index + 1} had been synced, but is damaged or missing"
@@ -101,19 +110,24 @@ def _why_too_short(chain: "_Chain", floor: tuple[int, int]) -> str:
 
 
 class _Chain:
-    """The entries of one log file that follow a base entry without a gap."""
+    """The entries of one log file that follow a base entry without a gap.
+
+    The *base* is the snapshot's last entry, or entry 0. A record in the file replaces all earlier
+    records with the same or a higher index. `log` reads the chain's entries, and `error` says why
+    later ones are missing, or is "".
+    """
 
     def __init__(self, disk: Disk, name: str, base: LogHeader) -> None:
         self._base = base
         self._offsets = array("Q")
         self._sizes = array("Q")
         self._terms = array("Q")
-        self._gap: Gap | None = None  # the first one after the chain's last record
+        self._gap: Gap | None = None  # the first gap after the chain's last record
         self._is_current = True  # no lost record can have replaced an entry of the chain
         self._has_other_base = False  # the file has an entry of another term at the base's index
-        self.begins_at_base = False
+        self.begins_at_base = False  # the file's header names the base entry
         self.has_base = False  # the file reaches the base entry
-        self.seen_index = 0  # of the file's last valid record
+        self.seen_index = 0  # the index of the file's last valid record
         if not disk.exists(name):
             self.log = LogFile(disk, -1, base, name)
             self.error = f"{self.log.path}: the file is missing"
@@ -128,21 +142,24 @@ class _Chain:
 
     @property
     def _last_term(self) -> int:
-        return self._terms[-1] if self._terms else self._base.base_term
+        if self._terms:
+            return self._terms[-1]
+        return self._base.base_term
 
     def _follow(self, scan: LogScan) -> str:
-        """Read the file, and return the error that keeps later entries out of the chain."""
+        """Build the chain from the file's records. Returns the error that keeps later entries out
+        of the chain, or ""."""
         header = scan.header()
         if header is not None:
             self.seen_index = header.base_index
             self._restart(header.base_index, header.base_term)
             self.begins_at_base = self.has_base
-        for found in scan:
-            if isinstance(found, Gap):
-                self._gap = self._gap or found
+        for record_or_gap in scan:
+            if isinstance(record_or_gap, Gap):
+                self._gap = self._gap or record_or_gap
                 self._is_current = False
             else:
-                self._add(found)
+                self._add(record_or_gap)
         if header is None and not self.seen_index:
             return f"{self.log.path}: the file has no valid header and no valid record"
         if self._gap is not None:
@@ -155,19 +172,22 @@ class _Chain:
         return ""
 
     def _restart(self, index: int, term: int) -> None:
-        """Note an entry that annuls the whole chain, and makes all earlier gaps harmless."""
-        self._keep(0)
+        """Empty the chain, because the file's header or a record at or before the base replaces all
+        of its entries. That also makes all earlier gaps harmless."""
+        self._truncate(0)
         self._gap = None
         self.has_base = (index, term) == (self._base.base_index, self._base.base_term)
         self._has_other_base = index == self._base.base_index and not self.has_base
 
     def _add(self, record: Record) -> None:
+        """Drop the entries that a record replaces, and append its entry if it continues the
+        chain."""
         entry = record.entry
         self.seen_index = entry.index
         if entry.index <= self._base.base_index:
             self._restart(entry.index, entry.term)
             return
-        self._keep(entry.index - self._base.base_index - 1)
+        self._truncate(entry.index - self._base.base_index - 1)
         # One leader wrote all entries of a term, so the later one confirms the earlier one.
         if entry.term == self._last_term or not self._terms:
             self._is_current = True
@@ -179,6 +199,7 @@ class _Chain:
             self._gap = None
             self.has_base = True
 
-    def _keep(self, count: int) -> None:
+    def _truncate(self, count: int) -> None:
+        """Keep only the first `count` entries of the chain."""
         for column in (self._offsets, self._sizes, self._terms):
             del column[count:]

@@ -22,13 +22,15 @@ from raftnet.storage.store import Store
 
 
 def spot_check(store: Store) -> None:
-    """Call this between two jobs. Raises StorageError if a write fails."""
+    """Check the store's files for damage: mark a damaged log or snapshot, and rewrite a damaged
+    `meta` or `identity`. Call this between two jobs. Raises StorageError if a write fails."""
     with store.exchanging:
         meta, log, snapshot = store.files
         for file in (log, snapshot):
             if file is None or file.damage:
                 continue
-            if error := _error_of(file.path, file.is_unchanged):
+            error = _error_of(file.path, file.is_unchanged)
+            if error:
                 store.mark_damaged(file, error)
         _keep_intact(store, META_NAME, meta.is_unchanged, meta.rewrite)
         if store.cluster_id is not None:
@@ -44,6 +46,7 @@ def spot_check(store: Store) -> None:
 def _keep_intact(
     store: Store, name: str, is_unchanged: Callable[[], bool], rewrite: Callable[[], None]
 ) -> None:
+    """Rewrite the file `name` if it is damaged, and then record the damage in the store."""
     error = _error_of(store.disk.path(name), is_unchanged)
     if not error:
         return
@@ -55,7 +58,7 @@ def _keep_intact(
 
 
 def _error_of(path: str, is_unchanged: Callable[[], bool]) -> str:
-    """Return what is wrong with a file, or ""."""
+    """Return a description of the file's damage, or "" if it has none."""
     try:
         if is_unchanged():
             return ""
@@ -65,6 +68,8 @@ def _error_of(path: str, is_unchanged: Callable[[], bool]) -> str:
 
 
 def _has_identity(disk: Disk, identity: Identity) -> bool:
+    """Return whether the identity file has the expected contents, or True if it cannot be
+    opened."""
     data = disk.read_file(IDENTITY_NAME, IDENTITY_BYTES + 1)
     if data is None:  # no descriptor is free; filecheck.py notices a deleted file
         return True

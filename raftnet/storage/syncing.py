@@ -1,8 +1,9 @@
 """Making files and directories durable, on every system and file system.
 
-Rules: a sync that fails is final: the system may have dropped what it should have written. One that
-a file system does not know has dropped nothing: then a plainer one takes its place, or none where
-there is none. Imports nothing of the project: nodes and clients use it.
+A failed sync is final, because the system may have dropped the data that it should have written.
+But if the file system does not support a kind of sync, nothing was dropped: a simpler kind is used
+instead, or none if there is no other. This module imports nothing from the project, because both
+nodes and clients use it.
 """
 
 import errno
@@ -16,18 +17,19 @@ except ImportError:  # Windows
 # macOS: fsync leaves the bytes in the drive's volatile cache, this command does not.
 _FULL_SYNC: int | None = getattr(fcntl, "F_FULLFSYNC", None)
 _DSYNC: int = getattr(os, "RWF_DSYNC", 0)  # Linux
-_UNKNOWN = (errno.EINVAL, errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOTTY)
-_UNKNOWN_OF_DIRECTORIES = (*_UNKNOWN, errno.ENOENT)  # so some SMB servers say it
+_UNSUPPORTED = (errno.EINVAL, errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOTTY)
+_UNSUPPORTED_FOR_DIRECTORIES = (*_UNSUPPORTED, errno.ENOENT)  # some SMB servers answer ENOENT
 
 
 def sync(handle: int, contents_only: bool = False) -> None:
-    """Make an open file durable; `contents_only`: its bytes and size. Raises OSError."""
+    """Make an open file durable. With `contents_only`, only its bytes and size must be durable, and
+    not its other metadata. Raises OSError."""
     if _FULL_SYNC is not None:
         try:
             fcntl.fcntl(handle, _FULL_SYNC)
             return
         except OSError as error:
-            if error.errno not in _UNKNOWN:  # shared folders do not know it
+            if error.errno not in _UNSUPPORTED:  # shared folders do not support it
                 raise
     elif contents_only:
         os.fdatasync(handle)
@@ -36,9 +38,9 @@ def sync(handle: int, contents_only: bool = False) -> None:
 
 
 def write_synced(handle: int, data: bytes, offset: int) -> None:
-    """Write at that offset and make it durable; in one call, where the system has one. Raises
-    OSError."""
-    if _DSYNC and _writes_synced(handle, data, offset):
+    """Write `data` at `offset` and make it durable, in one system call if the system supports that.
+    Raises OSError."""
+    if _DSYNC and _try_synced_write(handle, data, offset):
         return
     view = memoryview(data)
     while view:
@@ -48,26 +50,31 @@ def write_synced(handle: int, data: bytes, offset: int) -> None:
     sync(handle, contents_only=True)
 
 
-def _writes_synced(handle: int, data: bytes, offset: int) -> bool:
-    """Whether one call could do it. What it left out is written again, and all of it synced."""
+def _try_synced_write(handle: int, data: bytes, offset: int) -> bool:
+    """Try to write and sync in one system call, and return whether that wrote everything.
+
+    After False, the caller must write all of the data again, and sync it.
+    """
     try:
         return os.pwritev(handle, (data,), offset, _DSYNC) == len(data)
     except OSError as error:
-        if error.errno not in _UNKNOWN:
+        if error.errno not in _UNSUPPORTED:
             raise
         return False
 
 
 def sync_directory(path: str) -> None:
-    """Make creations, renames and removals in a directory durable, where its file system can: some,
-    of shared folders above all, know no sync of a directory. Raises OSError."""
-    if fcntl is None:  # Windows opens no directories
+    """Make the creations, renames and removals in a directory durable. Raises OSError.
+
+    Does nothing on file systems that cannot sync a directory, such as many shared folders.
+    """
+    if fcntl is None:  # Windows cannot open a directory
         return
     handle = os.open(path, os.O_RDONLY)
     try:
         sync(handle)
     except OSError as error:
-        if error.errno not in _UNKNOWN_OF_DIRECTORIES:
+        if error.errno not in _UNSUPPORTED_FOR_DIRECTORIES:
             raise
     finally:
         os.close(handle)
