@@ -18,7 +18,8 @@ import sys
 from raftnet.web.http.room import Room
 
 _SO_NWRITE = 0x1024  # macOS; the socket module lacks the name
-_FIRST_CHECK_S, _CHECK_S_MAX = 0.002, 0.25
+_FIRST_CHECK_S = 0.002
+_CHECK_S_MAX = 0.25  # the interval between checks doubles up to this
 _RESET_S = 0.1  # if a FIN crossed the answer, a reset follows within a round trip
 
 
@@ -30,7 +31,8 @@ def unacknowledged_bytes(sock: socket.socket) -> int | None:
         import fcntl  # Windows lacks both
         import termios
 
-        return int.from_bytes(fcntl.ioctl(sock.fileno(), termios.TIOCOUTQ, bytes(4)), sys.byteorder)
+        c_int = fcntl.ioctl(sock.fileno(), termios.TIOCOUTQ, bytes(4))
+        return int.from_bytes(c_int, sys.byteorder)
     return None
 
 
@@ -44,7 +46,7 @@ class Arrival:
         self._transport = transport
         self._sock: socket.socket = transport.get_extra_info("socket")
         self._room = room
-        self._left: int | None = None  # unacknowledged bytes at the last check
+        self._unacknowledged: int | None = None  # bytes, at the last check; None if unknown
         self._deadline = room.now + room.limits.unread_s
         self._written_at = self._loop.time()
         self._has_sent_more = self._has_closed = False
@@ -53,11 +55,12 @@ class Arrival:
     @property
     def needs_client(self) -> bool:
         """Whether only the client's next request or its close can confirm the arrival."""
-        return self._left is None and not self.result.done()
+        return self._unacknowledged is None and not self.result.done()
 
     def update(self, has_sent_more: bool, has_closed: bool) -> None:
         """Note what the client has done since its request, and check the socket."""
-        self._has_sent_more, self._has_closed = has_sent_more, has_closed
+        self._has_sent_more = has_sent_more
+        self._has_closed = has_closed
         self._check()
 
     def connection_lost(self) -> None:
@@ -67,26 +70,31 @@ class Arrival:
             self._finish(sys.platform == "linux" and unacknowledged_bytes(self._sock) == 0)
 
     def _poll(self, waited_s: float) -> None:
+        """Check the socket, and schedule the next check after twice the last interval."""
         self._check()
         if not self.result.done():
             wait_s = min(2 * waited_s, _CHECK_S_MAX)
             self._timer = self._loop.call_later(wait_s, self._poll, wait_s)
 
     def _check(self) -> None:
+        """Set the result if the answer has arrived, or the socket has failed or timed out."""
         if self.result.done() or self._transport.is_closing():
             return
-        left = unacknowledged_bytes(self._sock)
+        unacknowledged = unacknowledged_bytes(self._sock)
         # Ask for errors last: macOS drops the unacknowledged bytes at a reset.
         if self._sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR):
-            self._finish(False)
-        elif left == 0 or left is None and self._seems_read():
-            self._finish(True)
-        elif left != self._left:
-            self._left, self._deadline = left, self._room.now + self._room.limits.unread_s
+            self._finish(arrived=False)
+        elif unacknowledged == 0 or (unacknowledged is None and self._seems_read()):
+            self._finish(arrived=True)
+        elif unacknowledged != self._unacknowledged:  # progress restarts the time limit
+            self._unacknowledged = unacknowledged
+            self._deadline = self._room.now + self._room.limits.unread_s
         elif self._room.now >= self._deadline:
-            self._finish(left is None)
+            # If the system reports no count, a connection that is still open counts as success.
+            self._finish(arrived=unacknowledged is None)
 
     def _seems_read(self) -> bool:
+        """Return whether the client has sent another request, or has closed without a reset."""
         return self._has_sent_more or (
             self._has_closed and self._loop.time() >= self._written_at + _RESET_S
         )

@@ -1,9 +1,14 @@
-"""One connection: bytes in, requests out to whoever answers them, and the answers back in order.
+"""One HTTP connection: reads its requests, passes them to a handler, and writes the responses.
 
-Rules: one request at a time is under way; the next ones wait, and too many of them are left in the
-socket. After anything that can't be read nothing more is: the answer says so, and the connection
-ends, but reads on for a moment. A socket that is closed with something unread takes the answer
-along.
+A request's *head* is its request line and headers. Its *Work* (messages.py) says how to handle it.
+The *Room* (room.py) has the limits and the clock that all connections share.
+
+Only one request is in flight at a time. Later (pipelined) requests wait in a buffer, and stay in
+the socket when that buffer is full.
+
+After a malformed request, no further request is parsed. The response says so, and the connection
+ends. But it first reads and discards input for a moment, because closing a socket with unread input
+resets the connection, and the client could lose the response.
 """
 
 import asyncio
@@ -37,17 +42,21 @@ _IDLE, _HEAD, _BODY, _ANSWER, _LEAVING = Phase
 
 
 class Connection(asyncio.BufferedProtocol):
-    """`begin` gives the Work of a request, or a future of it. The body is not read before then."""
+    """The asyncio protocol of one client's connection.
+
+    `begin` takes the head of a request, and returns its Work or a future of the Work. The body is
+    not read until the Work is known.
+    """
 
     __slots__ = (
         "_ahead",
-        "_asks_until_end",
         "_begin",
         "_body",
         "_body_began",
         "_deadline",
+        "_ends_with_client",
         "_head",
-        "_held",
+        "_held_bytes",
         "_loop",
         "_out",
         "_phase",
@@ -66,22 +75,22 @@ class Connection(asyncio.BufferedProtocol):
         self._transport: asyncio.Transport
         self._out: Outgoing
         self._phase = _IDLE
-        self._deadline = inf  # of the phase
-        self._ahead = b""  # what has come and is not read yet
-        self._reads = True
-        self._head: Head | None = None  # of the request that comes or is answered
+        self._deadline = inf  # when the current phase times out
+        self._ahead = b""  # the read-ahead buffer: bytes that were received, but not parsed yet
+        self._reads = True  # False while reading from the socket is paused
+        self._head: Head | None = None  # the head of the current request
         self._work: Work | None = None
         self._body: bodies.Body | None = None
         self._body_began = 0.0
-        self._held = 0  # bytes of the body that count in the room
-        self._task: asyncio.Task[None] | None = None
-        self._asks_until_end = False  # it is cancelled when the client closes its side
-        self.since = 0.0  # idle
+        self._held_bytes = 0  # the part of the body that counts towards the Room's memory limit
+        self._task: asyncio.Task[None] | None = None  # answers the current request
+        self._ends_with_client = False  # cancel the running handler if the client closes its side
+        self.since = 0.0  # when the connection last became idle
 
-    # --- what asyncio tells
+    # --- called by asyncio
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """A client has come."""
+        """Register the connection and wait for a request, or refuse it if the server is full."""
         assert isinstance(transport, asyncio.Transport)
         self._transport = transport
         self._out = Outgoing(transport, self._room)
@@ -93,35 +102,38 @@ class Connection(asyncio.BufferedProtocol):
             else:
                 self.refuse(problem)
         else:
-            self._rest()
+            self._become_idle()
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """It has ended, by either side."""
+        """Clean up after either side has closed the connection."""
         self._deadline = inf
         self._room.leave(self)
         self._out.connection_lost()
         if self._task is None:
-            self._release()
-        elif self._asks_until_end or self._out.streams:
+            self._release_request()
+        elif self._ends_with_client or self._out.streams:
             self._task.cancel()
 
     def get_buffer(self, sizehint: int) -> memoryview:
-        """Where asyncio writes what has come: one place for all, as it is read at once. With a
-        buffer for each read, most of the time would go into getting its memory."""
+        """Return the receive buffer that all connections share.
+
+        Sharing is safe because `buffer_updated` copies the data at once. With a new buffer for each
+        read, most of the time would go into allocating memory.
+        """
         return self._room.buffer
 
     def buffer_updated(self, nbytes: int) -> None:
-        """More of a request, or of later ones."""
+        """Parse the received bytes, or keep them for later if a request is being answered."""
         data = bytes(self._room.buffer[:nbytes])
         phase = self._phase
         if phase is _IDLE:
-            self._read(data)
+            self._read_request(data)
         elif phase is _HEAD:
-            self._read(self._ahead + data)
+            self._read_request(self._ahead + data)
         elif phase is _BODY:
             self._read_body(data)
         elif phase is _ANSWER:
-            self._ahead += data
+            self._ahead += data  # a pipelined request
             self._out.has_more = True
             self._out.check_arrival()
             if self._reads and len(self._ahead) > self._room.limits.ahead_bytes_max:
@@ -129,11 +141,12 @@ class Connection(asyncio.BufferedProtocol):
                 self._transport.pause_reading()
 
     def eof_received(self) -> bool:
-        """The client sends nothing more, but may still read."""
+        """Note that the client sends nothing more, although it may still read. Return True to keep
+        the connection open for a pending response."""
         self._out.ended = True
         if self._phase is _ANSWER:
             self._out.check_arrival()
-            if self._task is not None and (self._asks_until_end or self._out.streams_until_end):
+            if self._task is not None and (self._ends_with_client or self._out.streams_until_end):
                 self._task.cancel()
             return True
         if self._phase in (_HEAD, _BODY):
@@ -141,17 +154,17 @@ class Connection(asyncio.BufferedProtocol):
         return False
 
     def pause_writing(self) -> None:
-        """The client reads slower than it is answered."""
+        """Note that the client reads more slowly than the response is written."""
         self._out.pause()
 
     def resume_writing(self) -> None:
-        """All that was written has left."""
+        """Note that the write buffer is empty again."""
         self._out.resume()
 
     # --- called by a TLS layer
 
     def handshake_began(self) -> None:
-        """Give the handshake as long as a head. Meanwhile the connection counts as idle."""
+        """Give the TLS handshake the time limit of a head. The connection still counts as idle."""
         if self._phase is _IDLE:
             self._deadline = self._room.now + self._room.limits.head_s
 
@@ -160,10 +173,10 @@ class Connection(asyncio.BufferedProtocol):
         if self._phase is _IDLE:
             self._deadline = self._room.now + self._room.limits.idle_s
 
-    # --- what the server tells
+    # --- called by the server
 
     def look(self) -> None:
-        """End what takes too long."""
+        """End the connection if a time limit has passed. The server calls this periodically."""
         self._out.look()
         if self._room.now < self._deadline:
             return
@@ -173,11 +186,15 @@ class Connection(asyncio.BufferedProtocol):
             self.give_way()
 
     def give_way(self) -> None:
-        """End at once."""
+        """Abort the connection at once."""
         self._transport.abort()
 
     def stop(self, harshly: bool) -> None:
-        """Begin nothing more, and end what can be asked for again; `harshly`: whatever it is."""
+        """Wind the connection down, because the server is stopping.
+
+        No new request is started. Requests that the client can safely repeat, such as long polls
+        and streams, are cancelled. With `harshly`, any other request is ended too.
+        """
         if self._phase in (_HEAD, _BODY):
             self.refuse(_stopping())
         elif self._phase is _IDLE:
@@ -185,18 +202,19 @@ class Connection(asyncio.BufferedProtocol):
         elif self._task is None:
             if harshly:
                 self.give_way()
-        elif harshly or self._asks_until_end or self._out.streams:
+        elif harshly or self._ends_with_client or self._out.streams:
             self._task.cancel()
 
     # --- reading
 
-    def _read(self, data: bytes) -> None:
-        """Begin the next request, if its head is whole."""
-        if data[0] in _LINE_ENDS:  # some clients put them behind a body
+    def _read_request(self, data: bytes) -> None:
+        """Start the request at the beginning of `data`, or wait for the rest of its head."""
+        if data[0] in _LINE_ENDS:  # some clients send an extra line end after a body
             data = data.lstrip(_LINE_ENDS)
             if not data:
                 return
-        self._out.headers, self._out.explain = {}, Problem.response
+        self._out.headers = {}
+        self._out.explain = Problem.response
         try:
             head = read_head(data, self._room.limits)
         except Problem as problem:
@@ -207,8 +225,8 @@ class Connection(asyncio.BufferedProtocol):
             return
         self._start(head, data[head.end :], self._begin)
 
-    def _start(self, head: Head, rest: bytes, begin: Begin) -> None:
-        """Begin a request. `rest` has the bytes that followed its head."""
+    def _start(self, head: Head, after_head: bytes, begin: Begin) -> None:
+        """Get the request's Work from `begin`. Then read the body, or answer if there is none."""
         try:
             work = begin(head.request)
         except Problem as problem:
@@ -217,31 +235,34 @@ class Connection(asyncio.BufferedProtocol):
             _LOG.exception(
                 "%s %s: cannot start handling the request", head.request.method, head.request.path
             )
-            work = refusing(_fault(), {})
+            work = refusing(_internal_error(), {})
         self._room.idle.pop(self, None)
-        if not isinstance(work, Work):
-            self._phase, self._deadline, self._ahead = _ANSWER, inf, rest
+        if not isinstance(work, Work):  # a future: buffer all input until it is done
+            self._phase = _ANSWER
+            self._deadline = inf
+            self._ahead = after_head
             work.add_done_callback(functools.partial(self._start_late, head))
             return
         self._head = head
-        self._out.headers, self._out.explain = work.headers, work.explain
+        self._out.headers = work.headers
+        self._out.explain = work.explain
         if head.length:
-            self._begin_body(rest, head, work)
+            self._begin_body(after_head, head, work)
         else:
-            self._ahead = rest
-            self._answer(head, work, head.request)
+            self._ahead = after_head  # the next pipelined request, if any
+            self._start_answer(head, work, head.request)
 
     def _start_late(self, head: Head, work: asyncio.Future[Work]) -> None:
-        """Begin a request whose Work is now known."""
+        """Continue `_start` when the future of the request's Work is done."""
         if work.cancelled():
             self.give_way()
         elif self._transport.is_closing():
-            work.exception()  # or asyncio would log it
+            work.exception()  # retrieve any exception, or asyncio would log it
         else:
-            self._read_on()
+            self._resume_reading()
             self._start(head, self._ahead, lambda _: work.result())
 
-    def _read_on(self) -> None:
+    def _resume_reading(self) -> None:
         """Resume reading, if it was paused."""
         if not self._reads:
             self._reads = True
@@ -249,7 +270,7 @@ class Connection(asyncio.BufferedProtocol):
                 self._transport.resume_reading()
 
     def _await_head(self, data: bytes) -> None:
-        """The rest of it."""
+        """Keep the incomplete head in `data`, and wait for the rest of it."""
         self._ahead = data
         if self._phase is not _HEAD:
             self._phase = _HEAD
@@ -259,19 +280,25 @@ class Connection(asyncio.BufferedProtocol):
             self.refuse(_incomplete())
 
     def _begin_body(self, data: bytes, head: Head, work: Work) -> None:
-        """Read a small body even if the request is refused, so that the connection can continue."""
-        length, limits, refusal = head.length, self._room.limits, work.refusal
+        """Start reading the request's body. `data` has the bytes that followed the head.
+
+        A small body is read even if the request is refused, so that the connection can continue.
+        """
+        length = head.length
+        limits = self._room.limits
+        refusal = work.refusal
         if refusal is not None:
+            if head.expects or length == CHUNKED:  # the body is not sent yet, or may be large
+                self.refuse(refusal)
+                return
             work = work._replace(body_bytes_max=limits.small_body_bytes)
-        if (
-            length > work.body_bytes_max
-            or refusal is not None
-            and (head.expects or length == CHUNKED)
-        ):
+
+        if length > work.body_bytes_max:
             self.refuse(refusal or bodies.too_large(work.body_bytes_max))
         elif 0 < length <= len(data) and length <= limits.small_body_bytes:
+            # The fast path: a small body that has already arrived in full.
             self._ahead = data[length:]
-            self._answer(head, work, _with_body(head.request, data[:length]))
+            self._start_answer(head, work, _with_body(head.request, data[:length]))
         else:
             self._phase = _BODY
             self._ahead = b""
@@ -283,91 +310,100 @@ class Connection(asyncio.BufferedProtocol):
             self._read_body(data)
 
     def _read_body(self, data: bytes) -> None:
-        body, head, work, room = self._body, self._head, self._work, self._room
+        """Add `data` to the body, and start answering the request once the body is complete."""
+        body = self._body
+        head = self._head
+        work = self._work
+        room = self._room
         assert body is not None and head is not None and work is not None
         try:
-            rest = body.feed(data)
+            after_body = body.feed(data)
             if body.size > room.limits.small_body_bytes:
-                self._held += room.hold(body.size - self._held)
+                self._held_bytes += room.hold(body.size - self._held_bytes)
         except Problem as problem:
             self.refuse(problem)
             return
-        if rest is not None:
-            self._ahead = rest
+        if after_body is not None:  # the body is complete
+            self._ahead = after_body
             self._body = None
-            self._answer(head, work, _with_body(head.request, body.take()))
+            self._start_answer(head, work, _with_body(head.request, body.take()))
         elif self._out.ended:
             self.refuse(_incomplete())
         else:
-            self._deadline = (
-                self._body_began + room.limits.body_s + body.size / room.limits.body_bytes_per_s_min
-            )
+            # The time limit grows with every byte that has arrived.
+            extra_s = body.size / room.limits.body_bytes_per_s_min
+            self._deadline = self._body_began + room.limits.body_s + extra_s
 
-    def _release(self) -> None:
-        """Nothing is held of the request any more."""
+    def _release_request(self) -> None:
+        """Forget the current request, and return its body's memory to the Room."""
         self._head = self._work = self._body = None
-        if self._held:
-            self._room.let_go(self._held)
-            self._held = 0
+        if self._held_bytes:
+            self._room.let_go(self._held_bytes)
+            self._held_bytes = 0
 
     # --- answering
 
-    def _answer(self, head: Head, work: Work, request: Request) -> None:
+    def _start_answer(self, head: Head, work: Work, request: Request) -> None:
         self._phase = _ANSWER
         self._deadline = inf
         self._task = self._loop.create_task(self._serve(head, work, request))
 
     async def _serve(self, head: Head, work: Work, request: Request) -> None:
-        """All that is between a request and the next one."""
-        out, keeps = self._out, False
-        out.begun, out.has_more = False, bool(self._ahead)
+        """Call the request's handler, write the response, and continue with the next request."""
+        out = self._out
+        keep_alive = False
+        out.begun = False
+        out.has_more = bool(self._ahead)
         try:
-            response = await self._ask(work, request)
+            response = await self._call_handler(work, request)
             if out.ended and response.told is not None:
-                # It would never be known whether it arrives: so nothing is handed out.
-                await tell(response, False)
+                # The handler needs to know whether its response arrives, which cannot be confirmed
+                # after the client has closed its side. So send an error instead of the messages.
+                await tell(response, arrived=False)
                 response = work.explain(_hung_up())
             if type(response.body) is bytes and response.told is None:
-                keeps = out.write(response, head)
+                keep_alive = out.write(response, head)
                 if out.unread:
                     await out.drain()
             else:
-                keeps = await out.deliver(response, head, work.ends_with_client)
+                keep_alive = await out.deliver(response, head, work.ends_with_client)
         except asyncio.CancelledError:
-            keeps = False  # the client is gone, or the server stops
-        except Problem as problem:  # within a body: the client sees that it has no end
-            keeps = False
+            keep_alive = False  # the client is gone, or the server stops
+        except Problem as problem:  # from a streamed body; the client sees that its end is missing
+            keep_alive = False
             _LOG.warning(
                 "%s %s: the response was cut short: %s", request.method, request.path, problem
             )
         except Exception:  # noqa: BLE001  # logged; the process goes on
-            keeps = False
+            keep_alive = False
             _LOG.exception("%s %s: cannot write the response", request.method, request.path)
             if not out.begun:
-                out.write(work.explain(_fault()), head)
+                out.write(work.explain(_internal_error()), head)
         self._task = None
-        self._release()
-        self._go_on(keeps)
+        self._release_request()
+        self._next_request(keep_alive)
 
-    async def _ask(self, work: Work, request: Request) -> Response:
-        """Whoever answers; the response says it where that fails."""
+    async def _call_handler(self, work: Work, request: Request) -> Response:
+        """Return the handler's response, or an error response if it fails or is cancelled."""
         if work.ends_with_client:
-            if self._out.ended or self._room.is_stopping:  # before it could be cancelled
-                return work.explain(self._of_cancelled(work))
-            self._asks_until_end = True
+            # Either may have happened before there was a handler to cancel.
+            if self._out.ended or self._room.is_stopping:
+                return work.explain(self._cancellation_problem(work))
+            self._ends_with_client = True
         try:
             return await work.answer(request)
         except Problem as problem:
             return work.explain(problem)
         except asyncio.CancelledError:
-            return work.explain(self._of_cancelled(work))
+            return work.explain(self._cancellation_problem(work))
         except Exception:  # noqa: BLE001  # logged; the process goes on
             _LOG.exception("%s %s failed", request.method, request.path)
-            return work.explain(_fault())
+            return work.explain(_internal_error())
         finally:
-            self._asks_until_end = False
+            self._ends_with_client = False
 
-    def _of_cancelled(self, work: Work) -> Problem:
+    def _cancellation_problem(self, work: Work) -> Problem:
+        """Return the error that tells the client why its request was cancelled."""
         if self._room.is_stopping:
             if work.ends_with_client:
                 return _stopping()
@@ -380,25 +416,26 @@ class Connection(asyncio.BufferedProtocol):
         if self._out.ended:
             return _hung_up()
         _LOG.error("a request was cancelled unexpectedly, by neither the client nor the server")
-        return _fault()
+        return _internal_error()
 
-    def _go_on(self, keeps: bool) -> None:
-        """Read the next request."""
+    def _next_request(self, keep_alive: bool) -> None:
+        """After a response, start or await the next request, or close the connection."""
         if self._transport.is_closing():
             return
-        if not keeps or self._room.is_stopping:
-            self._leave()
+        if not keep_alive or self._room.is_stopping:
+            self._close_gracefully()
             return
-        self._read_on()
+        self._resume_reading()
         self._phase = _IDLE
         if self._ahead:
-            data, self._ahead = self._ahead, b""
-            self._read(data)
-        if self._phase is _IDLE:
-            self._rest()
+            data = self._ahead
+            self._ahead = b""
+            self._read_request(data)
+        if self._phase is _IDLE:  # no pipelined request has started
+            self._become_idle()
 
-    def _rest(self) -> None:
-        """Wait for a request."""
+    def _become_idle(self) -> None:
+        """Wait for the next request, or close the connection if the client has closed its side."""
         room = self._room
         if self._out.ended:
             self._transport.close()
@@ -410,22 +447,28 @@ class Connection(asyncio.BufferedProtocol):
     # --- ending
 
     def refuse(self, problem: Problem) -> None:
-        """Answer what can't be read, or must not be; then end."""
+        """Send the problem as the last response, and close the connection."""
         self._room.idle.pop(self, None)
-        self._release()
+        self._release_request()
         self._out.write_last(problem)
-        self._leave(reads_on=True)
+        self._close_gracefully(expects_input=True)
 
-    def _leave(self, reads_on: bool = False) -> None:
-        """End, once the client has read the last answer."""
+    def _close_gracefully(self, expects_input: bool = False) -> None:
+        """Close the connection in a way that lets the client read the last response.
+
+        If the client may still be sending, close only our side, and discard its input until it
+        closes too or `leave_s` is over. Closing a socket with unread input would reset the
+        connection.
+        """
         transport = self._transport
-        if self._out.ended or transport.is_closing() or not (reads_on or self._ahead):
+        may_get_input = expects_input or self._ahead
+        if self._out.ended or transport.is_closing() or not may_get_input:
             transport.close()
             return
         self._phase = _LEAVING
         self._ahead = b""
         self._deadline = self._room.now + self._room.limits.leave_s
-        self._read_on()
+        self._resume_reading()
         if transport.can_write_eof():
             transport.write_eof()
 
@@ -456,5 +499,5 @@ def _stopping() -> Problem:
     )
 
 
-def _fault() -> Problem:
+def _internal_error() -> Problem:
     return Problem(500, "internal error: see the log of the web process")
