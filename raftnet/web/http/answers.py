@@ -1,7 +1,7 @@
-"""What is written of a Response, before its body.
+"""Formats the head of a response: its status line and headers.
 
-Rules: a header that would end early, as by a name with a line end in it, is refused: whoever chose
-that name could write the rest of the answer.
+A header that contains a line break is refused. Otherwise a client that chooses a name with a line
+break in it could write the rest of the response.
 """
 
 import time
@@ -15,7 +15,7 @@ _WITHOUT_BODY = {204, 304}
 
 
 def http_date(seconds: float) -> str:
-    """As RFC 9110 has it, whatever the language of this process."""
+    """Format a Unix time as in RFC 9110, whatever the locale of this process."""
     now = time.gmtime(seconds)
     return (
         f"{_DAYS[now.tm_wday]}, {now.tm_mday:02} {_MONTHS[now.tm_mon - 1]} {now.tm_year} "
@@ -24,35 +24,40 @@ def http_date(seconds: float) -> str:
 
 
 class Heads:
-    """Makes the heads of answers. `set_time` is called every second."""
+    """Formats the heads of responses. `set_time` is called every second."""
 
     def __init__(self) -> None:
         self._date = ""
-        self._begins: dict[int, str] = {}  # by status: what all answers have in common
+        self._first_lines: dict[int, str] = {}  # a cache, by status: the status line and the Date
 
     def set_time(self, seconds: float) -> None:
-        """So that the Date of the next answers is right."""
+        """Set the Unix time for the Date header of the next responses."""
         self._date = http_date(seconds)
-        self._begins.clear()
+        self._first_lines.clear()
 
     def head(self, response: Response, length: int | None, ends: str) -> bytes:
-        """`length`: of the body; None where that is not known before. `ends`: what else is said, as
-        whole lines. Raises ValueError for what can't be a header."""
+        """Return the status line and headers of a response, up to and including the empty line.
+
+        `length` is the size of the body, or None for a streamed body. `ends` has further header
+        lines, each ending in CR LF. Raises ValueError if a header contains a line break or is not
+        Latin-1.
+        """
         status = response.status
-        begin = self._begins.get(status)
-        if begin is None:
-            begin = self._begins[status] = (
+        first_lines = self._first_lines.get(status)
+        if first_lines is None:
+            first_lines = self._first_lines[status] = (
                 f"HTTP/1.1 {int(status)} {HTTPStatus(status).phrase}\r\nDate: {self._date}\r\n"
             )
         headers = response.headers
         lines = "".join([f"{name}: {value}\r\n" for name, value in headers.items()])
+        # Each header must have contributed exactly one CR and one LF.
         if not lines.count("\n") == lines.count("\r") == len(headers):
             raise ValueError(f"a response header contains a line break: {headers}")
         if length is not None and status not in _WITHOUT_BODY:
             ends = f"Content-Length: {length}\r\n{ends}"
-        return f"{begin}{lines}{ends}\r\n".encode("latin-1")
+        return f"{first_lines}{lines}{ends}\r\n".encode("latin-1")
 
 
 def has_body(response: Response) -> bool:
-    """Whether anything may follow the head."""
+    """Return whether the response's status allows a body."""
     return response.status not in _WITHOUT_BODY

@@ -1,113 +1,131 @@
-"""The body of a request, as it comes in: `feed` gives what follows it, once it is whole."""
+"""Collects the body of a request as its bytes arrive."""
 
 import re
 
 from raftnet.web.http.heads import CHUNKED
 from raftnet.web.http.messages import Problem
 
-# The first line of a chunk, with the line end behind the chunk before.
-_LINE = re.compile(rb"\r\n([0-9A-Fa-f]{1,16})(?:[ \t]*;[^\r\n]*)?\r\n").match
+# The CR LF that ends the previous chunk, and the line with the next chunk's size in hexadecimal.
+_match_size_line = re.compile(rb"\r\n([0-9A-Fa-f]{1,16})(?:[ \t]*;[^\r\n]*)?\r\n").match
 _LINE_BYTES_MAX = 1024
 _TRAILER_BYTES_MAX = 8 * 1024
 
 
 class Body:
-    """One of a known length."""
+    """A body with a Content-Length."""
 
     def __init__(self, length: int) -> None:
-        self._missing = length
-        self._data = bytearray()  # of many pieces each would cost more than it holds
+        self._missing_bytes = length
+        self._data = bytearray()  # in a list, each tiny piece would cost more than it holds
 
     @property
     def size(self) -> int:
-        """How much has come."""
+        """The number of bytes received so far."""
         return len(self._data)
 
     def feed(self, data: bytes) -> bytes | None:
-        """What follows the body; None while that is not whole. Raises Problem, after which nothing
-        more can be read."""
-        missing = self._missing
-        self._missing -= len(data)
-        if self._missing > 0:
+        """Add received bytes. Return the bytes that follow the body, or None if it is incomplete.
+        Raises Problem, after which nothing more can be read from the connection."""
+        missing = self._missing_bytes
+        self._missing_bytes -= len(data)
+        if self._missing_bytes > 0:
             self._data += data
             return None
         self._data += data[:missing]
         return data[missing:]
 
     def take(self) -> bytes:
-        """All of it."""
-        data, self._data = self._data, bytearray()
+        """Return the whole body, and free the buffer."""
+        data = self._data
+        self._data = bytearray()
         return bytes(data)
 
 
 class ChunkedBody(Body):
-    """One that says by itself where it ends. Of its trailer nothing is kept."""
+    """A body with `Transfer-Encoding: chunked`. Its trailer is discarded."""
 
     def __init__(self, bytes_max: int) -> None:
         super().__init__(0)
         self._bytes_max = bytes_max
-        self._unread = b"\r\n"  # less than a line; this is the end of no chunk
-        self._trailer_bytes = -1  # -1: the last chunk has not come
+        # An incomplete line from the last `feed`. The initial CR LF stands for the end of a
+        # previous chunk, so that the first size line looks like all others.
+        self._partial_line = b"\r\n"
+        self._trailer_bytes = -1  # the size of the trailer so far; -1 before the last chunk
 
     def feed(self, data: bytes) -> bytes | None:
-        """As in Body. Chunks may have a single byte each, so little is done for one."""
-        kept, size, place = self._data, len(self._data), 0
-        if self._missing:
-            place = min(self._missing, len(data))
-            kept += data[:place]
-            size += place
-            self._missing -= place
-        if self._unread:
-            data, self._unread = self._unread + data, b""
+        """Decode received bytes. Return the bytes that follow the body, or None if it is
+        incomplete.
+
+        Each chunk may have only one byte, so the loop does as little as possible for a chunk.
+        """
+        body = self._data
+        size = len(body)  # the body's size once the current chunk is complete
+        offset = 0  # in `data`
+        if self._missing_bytes:  # continue the current chunk
+            offset = min(self._missing_bytes, len(data))
+            body += data[:offset]
+            size += offset
+            self._missing_bytes -= offset
+        if self._partial_line:
+            data = self._partial_line + data
+            self._partial_line = b""
+
         while self._trailer_bytes < 0:
-            if self._missing:
+            if self._missing_bytes:
                 return None
-            match = _LINE(data, place)
-            if match is None or match.end() - place > _LINE_BYTES_MAX:
-                self._await_line(data[place:])
+            match = _match_size_line(data, offset)
+            if match is None or match.end() - offset > _LINE_BYTES_MAX:
+                self._await_size_line(data[offset:])
                 return None
-            length, place = int(match[1], 16), match.end()
-            size += length
+            chunk_size = int(match[1], 16)
+            offset = match.end()
+            size += chunk_size
             if size > self._bytes_max:
                 raise too_large(self._bytes_max)
-            if length:
-                kept += data[place : place + length]
-                self._missing = size - len(kept)
-                place += length
-            else:
+            if chunk_size:
+                body += data[offset : offset + chunk_size]
+                self._missing_bytes = size - len(body)
+                offset += chunk_size
+            else:  # an empty chunk is the last one
                 self._trailer_bytes = 0
-        return self._pass_trailer(data, place)
+        return self._skip_trailer(data, offset)
 
-    def _await_line(self, begin: bytes) -> None:
-        """The rest of it, if it can still become one."""
-        if begin[:2] != b"\r\n"[: len(begin)] or b"\n" in begin[2:] or len(begin) > _LINE_BYTES_MAX:
+    def _await_size_line(self, partial: bytes) -> None:
+        """Keep an incomplete size line for the next `feed`. Raises Problem if it is malformed."""
+        starts_with_line_end = b"\r\n".startswith(partial[:2])
+        if not starts_with_line_end or b"\n" in partial[2:] or len(partial) > _LINE_BYTES_MAX:
             raise _bad_chunk()
-        self._unread = begin
+        self._partial_line = partial
 
-    def _pass_trailer(self, data: bytes, place: int) -> bytes | None:
-        """Its lines end with an empty one."""
-        while (end := data.find(b"\r\n", place)) != place:
-            if end < 0:
-                self._unread = data[place:]
+    def _skip_trailer(self, data: bytes, offset: int) -> bytes | None:
+        """Skip the trailer's lines from `offset` on. Return the bytes after the empty line that
+        ends the trailer, or None if that line has not arrived."""
+        while True:
+            line_end = data.find(b"\r\n", offset)
+            if line_end == offset:  # the empty line
+                return data[offset + 2 :]
+            if line_end < 0:
+                self._partial_line = data[offset:]
             else:
-                self._trailer_bytes += end + 2 - place
-                if b"\r" in data[place:end] or b"\n" in data[place:end]:
+                self._trailer_bytes += line_end + 2 - offset
+                if b"\r" in data[offset:line_end] or b"\n" in data[offset:line_end]:
                     raise _bad_chunk()
-            if self._trailer_bytes + len(self._unread) > _TRAILER_BYTES_MAX:
+            if self._trailer_bytes + len(self._partial_line) > _TRAILER_BYTES_MAX:
                 raise _bad_chunk()
-            if end < 0:
+            if line_end < 0:
                 return None
-            place = end + 2
-        return data[place + 2 :]
+            offset = line_end + 2
 
 
 def body_of(length: int, bytes_max: int) -> Body:
-    """What takes in one of that length, or a CHUNKED one of at most so many bytes."""
-    return ChunkedBody(bytes_max) if length == CHUNKED else Body(length)
+    """Return an empty Body for `length` bytes. If `length` is CHUNKED, `bytes_max` is its limit."""
+    if length == CHUNKED:
+        return ChunkedBody(bytes_max)
+    return Body(length)
 
 
 def too_large(bytes_max: int) -> Problem:
-    """For a body of more than that."""
+    """Return the error for a body of more than `bytes_max` bytes."""
     if not bytes_max:
         return Problem(413, "this request must not have a body")
     return Problem(413, f"the body is too large: the maximum for this request is {bytes_max} bytes")
