@@ -1,4 +1,4 @@
-"""A request, a response, and a refusal, as whoever answers requests sees them."""
+"""The types that request handlers use: Request, Response, Problem (an error) and Work."""
 
 import asyncio
 import json
@@ -14,25 +14,30 @@ _PROBLEM = "application/problem+json"
 
 
 class Request(NamedTuple):
-    """Path and query are as they came, nothing decoded; only bytes that are no ASCII are written as
-    %XX. Names of headers are in lower case; their values are Latin-1, with ", " between those of
-    one that came several times."""
+    """An HTTP request.
+
+    The path and the query are not decoded, but bytes outside ASCII are written as %XX. Header names
+    are in lower case. Header values are Latin-1, and those of a repeated header are joined by ", ".
+    """
 
     method: str
     path: str
     query: str = ""  # without the question mark
-    headers: Mapping[str, str] = {}  # nobody changes it
+    headers: Mapping[str, str] = {}  # never modified
     body: bytes = b""
 
 
 @dataclass(slots=True)
 class Response:
-    """A `body` that comes in pieces is sent as they come, and raises Problem where it can't go on.
-    Headers that belong to the connection, and Content-Length, are the server's.
+    """An HTTP response. The server adds Content-Length and the headers of the connection.
 
-    `told`: awaited once, before the next request of the connection is read: True if the whole
-    answer has reached the client's machine (arrival.py), False in every other case, also if the
-    request was cancelled.
+    A `body` that is an iterator is streamed piece by piece. It raises Problem if it cannot
+    continue.
+
+    `told` is a callback that learns whether the response was delivered. It is awaited once, before
+    the connection's next request is read. Its argument is True if the whole response has reached
+    the client's machine (arrival.py), and False in every other case, also if the request was
+    cancelled.
     """
 
     status: int = 200
@@ -42,8 +47,8 @@ class Response:
 
 
 class Problem(Exception):
-    """A refusal: `detail` is one line that says what to do next. It becomes problem+json
-    (RFC 9457), with `more` as further members."""
+    """An error response in the form problem+json (RFC 9457). `detail` is one line that says what to
+    do next, and `more` has further members of the JSON object."""
 
     def __init__(
         self, status: int, detail: str, headers: dict[str, str] | None = None, **more: object
@@ -54,7 +59,7 @@ class Problem(Exception):
         self.more = more
 
     def response(self) -> Response:
-        """What the client gets."""
+        """Return the problem as a problem+json response."""
         members = {
             "type": "about:blank",
             "title": self.status.phrase,
@@ -68,8 +73,8 @@ Explain = Callable[[Problem], Response]
 
 
 class Work(NamedTuple):
-    """How a request is to be handled, known from its head alone: whoever serves gives it before the
-    body is read, or raises Problem."""
+    """How to handle a request. The application decides that from the request's head alone, before
+    the body is read, or raises Problem. `answer` is the handler."""
 
     answer: Callable[[Request], Awaitable[Response]]
     body_bytes_max: int = 0
@@ -94,7 +99,8 @@ def refusing(
 
 
 def json_line(value: object) -> bytes:
-    """A document, with the line feed that a terminal wants. Text that is no UTF-8 is escaped."""
+    """Encode a value as JSON in UTF-8, with a final line feed for terminals. If the value has text
+    that UTF-8 cannot encode, everything outside ASCII is escaped."""
     text = json.dumps(value, ensure_ascii=False) + "\n"
     try:
         return text.encode()

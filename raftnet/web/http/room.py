@@ -1,8 +1,9 @@
-"""Room: what all connections of a server share, and how much of it each may have.
+"""Room: the connection slots, memory and clock that all connections of a server share.
 
-Rules: where a limit is reached, whoever uses its place the least gives way. An idle connection is
-closed for a new one, and of the answers that nobody reads the one goes first of which nothing was
-read for longest. Only where that gives no room is somebody refused.
+When a limit is reached, the least active connection *gives way*, which means that it is aborted.
+The connection that has been idle longest gives way to a new one. If unread responses take too much
+memory, the connection whose client has read nothing for the longest time gives way. A client is
+refused only if that makes no room.
 """
 
 import asyncio
@@ -17,65 +18,69 @@ RETRY = {"Retry-After": "1"}
 
 
 class Connected(Protocol):
-    """A connection."""
+    """A connection, as the Room and the server see it."""
 
-    since: float  # it has no request
+    since: float  # when the connection last became idle
 
     def look(self) -> None:
-        """End what takes too long."""
+        """End the connection if a time limit has passed."""
 
     def stop(self, harshly: bool) -> None:
-        """End, as the server does."""
+        """Wind the connection down, because the server is stopping."""
 
     def give_way(self) -> None:
-        """End at once."""
+        """Abort the connection at once."""
 
 
 class Unread(Protocol):
-    """The answers of a connection."""
+    """The sending side of a connection, whose client may be slow to read."""
 
-    unread: int  # bytes that have not left
-    since: float  # when some did
+    unread: int  # the bytes in the write buffer
+    since: float  # when `unread` last changed
 
     def give_way(self) -> None:
-        """End at once."""
+        """Abort the connection at once."""
 
 
 class Room:
-    """`now` is a clock that goes on with each `look`, and stands still while the process does: what
-    came meanwhile is not too late."""
+    """The state that all connections of a server share.
+
+    `now` is the clock for all time limits. It advances with each `look`, and stands still while the
+    process is suspended, so that input which arrived meanwhile does not count as late.
+    """
 
     def __init__(self, limits: Limits) -> None:
         self.limits = limits
         self.heads = Heads()
         self.buffer = memoryview(bytearray(limits.read_bytes_max))
         self.now = 0.0
-        self._looked = time.monotonic()
+        self._last_look = time.monotonic()
         self.is_stopping = False
         self.empty = asyncio.Event()
         self.empty.set()
         self.connections: set[Connected] = set()
-        self.idle: dict[Connected, None] = {}  # the one that is so for longest first
-        self._stuck: dict[Unread, None] = {}  # the same of those that read no answer
-        self._body_bytes = 0  # of requests that are under way
+        # Two ordered sets. In each, the connection that has been inactive longest comes first.
+        self.idle: dict[Connected, None] = {}
+        self._slow_readers: dict[Unread, None] = {}
+        self._body_bytes = 0  # the counted bodies of all requests in flight
         self._unread_bytes = 0
         self.look()
 
     def look(self) -> None:
-        """The time has passed."""
-        looked = time.monotonic()
-        self.now += min(looked - self._looked, 2 * self.limits.look_s)
-        self._looked = looked
+        """Advance `now`, by at most two intervals, and update the Date header."""
+        real_now = time.monotonic()
+        self.now += min(real_now - self._last_look, 2 * self.limits.look_s)
+        self._last_look = real_now
         self.heads.set_time(time.time())
 
-    # --- places
+    # --- connection slots
 
     def enter(self, client: Connected) -> None:
-        """One more connection. Raises Problem where there is no place for it."""
-        full = len(self.connections) >= self.limits.connections_max and not self._make_place()
+        """Register a connection. If no slot is free, register it anyway and raise Problem."""
+        is_full = len(self.connections) >= self.limits.connections_max and not self._evict_idle()
         self.connections.add(client)
         self.empty.clear()
-        if full:
+        if is_full:
             raise Problem(
                 503,
                 f"all {self.limits.connections_max} connection slots are busy: "
@@ -86,32 +91,35 @@ class Room:
 
     @property
     def is_crowded(self) -> bool:
-        """Whether not even those can stay that are refused."""
+        """Whether there are too many connections even to send a new one its refusal."""
         return (
             len(self.connections)
             > self.limits.connections_max + self.limits.refused_connections_max
         )
 
     def leave(self, client: Connected) -> None:
-        """It has ended."""
+        """Unregister a connection that has ended."""
         self.connections.discard(client)
         self.idle.pop(client, None)
         if not self.connections:
             self.empty.set()
 
-    def _make_place(self) -> bool:
-        longest = next(iter(self.idle), None)
-        if longest is None or self.now - longest.since < self.limits.gives_way_s:
+    def _evict_idle(self) -> bool:
+        """Abort the connection that has been idle longest, if it has been idle for `gives_way_s`.
+        Return whether that freed a slot."""
+        longest_idle = next(iter(self.idle), None)
+        if longest_idle is None or self.now - longest_idle.since < self.limits.gives_way_s:
             return False
-        self.connections.discard(longest)
-        del self.idle[longest]
-        longest.give_way()
+        self.connections.discard(longest_idle)
+        del self.idle[longest_idle]
+        longest_idle.give_way()
         return True
 
     # --- memory
 
     def hold(self, count: int) -> int:
-        """So many bytes more of a body; the same number. Raises Problem where that is too much."""
+        """Reserve `count` more bytes for a request's body, and return `count`. Raises Problem if
+        that would exceed the limit."""
         if self._body_bytes + count > self.limits.bodies_bytes_max:
             raise Problem(
                 503,
@@ -123,19 +131,21 @@ class Room:
         return count
 
     def let_go(self, count: int) -> None:
-        """So many bytes are not held any more."""
+        """Release `count` bytes that `hold` has reserved."""
         self._body_bytes -= count
 
     def note_unread(self, client: Unread, count: int) -> None:
-        """So much of its answer has not left."""
+        """Record that `count` bytes wait in a connection's write buffer. While all such bytes
+        together exceed their limit, abort the connection that has made no progress for longest."""
         if count == client.unread:
             return
         self._unread_bytes += count - client.unread
-        client.unread, client.since = count, self.now
-        self._stuck.pop(client, None)
+        client.unread = count
+        client.since = self.now
+        self._slow_readers.pop(client, None)
         if count:
-            self._stuck[client] = None
+            self._slow_readers[client] = None
         while self._unread_bytes > self.limits.unread_bytes_max:
-            longest = next(iter(self._stuck))
-            self.note_unread(longest, 0)
-            longest.give_way()
+            slowest = next(iter(self._slow_readers))
+            self.note_unread(slowest, 0)
+            slowest.give_way()

@@ -1,6 +1,7 @@
-"""HttpServer: listens, and has the time. See connection.py for what it does with a client.
+"""HttpServer: accepts connections, and checks their time limits. connection.py serves each one.
 
-Not the standard library's http.server: there each of a thousand waiting requests has a thread.
+The standard library's http.server is not used, because it needs a thread for each of a thousand
+waiting requests.
 """
 
 import asyncio
@@ -13,19 +14,21 @@ from raftnet.web.http.limits import Limits
 from raftnet.web.http.messages import Begin
 from raftnet.web.http.room import Room
 
-_ACCEPTED_MAX = 100  # in one turn of the loop
-_BACKLOG = 1024  # who may wait for that
-# Of an answer, the system takes no more than this before the client's machine has the rest. Else it
-# would take megabytes, and what nobody reads would seem to have arrived.
+_ACCEPTED_MAX = 100  # connections accepted in one turn of the event loop
+_BACKLOG = 1024  # connections that may wait to be accepted
+# The most unsent bytes of a response that the kernel buffers. Without this limit it would take
+# megabytes, and a response that nobody reads would seem to have arrived.
 _UNSENT_BYTES = 16 * 1024
 
 Wrap = Callable[[Connection], asyncio.BaseProtocol]
 
 
 class HttpServer:
-    """`begin` is asked as soon as the head of a request has come: it gives who answers, or raises
-    Problem. `wrap` puts a layer such as TLS under each connection. Belongs to the event loop that
-    runs."""
+    """An HTTP/1.1 server on the running event loop.
+
+    `begin` is called as soon as the head of a request has arrived. It returns the request's Work,
+    or raises Problem. `wrap` puts a layer such as TLS under each connection.
+    """
 
     def __init__(
         self, begin: Begin, limits: Limits | None = None, wrap: Wrap | None = None
@@ -34,39 +37,52 @@ class HttpServer:
         self._loop = asyncio.get_running_loop()
         self._room = Room(limits or Limits())
         self._begin = begin
-        self._listening: list[asyncio.Server] = []
+        self._listeners: list[asyncio.Server] = []
         self._timer = self._loop.call_later(self._room.limits.look_s, self._look)
 
     async def listen(self, host: str, port: int) -> tuple[str, int]:
-        """Serve there too; port 0 is a free one. Gives where that is. Raises OSError."""
-        server = await self._loop.create_server(self._connection, host, port, backlog=_ACCEPTED_MAX)
-        self._listening.append(server)
+        """Listen on one more address, and return the bound host and port. Port 0 picks a free port.
+        Raises OSError."""
+        server = await self._loop.create_server(
+            self._new_protocol, host, port, backlog=_ACCEPTED_MAX
+        )
+        self._listeners.append(server)
         for listening in server.sockets:
-            with listening.dup() as same:
-                same.listen(_BACKLOG)
+            # asyncio uses its `backlog` for both limits, so set the socket's own afterwards.
+            with listening.dup() as duplicate:
+                duplicate.listen(_BACKLOG)
                 with contextlib.suppress(AttributeError, OSError):  # Windows has no such limit
-                    same.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, _UNSENT_BYTES)
+                    duplicate.setsockopt(
+                        socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, _UNSENT_BYTES
+                    )
         address: tuple[str, int] = server.sockets[0].getsockname()[:2]
         return address
 
-    def _connection(self) -> asyncio.BaseProtocol:
+    def _new_protocol(self) -> asyncio.BaseProtocol:
         connection = Connection(self._begin, self._room, self._loop)
-        return connection if self._wrap is None else self._wrap(connection)
+        if self._wrap is None:
+            return connection
+        return self._wrap(connection)
 
     def _look(self) -> None:
+        """Advance the clock and check the time limits of all connections, every `look_s`."""
         self._room.look()
         for connection in tuple(self._room.connections):
             connection.look()
         self._timer = self._loop.call_later(self._room.limits.look_s, self._look)
 
     async def close(self) -> None:
-        """Listen no more, end requests that wait with 503, and give the others a while."""
+        """Stop listening, and end all connections.
+
+        Long polls get 503 at once. Other requests get `stop_s` to finish, and are then cancelled.
+        Connections that are still open after another `stop_s` are aborted.
+        """
         room = self._room
         room.is_stopping = True
-        for server in self._listening:
+        for server in self._listeners:
             server.close()
         for _ in range(2):
-            await asyncio.sleep(0)  # what has come already is read first
+            await asyncio.sleep(0)  # first let the loop read the input that has already arrived
         for harshly in (False, True):
             for connection in tuple(room.connections):
                 connection.stop(harshly)
