@@ -1,18 +1,23 @@
-"""Requests with an Idempotency-Key: each happens once, whichever web process gets it, and however
-often it is repeated.
+"""Executes a request with an Idempotency-Key only once, however often and wherever it is repeated.
 
-Its command travels under a session whose name is made of the method, the path and the key, and the
-cluster keeps the reply until the session expires: 10 minutes after it was executed. The query is no
-part of the name: it says how something is done, and not what, so that a client that repeats its
-request with a longer `wait` does not get a second message. The path is compared as it is read: a
-proxy may write %7E for ~. Neither is the body, so a stored reply may belong to a different request;
-client/calls/checkedforms.py detects that as far as a reply can show it.
+The request's command is sent in a *session* whose name is a hash of the method, the path and the
+key. The cluster stores the reply until that session expires, 10 minutes after the command was
+executed.
 
-Rules: commands go on when their clients hang up. A second request with the same key joins the first
-one. A key of which this process has seen a reply is only asked for from then on: where the session
-has expired, nothing is executed again, and the client is told. Of the room that the cluster has for
-sessions and kept replies, at most half may be in use when a new key comes: other clients always
-find some. In a sharded store, that room and the limit on commands in flight are per shard.
+- The query is not part of the name, because it says how something is done, and not what. So a
+  client that repeats its request with a longer `wait` does not get a second message.
+- The path is normalized first, because a proxy may write %7E for ~.
+- The body is not part of the name either, so a stored reply may belong to a different request.
+  client/calls/checkedforms.py detects that as far as a reply can show it.
+
+A command continues when its client hangs up, and a second request with the same key waits for the
+first one's reply. Once this process has seen a key's reply, it sends the command only as a
+*lookup*, which returns the stored reply and never executes anything. If the session has expired,
+the client gets an error.
+
+A new key is accepted only while less than half of the cluster's capacity for sessions and stored
+replies is in use, so that other clients always find some. In a sharded store, that capacity and the
+limit on commands in flight are per shard.
 """
 
 import asyncio
@@ -48,13 +53,17 @@ KEY_CHARACTERS_MAX = 255
 # A structured field's string (RFC 8941), or the same text without its quotes.
 QUOTED = re.compile(r'"((?:[ !#-\[\]-~]|\\["\\])+)"')
 PLAIN = re.compile(r"[!#-+\--\[\]-~]+")
-# Sessions expire 600 s after the command was executed, which may be this long after the request.
+# A key's command may be executed up to this long after its first request. After that, it is only
+# looked up. Its session expires 600 s after the execution.
 ASKS_ONLY_S = 450.0
-SEEN_MAX = 100_000  # keys, some 20 MB; in 10 minutes the cluster has room for half of them
-UNDER_WAY_BYTES_MAX = 64 * 1024 * 1024  # of commands, also those whose clients hung up
-_KEPT_BYTES = 100  # of a reply, beside its results
-_LOOK_S = 1.0  # so old may be what is known of the cluster's room
-_LOOK_KEYS = 1_000  # ... and so many new keys
+# The most keys that a process remembers (about 20 MB). In 10 minutes, the cluster has room for
+# half as many.
+SEEN_MAX = 100_000
+# The limit on the size of the commands in flight, including those whose clients have hung up.
+UNDER_WAY_BYTES_MAX = 64 * 1024 * 1024
+_REPLY_OVERHEAD_BYTES = 100  # the size of a stored reply, apart from its results
+_LOOK_S = 1.0  # the cluster's statistics are read again after this time
+_LOOK_KEYS = 1_000  # they are also read again after this many new keys
 _FULL_RETRY_S = 10
 _GONE = (
     "this Idempotency-Key was used before, and its response is no longer stored (responses "
@@ -68,10 +77,10 @@ _REUSED = (
 
 
 def read_key(text: str) -> str:
-    """The key in a header's value. Raises Problem."""
+    """Return the key in the value of an Idempotency-Key header. Raises Problem."""
     match = QUOTED.fullmatch(text)
     if match is not None:
-        key = re.sub(r"\\(.)", r"\1", match[1])
+        key = re.sub(r"\\(.)", r"\1", match[1])  # remove the escaping backslashes
     elif PLAIN.fullmatch(text):
         key = text
     else:
@@ -86,19 +95,22 @@ def read_key(text: str) -> str:
 
 
 def session_of(method: str, path: str, key: str, scope: str = "") -> bytes:
-    """The session of that request: the same in every process, and in every version."""
-    parts = [quote_from_bytes(unquote_to_bytes(part), safe="") for part in path.split("/")]
-    text = " ".join((method, "/".join(parts), key))
-    return sha256((f"{scope} {text}" if scope else text).encode()).digest()[:SESSION_BYTES]
+    """Return the name of the request's session. It must be the same in every process and in every
+    version. `scope` identifies the caller's token, if there is one."""
+    segments = [quote_from_bytes(unquote_to_bytes(part), safe="") for part in path.split("/")]
+    text = " ".join((method, "/".join(segments), key))
+    if scope:
+        text = f"{scope} {text}"
+    return sha256(text.encode()).digest()[:SESSION_BYTES]
 
 
 class _Shared(NamedTuple):
     """The state that all tokens of a process share."""
 
-    client: AsyncClient  # the process's own
+    client: AsyncClient  # the process's own client, not a token's
     # By session, oldest first: the time (session_clock) after which it is looked up, not executed.
     seen: dict[bytes, float]
-    rooms: dict[int, "_Room"]  # by shard, or 0
+    rooms: dict[int, "_Room"]  # by shard; 0 in a cluster without shards
     first_shard: FirstShard
 
 
@@ -113,33 +125,42 @@ class Idempotency:
     ) -> None:
         self._client = client
         self._scope = scope
-        self._shared: _Shared = parent._shared if parent else _Shared(client, {}, {}, FirstShard())
+        self._shared: _Shared
+        if parent:
+            self._shared = parent._shared
+        else:
+            self._shared = _Shared(client, seen={}, rooms={}, first_shard=FirstShard())
         self._under_way: dict[bytes, asyncio.Task[Reply]] = {}  # by session
-        self._under_way_bytes: Counter[int] = Counter()  # by shard, or 0
-        self._seen, self._rooms = self._shared.seen, self._shared.rooms
+        self._under_way_bytes: Counter[int] = Counter()  # by shard; 0 without shards
+        self._seen = self._shared.seen
+        self._rooms = self._shared.rooms
 
     def client_of(self, request: Request) -> IdempotentClient:
-        """A client for what this request does. Raises Problem."""
-        session = session_of(
-            request.method, request.path, read_key(request.headers[HEADER]), self._scope
-        )
+        """Return a client that executes this request's command at most once. Raises Problem."""
+        key = read_key(request.headers[HEADER])
+        session = session_of(request.method, request.path, key, self._scope)
         return IdempotentClient(self._client, functools.partial(self._perform, session))
 
     async def _perform(self, session: bytes, command: Command[Any]) -> Any:
-        """What the command gives, or gave when it was executed."""
+        """Execute the command and return its result, or return the result of its earlier execution.
+        Raises Problem (422) if the stored reply belongs to a different command."""
         task = self._under_way.get(session)
         if task is None:
             task = self._begin(session, command._replace(command=checked_form(command.command)))
-        reply = await asyncio.shield(task)
+        reply = await asyncio.shield(task)  # the command continues if this request is cancelled
         try:
             return result_of(command, plain_reply(command.command, reply))
         except MalformedError as error:
             raise Problem(422, _REUSED) from error
 
     def _begin(self, session: bytes, command: Command[Any]) -> "asyncio.Task[Reply]":
-        size, subjects = len(command.command), subjects_of(command.command[OPERATION_AT:])
-        shard = shardmap.shard_of(self._client, subjects[0] if subjects else None)
-        if (held := self._under_way_bytes[shard]) and held + size > UNDER_WAY_BYTES_MAX:
+        """Start a task that sends the command. Raises Problem if too many bytes are in flight."""
+        size = len(command.command)
+        subjects = subjects_of(command.command[OPERATION_AT:])  # the queues and keys that it names
+        first_subject = subjects[0] if subjects else None
+        shard = shardmap.shard_of(self._client, first_subject)
+        in_flight_bytes = self._under_way_bytes[shard]
+        if in_flight_bytes and in_flight_bytes + size > UNDER_WAY_BYTES_MAX:
             raise Problem(
                 503,
                 "too many requests are in flight: retry with the same Idempotency-Key",
@@ -148,30 +169,41 @@ class Idempotency:
         self._under_way_bytes[shard] += size
         if shard not in self._rooms:
             self._rooms[shard] = _Room(self._shared.client, shard)
-        task = self._under_way[session] = asyncio.create_task(
-            self._ask(session, command, self._rooms[shard])
-        )
+        task = asyncio.create_task(self._send(session, command, self._rooms[shard]))
+        self._under_way[session] = task
         task.add_done_callback(functools.partial(self._ended, session, shard, size))
         return task
 
     def _ended(self, session: bytes, shard: int, size: int, task: "asyncio.Task[Reply]") -> None:
+        """Stop counting a finished command as in flight."""
         self._under_way_bytes[shard] -= size
         del self._under_way[session]
         if not task.cancelled():
-            task.exception()  # perhaps nobody waits for it any more
+            task.exception()  # retrieve it, or asyncio would log it if no request is waiting
 
-    async def _ask(self, session: bytes, command: Command[Any], room: "_Room") -> Reply:
-        now, why_full = session_clock(), ""
-        asks_from = self._seen.get(session)
-        is_new = asks_from is None
-        if asks_from is None:
-            why_full = await room.why_full()  # another process may have sent it
-            asks_from = now if why_full else now + ASKS_ONLY_S
-            self._remember(session, asks_from)
-            room.sessions += not why_full
+    async def _send(self, session: bytes, command: Command[Any], room: "_Room") -> Reply:
+        """Send the command in its session, and return the reply.
+
+        The command is only looked up if it may have been executed long ago, or if the cluster has
+        no capacity for a new key. Raises Problem if that lookup finds no stored reply.
+        """
+        now = session_clock()
+        why_full = ""
+        lookup_only_from = self._seen.get(session)
+        is_new = lookup_only_from is None
+        if lookup_only_from is None:
+            why_full = await room.why_full()
+            if why_full:  # still look the key up, because another process may have sent it
+                lookup_only_from = now
+            else:
+                lookup_only_from = now + ASKS_ONLY_S
+                room.sessions += 1
+            self._remember(session, lookup_only_from)
+
+        is_lookup = now >= lookup_only_from
         try:
             reply = await send_idempotent(
-                self._client, session, command, now >= asks_from, self._shared.first_shard
+                self._client, session, command, is_lookup, self._shared.first_shard
             )
         except RefusedError as error:
             if is_new:
@@ -182,22 +214,25 @@ class Idempotency:
                 raise Problem(503, why_full, {"Retry-After": str(_FULL_RETRY_S)}) from error
             raise Problem(410, _GONE, code=ErrorCode.SESSION_EXPIRED.name) from error
         except NoAnswerError as error:
-            if is_new and error.resume is None:
+            if is_new and error.resume is None:  # nothing was sent
                 self._seen.pop(session, None)
             raise
-        self._remember(session, 0.0)
-        room.kept_bytes += _KEPT_BYTES + sum(len(payload) for _, payload in reply.results or ())
+
+        self._remember(session, lookup_only_from=0.0)  # never execute it again
+        result_bytes = sum(len(payload) for _, payload in reply.results or ())
+        room.kept_bytes += _REPLY_OVERHEAD_BYTES + result_bytes
         return reply
 
-    def _remember(self, session: bytes, asks_from: float) -> None:
+    def _remember(self, session: bytes, lookup_only_from: float) -> None:
+        """Record from when a session is only looked up. At the limit, forget the oldest one."""
         if session not in self._seen and len(self._seen) >= SEEN_MAX:
             del self._seen[next(iter(self._seen))]
-        self._seen[session] = asks_from
+        self._seen[session] = lookup_only_from
 
 
 class _Room:
-    """One cluster's room for sessions and stored replies. `sessions` and `kept_bytes` count this
-    process's additions since it last read the cluster's statistics."""
+    """One cluster's capacity for sessions and stored replies. `sessions` and `kept_bytes` count
+    this process's additions since it last read the cluster's statistics."""
 
     def __init__(self, client: AsyncClient, shard: int) -> None:
         self.sessions = 0
@@ -205,26 +240,30 @@ class _Room:
         self._client = client
         self._shard = shard
         self._limits: Iterable[Limit] = ()
-        self._looked_at = -math.inf
-        self._looking: asyncio.Task[None] | None = None
+        self._looked_at = -math.inf  # when the last attempt to read the statistics ended
+        self._looking: asyncio.Task[None] | None = None  # the task that is reading them
 
     async def why_full(self) -> str:
-        """Why there is none for a new key, and what to do; "": there is. Only new numbers forbid
-        anything."""
-        if self._looking is None and (
-            clock() >= self._looked_at + _LOOK_S or self.sessions >= _LOOK_KEYS
-        ):
-            self._looking = asyncio.create_task(self._look())
-        text = self._why_full()
+        """Return an error text if the cluster has no capacity for a new key, and otherwise "".
+
+        Stale statistics are refreshed in the background. They may admit a key, but a refusal waits
+        for the refresh.
+        """
+        if self._looking is None:
+            is_stale = clock() >= self._looked_at + _LOOK_S or self.sessions >= _LOOK_KEYS
+            if is_stale:
+                self._looking = asyncio.create_task(self._read_statistics())
+        text = self._check_limits()
         if text and self._looking is not None:
             await asyncio.shield(self._looking)
-            text = self._why_full()
+            text = self._check_limits()
         return text
 
-    def _why_full(self) -> str:
-        since = {"sessions_max": self.sessions, "kept_reply_bytes_max": self.kept_bytes}
+    def _check_limits(self) -> str:
+        """Return an error text if half of a limit is in use by the last statistics, else ""."""
+        added = {"sessions_max": self.sessions, "kept_reply_bytes_max": self.kept_bytes}
         for name, used, maximum in self._limits:
-            if name in since and 2 * (used + since[name]) >= maximum:
+            if name in added and 2 * (used + added[name]) >= maximum:
                 return (
                     "no capacity for another Idempotency-Key, because half of the cluster's "
                     f"{name} is in use: retry later with the same key, or enqueue with "
@@ -232,16 +271,19 @@ class _Room:
                 )
         return ""
 
-    async def _look(self) -> None:
-        sessions, kept_bytes = self.sessions, self.kept_bytes
+    async def _read_statistics(self) -> None:
+        """Read the cluster's statistics, and stop counting the additions that they include."""
+        sessions_before = self.sessions
+        kept_bytes_before = self.kept_bytes
         try:
             async with asyncio.timeout(_LOOK_S):
                 self._limits = (await shardmap.statistics(self._client, self._shard)).limits
         except RefusedError:  # a node of a version that has no statistics
             self._limits = ()
         except (RaftnetError, TimeoutError):
-            return  # the requests themselves will tell that nobody leads
+            return  # the requests themselves will report that there is no leader
         finally:
-            self._looked_at, self._looking = clock(), None
-        self.sessions -= sessions
-        self.kept_bytes -= kept_bytes
+            self._looked_at = clock()
+            self._looking = None
+        self.sessions -= sessions_before
+        self.kept_bytes -= kept_bytes_before
