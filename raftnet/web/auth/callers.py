@@ -1,7 +1,8 @@
-"""Callers: the tokens that use a web process, each with a client and a Service of its own.
+"""Callers: the tokens that use a web process, each with its own client and Service.
 
-A caller's client is made from the caller's token and a pin, so the nodes decide what it may do.
-Only a few unknown tokens are checked at a time; known tokens never wait for that.
+A caller's client is made from the caller's token and a *pin*, the fingerprint of the nodes'
+certificate. So the nodes decide what the caller may do. Only a few unknown tokens are checked at a
+time; known tokens never wait for that.
 """
 
 import asyncio
@@ -24,16 +25,16 @@ from raftnet.web.http.room import RETRY
 from raftnet.web.service import Service
 
 CALLERS_MAX = 1_000
-_CHECKED_MAX = 8  # unknown tokens at a time
+_CHECKED_MAX = 8  # unknown tokens that are checked at a time
 _WAITING_MAX = 1_000  # unknown tokens that wait for their turn
 _IDLE_S = 600.0  # an unused caller is closed after this time
-_LOOK_S = 0.25
+_MAINTAIN_S = 0.25  # how often `_maintain` runs
 _LOG = logging.getLogger(__name__)
 
 
 class Caller:
-    """A token that the nodes have accepted. `requests` are the tasks that answer it; `streams` are
-    those of them that send a body in pieces."""
+    """A token that the nodes have accepted. `requests` are the tasks that answer its requests, and
+    `streams` are those of them that are streaming a body."""
 
     def __init__(self, watch: TokenWatch, service: Service, router: Router) -> None:
         self.watch = watch
@@ -62,28 +63,31 @@ class Caller:
 
 
 class Callers:
-    """An asynchronous context manager. `own` is the service of the process's own credential: it
-    supplies the addresses, the pins and the observer, and no route is called with it."""
+    """The callers of a web process, by token. Use it as an asynchronous context manager.
+
+    `own` is the service of the process's own credential. It supplies the addresses, the pins and
+    the observer, and no route is called with it.
+    """
 
     def __init__(self, own: Service, router: Router) -> None:
-        self.own_fault = ""  # why the nodes refuse the process's own credential
+        self.own_fault = ""  # why the nodes refuse the process's own credential; "" if they do not
         self._own = own
         self._router = router
-        self._watch = TokenWatch(own.client.endpoint, Redials())
+        self._own_watch = TokenWatch(own.client.endpoint, Redials())
         self._redials = Redials()
-        self._warning = ""
+        self._last_warning = ""
         self._known: OrderedDict[str, Caller] = OrderedDict()  # least recently used first
-        self._checks: dict[str, asyncio.Task[Caller | None]] = {}
-        self._turns = asyncio.Semaphore(_CHECKED_MAX)
+        self._checks: dict[str, asyncio.Task[Caller | None]] = {}  # running checks, by token
+        self._check_slots = asyncio.Semaphore(_CHECKED_MAX)
         self._closing: set[asyncio.Task[None]] = set()
 
     async def __aenter__(self) -> Self:
-        self._look()
+        self._maintain()
         return self
 
     async def __aexit__(self, *_: object) -> None:
         self._timer.cancel()
-        self._watch.close()
+        self._own_watch.close()
         for check in self._checks.values():
             check.cancel()
         for token in list(self._known):
@@ -91,7 +95,8 @@ class Callers:
         await asyncio.gather(*self._closing)
 
     def known(self, token: str) -> Caller | None:
-        """Return the token's caller, if the nodes have accepted it and still do."""
+        """Return the token's caller if the nodes have accepted the token and still do. Otherwise
+        forget the token and return None."""
         caller = self._known.get(token)
         if caller is None or not caller.is_valid:
             self.drop(token)
@@ -101,20 +106,25 @@ class Callers:
         return caller
 
     async def check(self, token: str) -> Caller | None:
-        """Return the token's caller, or None if the nodes refuse it. Raises Problem (503)."""
-        if caller := self.known(token):
+        """Return the token's caller, or None if the nodes refuse the token. Raises Problem (503).
+
+        An unknown token is checked with the nodes. Concurrent calls for one token share that check.
+        """
+        caller = self.known(token)
+        if caller is not None:
             return caller
         if token not in self._checks:
             if len(self._checks) >= _WAITING_MAX:
                 raise _too_many_checks()
             self._checks[token] = asyncio.create_task(self._check(token))
-            self._checks[token].add_done_callback(lambda task: task.cancelled() or task.exception())
+            self._checks[token].add_done_callback(_retrieve_exception)
         return await asyncio.shield(self._checks[token])
 
     async def _check(self, token: str) -> Caller | None:
+        """Wait up to CHECK_S for a free slot, and then ask the nodes about the token."""
         try:
-            async with asyncio.timeout(CHECK_S) as waiting, self._turns:
-                waiting.reschedule(None)
+            async with asyncio.timeout(CHECK_S) as slot_timeout, self._check_slots:
+                slot_timeout.reschedule(None)  # it limits only the wait for a slot
                 return await self._ask_nodes(token)
         except TimeoutError:
             raise _too_many_checks() from None
@@ -122,19 +132,27 @@ class Callers:
             del self._checks[token]
 
     async def _ask_nodes(self, token: str) -> Caller | None:
-        """Try the token under each pin: it counts only under the certificate of its own secret."""
-        own = self._own.client
-        is_refused = is_unreachable = False
-        for pin in [credential.pin for credential in own.endpoint.credentials]:
+        """Return a new caller if the nodes accept the token, or None if they refuse it. Raises
+        Problem if they give no verdict.
+
+        The token is tried with each pin, because it is valid only with the certificate of the
+        secret that it was created from.
+        """
+        own_client = self._own.client
+        pins = [credential.pin for credential in own_client.endpoint.credentials]
+        is_refused = False
+        is_unreachable = False
+        for pin in pins:
             # A new Endpoint, because a derived one would keep the key of the secret file.
-            watch = TokenWatch(
-                Endpoint(tuple(self._nodes), credentials=(Credential(pin, token),)), self._redials
-            )
+            endpoint = Endpoint(tuple(self._nodes), credentials=(Credential(pin, token),))
+            watch = TokenWatch(endpoint, self._redials)
             try:
                 await watch.settle()
-                if watch.grant is not None and not watch.is_refused:
+                if watch.is_refused:
+                    is_refused = True
+                elif watch.grant is not None:
                     return self._add(token, watch)
-                if watch.may_have_expired and not watch.is_refused:
+                elif watch.may_have_expired:
                     raise Problem(
                         503,
                         "the token has expired by the clock of a follower, and no "
@@ -142,43 +160,51 @@ class Callers:
                         "cluster's owner for a new token",
                         RETRY,
                     )
-                is_refused |= watch.is_refused
-                is_unreachable |= not (watch.is_refused or watch.is_locked_out)
+                elif not watch.is_locked_out:
+                    is_unreachable = True
             finally:
-                if token not in self._known:
+                if token not in self._known:  # otherwise the new caller keeps the watch
                     watch.close()
-        if is_refused and not is_unreachable:
+
+        if is_unreachable:
+            raise Problem(503, "no node is reachable to check the token: retry later", RETRY)
+        if is_refused:
             return None
         raise Problem(
             503,
-            "no node is reachable to check the token: retry later"
-            if is_unreachable
-            else "the nodes do not use the same secret as this web process: see the log of "
+            "the nodes do not use the same secret as this web process: see the log of "
             "the web process",
             RETRY,
         )
 
     def _add(self, token: str, watch: TokenWatch) -> Caller:
+        """Create and return the caller of an accepted token. Raises Problem if there is no room."""
         if len(self._known) >= CALLERS_MAX:
-            idle = next((each for each, caller in self._known.items() if not caller.requests), None)
-            if idle is None:
-                raise Problem(
-                    503,
-                    f"the limit of {CALLERS_MAX} tokens with requests in flight is "
-                    "reached: retry later, or start another web process",
-                    RETRY,
-                )
-            self.drop(idle)
+            self.drop(self._longest_idle_token())
         assert watch.grant is not None
-        _, token_id = read_token(token)  # it stays the same under a new secret
+        _, token_id = read_token(token)  # the id stays the same under a new secret
+        if token_id == ROOT_ID:
+            scope = ""
+        else:
+            scope = f"{token_id:016x}"
         endpoint = replace(watch.endpoint, store=self._own.client.store_endpoint.store)
-        service = self._own.for_token(
-            AsyncClient(endpoint, nobody=stay_silent),
-            watch.grant,
-            "" if token_id == ROOT_ID else f"{token_id:016x}",
-        )
+        client = AsyncClient(endpoint, nobody=stay_silent)
+        service = self._own.for_token(client, watch.grant, scope)
         caller = self._known[token] = Caller(watch, service, self._router)
         return caller
+
+    def _longest_idle_token(self) -> str:
+        """Return the least recently used token that has no request in flight. Raises Problem if
+        there is none."""
+        for token, caller in self._known.items():
+            if not caller.requests:
+                return token
+        raise Problem(
+            503,
+            f"the limit of {CALLERS_MAX} tokens with requests in flight is "
+            "reached: retry later, or start another web process",
+            RETRY,
+        )
 
     def drop(self, token: str) -> None:
         """Forget a token, and end its streams and waits."""
@@ -188,19 +214,21 @@ class Callers:
             caller.watch.close()
             for stream in caller.streams:
                 stream.cancel()
-            closing = asyncio.create_task(_close(caller.service))
+            closing = asyncio.create_task(_close_service(caller.service))
             self._closing.add(closing)
             closing.add_done_callback(self._closing.discard)
 
     @property
     def _nodes(self) -> list[str]:
-        """The nodes that check tokens: in a store, those of all shards."""
-        return list(dict.fromkeys((*self._own.client.known_nodes, *self._own.store.addresses)))
+        """The addresses of the nodes that check tokens; in a sharded store, of all shards."""
+        addresses = (*self._own.client.known_nodes, *self._own.store.addresses)
+        return list(dict.fromkeys(addresses))  # without duplicates
 
-    def _look(self) -> None:
+    def _maintain(self) -> None:
         """Drop refused and unused tokens, and follow changes of the membership."""
-        self._timer = asyncio.get_running_loop().call_later(_LOOK_S, self._look)
-        nodes, now = self._nodes, clock()
+        self._timer = asyncio.get_running_loop().call_later(_MAINTAIN_S, self._maintain)
+        nodes = self._nodes
+        now = clock()
         for token, caller in list(self._known.items()):
             if caller.requests:
                 caller.used_at = now
@@ -208,35 +236,44 @@ class Callers:
                 caller.watch.follow(nodes)
             else:
                 self.drop(token)
-        self._watch.follow(nodes)
-        self._check_own()
+        self._own_watch.follow(nodes)
+        self._check_own_credential()
 
-    def _check_own(self) -> None:
-        """Log one line when something goes wrong with the process's own credential."""
-        watch = self._watch
-        self.own_fault = (
-            "the cluster refuses the token of this web process (mistyped, revoked or expired): "
-            "restart the web process with a valid URL"
-            if watch.is_refused
-            else "the nodes use a different secret from this web process, or none: restart the web "
-            "process with their secret file or a URL created from "
-            "it"
-            if watch.is_locked_out
-            else ""
-        )
-        warning = self.own_fault or (
-            "the token of this web process has a prefix, so the dashboard and /metrics are "
-            "incomplete: restart the web process with a token that has no "
-            "prefix"
-            if watch.grant and watch.grant.prefix
-            else ""
-        )
-        if warning and warning != self._warning:
+    def _check_own_credential(self) -> None:
+        """Update `own_fault`, and log each new problem with the process's own credential."""
+        watch = self._own_watch
+        if watch.is_refused:
+            self.own_fault = (
+                "the cluster refuses the token of this web process (mistyped, revoked or "
+                "expired): restart the web process with a valid URL"
+            )
+        elif watch.is_locked_out:
+            self.own_fault = (
+                "the nodes use a different secret from this web process, or none: restart the web "
+                "process with their secret file or a URL created from it"
+            )
+        else:
+            self.own_fault = ""
+
+        warning = self.own_fault
+        if not warning and watch.grant and watch.grant.prefix:
+            warning = (
+                "the token of this web process has a prefix, so the dashboard and /metrics are "
+                "incomplete: restart the web process with a token that has no prefix"
+            )
+        if warning and warning != self._last_warning:
             _LOG.warning("%s", warning)
-        self._warning = warning
+        self._last_warning = warning
 
 
-async def _close(service: Service) -> None:
+def _retrieve_exception(task: asyncio.Task[Caller | None]) -> None:
+    """Keep asyncio from logging the exception of a check that no request awaits any more."""
+    if not task.cancelled():
+        task.exception()
+
+
+async def _close_service(service: Service) -> None:
+    """Wait for the pending acknowledgements of a caller's service, and close its clients."""
     await service.acks.settled(Limits().stop_s)
     await service.shards.close()
     await service.client.close()

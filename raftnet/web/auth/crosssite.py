@@ -1,12 +1,13 @@
-"""Guard: keeps the pages of other sites from using the queue through their reader's browser.
+"""Guard: keeps web pages of other sites from using the queue through their visitor's browser.
 
-Any page may send a form to any address that its reader can reach, and a name under its own control
-may lead to this machine. Browsers say whose page asks, and which name it used. Rule: names are
-compared, never ports or schemes, as `docker -p`, `ssh -L` and proxies change those.
+Any page may send a form to any address that its visitor can reach, and a host name under the page's
+control may resolve to this machine (DNS rebinding). Browsers say which page sends a request
+(Origin, Sec-Fetch-Site), and which host name it used (Host). Only host names are compared, never
+ports or schemes, because `docker -p`, `ssh -L` and proxies change those.
 
-With tokens the rules are stricter, because a browser adds its login to the requests of any page.
-Only the dashboard may use that login. A page of another origin must send a token itself, and may
-change something only if its name is allowed.
+With tokens the rules are stricter, because a browser adds its login (Basic authentication) to the
+requests of any page. Only the dashboard may use that login. A page of another origin must send a
+token itself, and may change something only if its host name is allowed.
 """
 
 import re
@@ -17,8 +18,8 @@ from raftnet.web.api import cors
 from raftnet.web.auth.tokenheader import is_basic
 from raftnet.web.http.messages import Problem, Request
 
-_KNOWN_MAX = 100
-_READING = ("GET", "HEAD", "OPTIONS")
+_ACCEPTED_HOSTS_MAX = 100
+_READ_METHODS = ("GET", "HEAD", "OPTIONS")
 _ORIGIN = re.compile(
     r"[a-z][a-z0-9+.-]*://(\[[0-9a-f:.]+\]|[\w.-]+)(:[0-9]{1,5})?", re.ASCII | re.IGNORECASE
 )
@@ -26,9 +27,13 @@ ALLOW = "--allowed-host"
 
 
 class Guard:
-    """`listens_here`: only on loopback, so that any other name is a foreign one. `allowed`: names
-    that are not. `is_read_only`: nobody may change anything here. `has_tokens`: callers need a
-    token."""
+    """Checks each request's sender before the request is routed.
+
+    - `listens_here`: the process listens only on loopback, so any other host name is foreign.
+    - `allowed`: host names that never count as foreign (`--allowed-host`).
+    - `is_read_only`: requests that change data are refused.
+    - `has_tokens`: callers need a token.
+    """
 
     def __init__(
         self,
@@ -40,24 +45,27 @@ class Guard:
         self._has_tokens = has_tokens
         self._is_read_only = is_read_only
         self._listens_here = listens_here
-        self._allowed = {name_of(each) for each in allowed}
-        self._known = {""}  # values of Host that are all right
+        self._allowed_names = {name_of(host) for host in allowed}
+        self._accepted_hosts = {""}  # a cache of the Host headers that have passed the check
 
     def check(self, head: Request) -> None:
-        """Raise Problem if another site may have caused the request, or it is not allowed."""
+        """Raise Problem if another site may have caused the request, or if the request writes and
+        the process is read-only."""
         self.check_sender(head)
-        if head.method not in _READING:
+        if head.method not in _READ_METHODS:
             self.check_writable(head, head.method)
 
     def check_sender(self, head: Request) -> None:
         """Raise Problem if another site may have caused the request."""
         headers = head.headers
         host = headers.get("host", "")
-        if host not in self._known:
+        if host not in self._accepted_hosts:
             self._check_host(host)
-        is_allowed = "origin" in headers and self._check_origin(headers["origin"], name_of(host))
-        if not (is_allowed and self._has_tokens and not is_basic(head)):
-            self._check_site(head)
+        if "origin" in headers:
+            is_allowed = self._check_origin(headers["origin"], name_of(host))
+            if is_allowed and self._has_tokens and not is_basic(head):
+                return  # an allowed page must send its own token, so it may be on any site
+        self._check_site(head)
 
     def check_writable(self, head: Request, action: str) -> None:
         """Raise Problem if the process is read-only. `action` is a method or an SQS operation."""
@@ -70,14 +78,16 @@ class Guard:
             )
 
     def _check_site(self, head: Request) -> None:
+        """Raise Problem if the request comes from a page of another site. With tokens, also refuse
+        a page of another origin that writes or uses the browser's login."""
         headers = head.headers
         site = headers.get("sec-fetch-site")
         if head.method == "GET" and headers.get("sec-fetch-mode") == "navigate":
-            return
+            return  # the user has followed a link or typed the URL
         if (
             self._has_tokens
             and _is_of_other_origin(head)
-            and (is_basic(head) or head.method not in _READING)
+            and (is_basic(head) or head.method not in _READ_METHODS)
         ):
             raise Problem(
                 403,
@@ -95,18 +105,20 @@ class Guard:
             )
 
     def _check_host(self, host: str) -> None:
+        """Raise Problem if the Host header has a foreign name. Otherwise cache the header."""
         name = name_of(host)
-        if self._listens_here and not (is_loopback(name) or name in self._allowed):
+        if self._listens_here and not (is_loopback(name) or name in self._allowed_names):
             raise Problem(
                 403,
                 f"the host name {name:.255} is not allowed: use localhost, or start "
                 f"the web process with {ALLOW} {name:.255} if a proxy sends that name",
             )
-        if len(self._known) < _KNOWN_MAX:
-            self._known.add(host)
+        if len(self._accepted_hosts) < _ACCEPTED_HOSTS_MAX:
+            self._accepted_hosts.add(host)
 
     def _check_origin(self, origin: str, host: str) -> bool:
-        """Return whether the origin's name is an allowed one. Raises Problem if it is foreign."""
+        """Return whether the origin's host name is one of `--allowed-host`. Raises Problem if the
+        origin is foreign. `host` is the name in the request's Host header."""
         match = _ORIGIN.fullmatch(origin)
         if match is None:  # "null" too, which browsers send for files and sandboxed frames
             raise Problem(
@@ -115,8 +127,11 @@ class Guard:
                 "the page from a web server, not from a file",
             )
         name = name_of(match[1])
-        if name in self._allowed or is_loopback(name) and (self._listens_here or is_loopback(host)):
-            return name in self._allowed
+        if name in self._allowed_names:
+            return True
+        if is_loopback(name) and (self._listens_here or is_loopback(host)):
+            return False  # a page on this machine is not foreign
+        # Any other page must be on the requested host, and the process not only on loopback.
         if not name or self._listens_here or name != host:
             raise Problem(
                 403,
@@ -128,16 +143,20 @@ class Guard:
 
 
 def _is_of_other_origin(head: Request) -> bool:
+    """Return whether a browser sends the request for a page of another origin."""
     headers = head.headers
     if "sec-fetch-site" in headers:
         return headers["sec-fetch-site"] != "same-origin"
     # Browsers omit that header over plain HTTP, except to localhost.
-    return "origin" in headers and (
-        headers["origin"].partition("://")[2].lower() != headers.get("host", "").lower()
-    )
+    if "origin" not in headers:
+        return False
+    _, _, origin_host = headers["origin"].partition("://")
+    return origin_host.lower() != headers.get("host", "").lower()
 
 
 def name_of(host: str) -> str:
-    """Without port and brackets, in the one form that is compared."""
+    """Return a host's name for comparisons: in lower case, without port, brackets and final dot."""
     name, bracket, _ = host.strip().lower().removeprefix("[").partition("]")
-    return (name if bracket else name.partition(":")[0]).removesuffix(".")
+    if not bracket:  # only an IPv6 address has brackets, and its colons must stay
+        name, _, _ = name.partition(":")
+    return name.removesuffix(".")

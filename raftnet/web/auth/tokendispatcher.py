@@ -1,7 +1,8 @@
 """TokenDispatcher: the dispatcher of a web process whose cluster has tokens.
 
-It hands each request to the Api of its caller, before the body is read. It answers preflights and
-/healthz itself, so a request without a token reaches no route.
+It hands each request to the Api of its *caller*, which is the state of the request's token
+(callers.py), before the body is read. It answers CORS preflights and /healthz itself, so a request
+without a token reaches no route.
 """
 
 import asyncio
@@ -26,7 +27,8 @@ class TokenDispatcher:
         self._requests = own.requests
 
     def begin(self, head: Request) -> Work | asyncio.Future[Work]:
-        """Route a request that the Guard has admitted. Raises Problem."""
+        """Return the Work of a request that the Guard has admitted. If its token must first be
+        checked with the nodes, return a future of the Work. Raises Problem."""
         if cors.is_preflight(head):  # browsers send no token with it
             return Work(cors.preflight, headers=cors.headers_for(head))
         if head.path == HEALTH and head.method in ("GET", "HEAD"):
@@ -41,9 +43,13 @@ class TokenDispatcher:
         return self._begin(head, token, caller)
 
     async def _begin_unknown(self, head: Request, token: str) -> Work:
-        return self._begin(head, token, await self._check(head, token))
+        """Check an unknown token with the nodes, and then route the request."""
+        caller = await self._authenticate(head, token)
+        return self._begin(head, token, caller)
 
-    async def _check(self, head: Request, token: str) -> Caller:
+    async def _authenticate(self, head: Request, token: str) -> Caller:
+        """Return the token's caller. Raises Problem if the token is refused or cannot be
+        checked."""
         try:
             caller = await self._callers.check(token)
         except Problem as problem:  # copied, because all requests with this token share it
@@ -54,18 +60,24 @@ class TokenDispatcher:
             raise self._refusal(head, unauthorized(head, REFUSED))
         return caller
 
-    def _begin(self, head: Request, token: str, first: Caller) -> Work:
-        work = first.api.begin(head)
+    def _begin(self, head: Request, token: str, first_caller: Caller) -> Work:
+        """Route the request, and wrap its handler in checks that the token is still valid."""
+        work = first_caller.api.begin(head)
 
         async def answer(request: Request) -> Response:
-            caller = await self._check(head, token)  # it may have gone while the body arrived
-            task = caller.note_request()  # it also sends the response
-            response = await (work if caller is first else caller.api.begin(head)).answer(request)
+            # The caller may have been dropped while the body arrived.
+            caller = await self._authenticate(head, token)
+            task = caller.note_request()  # the current task, which also sends the response
+            if caller is first_caller:
+                response = await work.answer(request)
+            else:
+                response = await caller.api.begin(head).answer(request)
+
             is_stream = not isinstance(response.body, bytes)
             if (
                 response.status == 401
                 and isinstance(response.body, bytes)
-                and (EXPIRED_HERE.encode() in response.body)
+                and EXPIRED_HERE.encode() in response.body
             ):
                 raise Problem(
                     503,
@@ -73,11 +85,12 @@ class TokenDispatcher:
                     "for, but not by the leader's: use another node, and correct the "
                     "clock (see /status)",
                 )
-            if response.status == 401 or is_stream and not caller.is_valid:
+            if response.status == 401 or (is_stream and not caller.is_valid):
+                # A disputed token is unknown to some shard, but still works on the others.
                 if not (caller.is_closed or caller.watch.is_disputed):
                     self._callers.drop(token)
                 raise unauthorized(head, REFUSED)
-            if is_stream:
+            if is_stream:  # dropping the caller cancels its streams
                 caller.streams.add(task)
                 task.add_done_callback(caller.streams.discard)
             return response
@@ -85,18 +98,26 @@ class TokenDispatcher:
         return work._replace(answer=answer)
 
     def _refusal(self, head: Request, problem: Problem) -> Problem:
+        """Count the problem as a request without a route, and return it with the usual headers."""
         problem.headers = ALWAYS | problem.headers | cors.headers_for(head)
         self._requests["", problem.status] += 1
         return problem
 
     async def _answer_health(self, _: Request) -> Response:
-        """Answer without naming a node."""
+        """Answer /healthz, which needs no token, without naming a node."""
         fault = self._callers.own_fault
-        if not fault and not (await self._health()).serves:
-            fault = (
-                "no listed shard is serving" if self._observer.shard else "no leader is available"
-            ) + ": see /status for the reason"
-        response = answers.line(fault or "ok", 503 if fault else 200)
+        if not fault:
+            health = await self._health()
+            if not health.serves:
+                if self._observer.shard:
+                    fault = "no listed shard is serving"
+                else:
+                    fault = "no leader is available"
+                fault += ": see /status for the reason"
+        if fault:
+            response = answers.line(fault, 503)
+        else:
+            response = answers.line("ok", 200)
         response.headers = ALWAYS | response.headers
         self._requests[f"GET {HEALTH}", response.status] += 1
         return response

@@ -7,7 +7,8 @@ from raftnet.input.addresses import AROUND
 from raftnet.security.credentials import is_url, read_token, read_url
 from raftnet.web.http.messages import Problem, Request
 
-_BASIC, _BEARER = "basic", "bearer"
+_BASIC = "basic"
+_BEARER = "bearer"
 _HOW = (
     "send `Authorization: Bearer TOKEN`, or log in with any user name and the token as the "
     "password; the token is the part of a raftnet:// URL before the @"
@@ -18,29 +19,38 @@ REFUSED = (
 )
 
 
-def _split(head: Request) -> tuple[str, str]:
-    scheme, value, *_ = *head.headers.get("authorization", "").split(None, 1), "", ""
+def _scheme_and_value(head: Request) -> tuple[str, str]:
+    """Return the Authorization header's scheme in lower case, and its value. A missing part is an
+    empty string."""
+    words = head.headers.get("authorization", "").split(maxsplit=1)
+    if not words:
+        return "", ""
+    if len(words) == 1:
+        return words[0].lower(), ""
+    scheme, value = words
     return scheme.lower(), value
 
 
 def is_basic(head: Request) -> bool:
-    """Return whether the request has a login, which a browser adds whichever page asks."""
-    return _split(head)[0] == _BASIC
+    """Return whether the request has a Basic login, which a browser adds for any page."""
+    scheme, _ = _scheme_and_value(head)
+    return scheme == _BASIC
 
 
 def token_of(head: Request) -> str:
     """Return the request's token, which may also be given as a whole URL. Raises Problem."""
-    scheme, value = _split(head)
+    scheme, value = _scheme_and_value(head)
     if scheme not in (_BASIC, _BEARER):
         raise unauthorized(head, f"a token is required: {_HOW}")
     try:
         data = value.encode("latin-1")
-        if scheme == _BASIC:
-            data = base64.b64decode(data, validate=True).partition(b":")[2]
+        if scheme == _BASIC:  # USER:PASSWORD, and the password is the token
+            _, _, data = base64.b64decode(data, validate=True).partition(b":")
         token = data.decode().strip(AROUND)
         if is_url(token):
-            return read_url(token)[1].token
-        read_token(token)
+            _, credential = read_url(token)
+            return credential.token
+        read_token(token)  # only to check its format
     except (ValueError, MalformedError):
         raise unauthorized(
             head, f"malformed token (expected a name, a dot and 48 hex digits): {_HOW}"
@@ -50,9 +60,9 @@ def token_of(head: Request) -> str:
 
 def unauthorized(head: Request, text: str) -> Problem:
     """Return a 401. A browser then asks for a login, unless a script has sent a token itself."""
-    challenge = (
-        'Bearer realm="raftnet", error="invalid_token"'
-        if _split(head)[0] == _BEARER
-        else 'Basic realm="raftnet", Bearer realm="raftnet"'
-    )
+    scheme, _ = _scheme_and_value(head)
+    if scheme == _BEARER:
+        challenge = 'Bearer realm="raftnet", error="invalid_token"'
+    else:
+        challenge = 'Basic realm="raftnet", Bearer realm="raftnet"'
     return Problem(401, text, {"WWW-Authenticate": challenge}, code=ErrorCode.UNAUTHENTICATED.name)

@@ -2,10 +2,12 @@
 
 It keeps an idle connection to each node, because a node ends a token's connections when the token
 is revoked or expires. This needs no polling and no leader, so the dashboard works without a quorum.
+To *dial* a node is to connect to it and authenticate.
 
-One node's refusal is final, unless the node does not know the token at all: a shard that missed its
-creation does not, and the token still works on the others. Only the leader's verdict on expiry is
-final. If another clock says that the token has expired, it works only while some node accepts it.
+One node's refusal is final, unless the node does not know the token at all. Such a token is
+*disputed*: a shard may have missed its creation, and it still works on the other shards. Only the
+leader's verdict on expiry is final. If another clock says that the token has expired, it works only
+while some node accepts it.
 """
 
 import asyncio
@@ -24,13 +26,13 @@ from raftnet.client.core.endpoint import Endpoint
 from raftnet.errors import ErrorCode, PinError, RaftnetError, RefusedError
 from raftnet.wire.auth import Grant
 
-CHECK_S = 10.0  # for the first answer of any node
-_OTHERS_S = 0.2  # after one node has accepted a token, others may still refuse it
-_KNOWERS_S = 1.0  # after one node did not know a token, others may still accept it
-_UNKNOWN = "is unknown to this cluster"  # in a node's refusal
+CHECK_S = 10.0  # the time limit for the first answer of any node
+_AFTER_ACCEPTANCE_S = 0.2  # after one node has accepted a token, others may still refuse it
+_AFTER_DISPUTE_S = 1.0  # after one node did not know a token, others may still accept it
+_UNKNOWN = "is unknown to this cluster"  # part of the refusal of a node that never had the token
 _REDIAL_S = 0.5
 _HOLD_S = 60.0  # an idle connection can die unnoticed, so it is renewed
-_REDIALS_MAX = 2  # at a time to one node, or its restart would cause a storm of them
+_REDIALS_MAX = 2  # concurrent redials to one node, or its restart would cause a storm of them
 
 
 class _UnknownTokenError(RefusedError):
@@ -51,9 +53,10 @@ class TokenWatch:
         self.endpoint = endpoint
         self.grant: Grant | None = None  # once a node has accepted the token
         self._redials = redials
-        self._is_refused = False
-        self._tasks: dict[str, asyncio.Task[None]] = {}
-        self._outcomes: dict[str, type] = {}  # of the latest dial: Grant, or the error's class
+        self._is_refused = False  # a node has refused the token, and that is final
+        self._tasks: dict[str, asyncio.Task[None]] = {}  # by address
+        # By address, the outcome of the latest dial: the class Grant, or the class of the error.
+        self._outcomes: dict[str, type] = {}
         self._changed = asyncio.Event()
         self.follow(endpoint.servers)
 
@@ -61,16 +64,20 @@ class TokenWatch:
     def is_refused(self) -> bool:
         """Whether the token is wrong, revoked or expired, or no node has ever accepted it and one
         does not know it."""
-        return self._is_refused or self.grant is None and self.is_disputed
+        return self._is_refused or (self.grant is None and self.is_disputed)
 
     @property
     def may_have_expired(self) -> bool:
         """Whether the token has expired by the clock of a follower or of this process, and no node
         accepts it at the moment."""
-        expires_ms, outcomes = self.grant.expires_ms if self.grant else 0, self._outcomes.values()
-        return Grant not in outcomes and (
-            ExpiredHereError in outcomes or 0 < expires_ms <= 1000 * time.time()
-        )
+        outcomes = self._outcomes.values()
+        if Grant in outcomes:
+            return False
+        if ExpiredHereError in outcomes:
+            return True
+        if not self.grant:
+            return False
+        return 0 < self.grant.expires_ms <= 1000 * time.time()  # 0 means that it never expires
 
     @property
     def is_disputed(self) -> bool:
@@ -81,10 +88,11 @@ class TokenWatch:
     def is_locked_out(self) -> bool:
         """Whether the nodes that answer have another secret, or none."""
         outcomes = self._outcomes.values()
-        return len(outcomes) == len(self._tasks) and PinError in outcomes and Grant not in outcomes
+        has_dialled_all = len(outcomes) == len(self._tasks)
+        return has_dialled_all and PinError in outcomes and Grant not in outcomes
 
     def follow(self, addresses: Iterable[str]) -> None:
-        """Watch these nodes from now on."""
+        """Watch exactly these nodes from now on: start and cancel tasks as needed."""
         wanted = set(addresses)
         for address in self._tasks.keys() - wanted:
             self._tasks.pop(address).cancel()
@@ -100,26 +108,37 @@ class TokenWatch:
         """Wait until the nodes have accepted or refused the token, or cannot be reached."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(CHECK_S):
-                while not (self.grant or self._is_refused or self.is_disputed) and (
-                    self._is_dialling or TokenTooNewError in self._outcomes.values()
-                ):
-                    await self._change()
-            async with asyncio.timeout(_KNOWERS_S):
+                while self._awaits_first_verdict:
+                    await self._await_change()
+            # If a node does not know the token, another one may still accept it.
+            async with asyncio.timeout(_AFTER_DISPUTE_S):
                 while not (self.grant or self._is_refused) and self._is_dialling:
-                    await self._change()
-            async with asyncio.timeout(_OTHERS_S):
+                    await self._await_change()
+            # If a node has accepted the token, another one may still refuse it.
+            async with asyncio.timeout(_AFTER_ACCEPTANCE_S):
                 while not self._is_refused and self._is_dialling:
-                    await self._change()
+                    await self._await_change()
+
+    @property
+    def _awaits_first_verdict(self) -> bool:
+        """Whether no node has accepted, refused or disputed the token, but one still may."""
+        if self.grant or self._is_refused or self.is_disputed:
+            return False
+        # A node that has not executed the token's creation yet may accept it at a redial.
+        return self._is_dialling or TokenTooNewError in self._outcomes.values()
 
     @property
     def _is_dialling(self) -> bool:
+        """Whether the first dial of some node has not ended yet."""
         return len(self._outcomes) < len(self._tasks)
 
-    async def _change(self) -> None:
+    async def _await_change(self) -> None:
+        """Wait until the next outcome is recorded."""
         self._changed.clear()
         await self._changed.wait()
 
     async def _watch(self, address: str) -> None:
+        """Keep a connection to one node open, and redial it, until the token is refused."""
         connection = await self._dial(address)
         while not self._is_refused:
             if connection is not None:
@@ -132,6 +151,7 @@ class TokenWatch:
             connection.close()
 
     async def _dial(self, address: str) -> AsyncConnection | None:
+        """Dial a node, and record the outcome. Return the connection, or None if that failed."""
         try:
             connection = await dial(self.endpoint.only(address), CHECK_S)
         except (OSError, RaftnetError) as error:
@@ -141,10 +161,10 @@ class TokenWatch:
                     outcome = _UnknownTokenError
                 else:
                     self._is_refused = True
-            self._note(address, outcome)
+            self._record_outcome(address, outcome)
             return None
         self.grant = connection.grant
-        self._note(address, Grant)
+        self._record_outcome(address, Grant)
         return connection
 
     async def _hold(self, connection: AsyncConnection) -> None:
@@ -152,15 +172,16 @@ class TokenWatch:
         with contextlib.closing(connection):
             try:
                 async with asyncio.timeout(_HOLD_S):
-                    if revocation(connection.address, (await connection.frames())[0]):
+                    frames = await connection.frames()
+                    if revocation(connection.address, frames[0]):
                         self._is_refused = True
             except TimeoutError:
                 return
             except (OSError, RaftnetError):
                 pass
-        self._note(connection.address, ConnectionError)
+        self._record_outcome(connection.address, ConnectionError)
         await asyncio.sleep(_REDIAL_S)
 
-    def _note(self, address: str, outcome: type) -> None:
+    def _record_outcome(self, address: str, outcome: type) -> None:
         self._outcomes[address] = outcome
         self._changed.set()
