@@ -19,11 +19,12 @@ from raftnet.web.auth.crosssite import ALLOW, name_of
 
 _FILE_BYTES_MAX = 1024 * 1024
 _NAME = re.compile(r"[a-z0-9_-]+(\.[a-z0-9_-]+)*")
-_EVERY_ADDRESS = ("0.0.0.0", "::")
+_WILDCARD_ADDRESSES = ("0.0.0.0", "::")
 _SIOCGIFADDR = 0x8915  # Linux: the IPv4 address of an interface
 # Not an authority: a client that trusts this certificate trusts no other because of it.
 _EXTENSIONS = "basicConstraints = critical, CA:FALSE\nextendedKeyUsage = serverAuth\n"
-_ANEW = "or delete both files and restart to get a new self-signed certificate"
+_RECREATE_HINT = "or delete both files and restart to get a new self-signed certificate"
+_DER_VERSION_TAG = 0xA0  # the first byte of a certificate's optional version field
 _DAYS = 820  # macOS and iOS refuse a certificate that is valid for more than 825
 
 
@@ -35,11 +36,14 @@ def paths_in(folder: str) -> tuple[str, str]:
 def load_context(
     folder: str, host: str, allowed: Iterable[str], say: Callable[[str], None]
 ) -> ssl.SSLContext:
-    """Return the TLS context for the files in the folder. If neither exists, make them for the
-    listening `host` and the `allowed` names, and `say` so. Raises RaftnetError."""
+    """Return the TLS context for the files in the folder. Raises RaftnetError.
+
+    If neither file exists, create a self-signed pair for the listening `host` and the `allowed`
+    names, and report that by calling `say`.
+    """
     certificate, key = paths_in(folder)
     if not os.path.lexists(certificate) and not os.path.lexists(key):
-        names = _names(host, allowed)
+        names = _subject_names(host, allowed)
         with cleanup_before_termination():
             _create(certificate, key, names)
         say(
@@ -52,8 +56,8 @@ def load_context(
 def read_context(folder: str) -> ssl.SSLContext:
     """Return the TLS context for the files in the folder. Raises RaftnetError."""
     certificate, key = paths_in(folder)
-    _check_pem(certificate, "CERTIFICATE")
-    if b"ENCRYPTED" in _check_pem(key, "PRIVATE KEY"):
+    _read_pem(certificate, "CERTIFICATE")
+    if b"ENCRYPTED" in _read_pem(key, "PRIVATE KEY"):
         raise RaftnetError(
             f"{key!r} is encrypted, and passphrases are not supported: decrypt it "
             "with `openssl pkey`"
@@ -68,39 +72,52 @@ def read_context(folder: str) -> ssl.SSLContext:
                 f"{certificate!r}: use a matching pair, with the server's own "
                 "certificate before its chain"
             ) from error
-        said = (reason or "damaged PEM").lower().replace("_", " ")
+        reason_text = (reason or "damaged PEM").lower().replace("_", " ")
         raise RaftnetError(
-            f"OpenSSL rejects {certificate!r} or {key!r} ({said}): replace them, {_ANEW}"
+            f"OpenSSL rejects {certificate!r} or {key!r} ({reason_text}): replace them, "
+            f"{_RECREATE_HINT}"
         ) from error
 
 
 def validity(pem: bytes) -> tuple[datetime, datetime] | None:
-    """Return the start and the end of the first certificate, or None if they are unreadable. The
-    module ssl gives the dates only of a peer's certificate."""
+    """Return the first certificate's start and expiry time, or None if they are unreadable.
+
+    The DER encoding is parsed here, because the module ssl returns the dates only of a peer's
+    certificate.
+    """
     block = re.search(rb"CERTIFICATE-----([^-]+)-----END", pem)
+    if block is None:
+        return None
     try:
-        whole, _ = _take_der(base64.b64decode(block[1] if block else b""))
-        fields, _ = _take_der(whole)
-        for _ in range(4 if fields[0] == 0xA0 else 3):  # [version], serial, algorithm, issuer
-            _, fields = _take_der(fields)
-        start, rest = _take_der(_take_der(fields)[0])
-        return _der_time(start), _der_time(_take_der(rest)[0])
+        certificate, _ = _split_der(base64.b64decode(block[1]))
+        fields, _ = _split_der(certificate)
+        if fields[0] == _DER_VERSION_TAG:
+            _, fields = _split_der(fields)
+        for _ in range(3):  # skip the serial number, the algorithm and the issuer
+            _, fields = _split_der(fields)
+        period, _ = _split_der(fields)
+        start, after_start = _split_der(period)
+        end, _ = _split_der(after_start)
+        return _der_time(start), _der_time(end)
     except (IndexError, ValueError):
         return None
 
 
-def _take_der(data: bytes) -> tuple[bytes, bytes]:
-    """Return the contents of the first element, and the bytes after it."""
-    start, size = 2, data[1]
-    if size > 0x80:
+def _split_der(data: bytes) -> tuple[bytes, bytes]:
+    """Return the contents of the first DER element, and the bytes after it."""
+    start = 2  # after the tag and the first byte of the size
+    size = data[1]
+    if size > 0x80:  # the long form: the low bits say how many further bytes hold the size
         start += size - 0x80
         size = int.from_bytes(data[2:start])
     return data[start : start + size], data[start + size :]
 
 
 def _der_time(text: bytes) -> datetime:
+    """Parse a time of a certificate. A year of two digits is between 1950 and 2049."""
     if len(text) == len("YYMMDDHHMMSSZ"):
-        text = (b"20" if text < b"50" else b"19") + text
+        century = b"20" if text < b"50" else b"19"
+        text = century + text
     return datetime.strptime(text.decode(), "%Y%m%d%H%M%SZ").replace(tzinfo=UTC)
 
 
@@ -110,29 +127,37 @@ def read_file(path: str) -> bytes:
         return file.read(_FILE_BYTES_MAX)
 
 
-def _check_pem(path: str, label: str) -> bytes:
-    """Return the file's contents. Raises RaftnetError unless it has a complete block."""
+def _read_pem(path: str, label: str) -> bytes:
+    """Return the contents of a PEM file. Raises RaftnetError unless it has a complete block with
+    this label, such as CERTIFICATE."""
     try:
         data = read_file(path)
     except OSError as error:
         raise RaftnetError(
             f"cannot read {path!r}: {os_error_text(error)}; --https needs both "
-            f"cert.pem and key.pem: provide the file, {_ANEW}"
+            f"cert.pem and key.pem: provide the file, {_RECREATE_HINT}"
         ) from error
     marks = re.findall(f"-----(BEGIN|END) [A-Z ]{{0,20}}{label}-----".encode(), data)
-    if marks[-1:] != [b"END"]:
+    if not marks or marks[-1] != b"END":
         raise RaftnetError(
             f"{path!r} contains no complete {label} in PEM format: copy it again, "
-            f"convert it with openssl, {_ANEW}"
+            f"convert it with openssl, {_RECREATE_HINT}"
         )
     return data
 
 
 def _create(certificate: str, key: str, names: list[str]) -> None:
+    """Write a new key and a self-signed certificate for `names` to these two paths."""
     folder = os.path.dirname(key)
-    listed = ", ".join(f"{'IP' if _is_address(name) else 'DNS'}:{name}" for name in names)
+    alt_names = []
+    for name in names:
+        if _is_address(name):
+            alt_names.append(f"IP:{name}")
+        else:
+            alt_names.append(f"DNS:{name}")
+    extensions = f"{_EXTENSIONS}subjectAltName = {', '.join(alt_names)}\n"
     try:
-        key_pem, certificate_pem = make_key_pair(f"{_EXTENSIONS}subjectAltName = {listed}\n", _DAYS)
+        key_pem, certificate_pem = make_key_pair(extensions, _DAYS)
         os.makedirs(folder, exist_ok=True)
         write_private(key, key_pem)
         try:
@@ -148,11 +173,17 @@ def _create(certificate: str, key: str, names: list[str]) -> None:
         ) from error
 
 
-def _names(host: str, allowed: Iterable[str]) -> list[str]:
+def _subject_names(host: str, allowed: Iterable[str]) -> list[str]:
     """Return the addresses and names under which clients may reach this process."""
-    names = _own_addresses() if host in _EVERY_ADDRESS else [host.partition("%")[0].lower()]
+    if host in _WILDCARD_ADDRESSES:
+        names = _own_addresses()
+    else:
+        host_without_zone, _, _ = host.partition("%")  # as in fe80::1%eth0
+        names = [host_without_zone.lower()]
     for given in allowed:
-        name = given if _is_address(given) else name_of(given)
+        name = given
+        if not _is_address(given):
+            name = name_of(given)
         with contextlib.suppress(UnicodeError):
             name = name.encode("idna").decode()
         if not _is_usable(name):
@@ -167,25 +198,30 @@ def _names(host: str, allowed: Iterable[str]) -> list[str]:
 
 def _own_addresses() -> list[str]:
     """Return the addresses of this machine's name and, on Linux, of its interfaces."""
-    found = []
+    addresses = []
     with contextlib.suppress(OSError, UnicodeError):
-        found += [str(each[4][0]) for each in socket.getaddrinfo(socket.gethostname(), None)]
+        for *_, socket_address in socket.getaddrinfo(socket.gethostname(), None):
+            addresses.append(str(socket_address[0]))
     if sys.platform == "linux":
         import fcntl  # Windows lacks it
 
         with contextlib.suppress(OSError), socket.socket() as sock:
-            for _, name in socket.if_nameindex():
-                with contextlib.suppress(OSError):  # it has no IPv4 address
-                    reply = fcntl.ioctl(sock, _SIOCGIFADDR, os.fsencode(name).ljust(40, b"\0"))
-                    found.append(socket.inet_ntoa(reply[20:24]))
-    return found
+            for _index, name in socket.if_nameindex():
+                with contextlib.suppress(OSError):  # the interface has no IPv4 address
+                    # A `struct ifreq` has 40 bytes. In the reply, the address is at offset 20.
+                    request = os.fsencode(name).ljust(40, b"\0")
+                    reply = fcntl.ioctl(sock, _SIOCGIFADDR, request)
+                    addresses.append(socket.inet_ntoa(reply[20:24]))
+    return addresses
 
 
 def _is_usable(name: str) -> bool:
-    return name not in _EVERY_ADDRESS and (_is_address(name) or bool(_NAME.fullmatch(name)))
+    """Return whether a certificate can be issued for this host name or address."""
+    return name not in _WILDCARD_ADDRESSES and (_is_address(name) or bool(_NAME.fullmatch(name)))
 
 
 def _is_address(name: str) -> bool:
+    """Return whether the name is an IP address without an IPv6 zone."""
     try:
         ipaddress.ip_address(name)
     except ValueError:

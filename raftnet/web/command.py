@@ -1,9 +1,11 @@
-"""`raftnet web`: the HTTP API and the page of a cluster, in a process of its own, until Ctrl-C.
+"""`raftnet web`: serves the HTTP API and the dashboard of a cluster, until Ctrl-C.
 
-Exit status: 0 stopped; 1 cannot listen or use the certificate, or the cluster was replaced, with
-one line; 2 wrong arguments. It prints its address on stdout, and after that only its own problems
-and changes of its certificate, on stderr. SIGHUP loads the certificate again. It ends the process
-only if its terminal was closed.
+The exit status is 0 after a stop, and 2 for wrong arguments. It is 1, with one line of explanation,
+if the process cannot listen or use the certificate, or if the cluster was replaced.
+
+The process prints its address on stdout. After that, it prints only its own problems and changes of
+its certificate, on stderr. SIGHUP reloads the certificate, and ends the process only if its
+terminal was closed.
 """
 
 import argparse
@@ -60,11 +62,14 @@ if TYPE_CHECKING:
     from raftnet.web.renewal import ServedCertificate
 
 _PROGRAM = WEB_COMMAND.removeprefix("python3 tools/")
-_HOST, _HOST_6, _PORT = "127.0.0.1", "::1", 8080
-_THREADS_MAX = 1_000  # a look-up of a name may take one of them for half a minute
-_OWN_DESCRIPTORS = 100  # of the client, the log, and clients that are refused
-_CALLER_DESCRIPTORS = 6 * CALLERS_MAX  # one for each of five nodes, and a client
-_SHARDS_DESCRIPTORS = 34 * CALLERS_MAX  # more of the same, for ten shards of three nodes
+_HOST = "127.0.0.1"
+_HOST_6 = "::1"
+_PORT = 8080
+_THREADS_MAX = 1_000  # a DNS lookup may block one thread for half a minute
+# File descriptors that are not available for HTTP connections:
+_OWN_DESCRIPTORS = 100  # for the process's client, its log, and connections that are refused
+_CALLER_DESCRIPTORS = 6 * CALLERS_MAX  # per token: one for each of five nodes, and a client
+_SHARDS_DESCRIPTORS = 34 * CALLERS_MAX  # per token: further ones, for ten shards of three nodes
 _EPILOG = f"""\
 examples:
   Serve on localhost:8080:
@@ -79,7 +84,7 @@ For Amazon SQS clients, set AWS_ENDPOINT_URL=http://localhost:8080.
 
 
 def main(argv: list[str]) -> int:
-    """Serve until a signal; gives the exit status."""
+    """Serve until a signal arrives, and return the exit status."""
     parser = _parser()
     arguments = parser.parse_args(meant_words(argv, lambda: names_of(parser)))
     host, port = arguments.listen
@@ -88,15 +93,15 @@ def main(argv: list[str]) -> int:
         endpoint = endpoint_of(arguments.servers or None, secret=arguments.secret)
     except MalformedError as error:
         parser.error(str(error))
-    is_open = not is_loopback(host) and not endpoint.credentials
-    if is_open and not arguments.insecure:
+    is_unprotected = not is_loopback(host) and not endpoint.credentials
+    if is_unprotected and not arguments.insecure:
         parser.error(
             f"{format_address(host, port)} is not a loopback address, and clients would "
             "not be authenticated: use --secret or a raftnet:// URL, or add --insecure if "
             "you trust everyone who can reach that address"
         )
     if arguments.read_only is None:
-        arguments.read_only = is_open
+        arguments.read_only = is_unprotected
     try:
         certificate = _https(arguments, endpoint)
     except RaftnetError as error:
@@ -107,15 +112,15 @@ def main(argv: list[str]) -> int:
 
 def _https(arguments: argparse.Namespace, endpoint: Endpoint) -> "ServedCertificate | None":
     """Return the certificate to serve, or None for plain HTTP. Raises RaftnetError."""
-    (host, port), folder = arguments.listen, arguments.https
+    host, port = arguments.listen
+    folder = arguments.https
     if folder is None:
         if is_loopback(host) or arguments.insecure:
             return None
-        parent = (
-            os.path.dirname(arguments.plots)
-            if arguments.plots
-            else default_folder(endpoint.servers)
-        )
+        if arguments.plots:
+            parent = os.path.dirname(arguments.plots)
+        else:
+            parent = default_folder(endpoint.servers)
         folder = os.path.join(parent, f"web-{port}.https")
     from raftnet.web import renewal  # Python may be built without ssl
 
@@ -130,26 +135,38 @@ def _https(arguments: argparse.Namespace, endpoint: Endpoint) -> "ServedCertific
 async def _serve(
     endpoint: Endpoint, arguments: argparse.Namespace, certificate: "ServedCertificate | None"
 ) -> int:
-    loop, stopped = asyncio.get_running_loop(), asyncio.Event()
+    """Run the server until it is stopped, and then exit the process. Return 1 if it cannot
+    listen."""
+    loop = asyncio.get_running_loop()
+    stopped = asyncio.Event()
     loop.set_default_executor(ThreadPoolExecutor(_THREADS_MAX))
     for number in (signal.SIGINT, signal.SIGTERM):
         # not loop.add_signal_handler, which Windows lacks
         signal.signal(number, lambda *_: loop.call_soon_threadsafe(stopped.set))
     _handle_sighup(stopped, certificate)
     wrap = certificate.wrap if certificate else None
-    (host, port), has_tokens = arguments.listen, bool(endpoint.credentials)
+    is_https = wrap is not None
+    host, port = arguments.listen
+    has_tokens = bool(endpoint.credentials)
     async with (
         AsyncClient(endpoint, nobody=stay_silent) as client,
         contextlib.AsyncExitStack() as stack,
     ):
         if certificate:
-            stack.callback(asyncio.create_task(certificate.follow()).cancel)
+            renewal_task = asyncio.create_task(certificate.follow())
+            stack.callback(renewal_task.cancel)
         limits = Limits(connections_max=_connections_max(has_tokens))
-        service, router = Service(client, shares=Shares(limits)), Router((*ROUTES, *PAGE_ROUTES))
-        callers = await stack.enter_async_context(Callers(service, router)) if has_tokens else None
-        api = TokenDispatcher(callers, service) if callers else Api(service, router)
+        service = Service(client, shares=Shares(limits))
+        router = Router((*ROUTES, *PAGE_ROUTES))
+        api: TokenDispatcher | Api
+        if has_tokens:
+            callers = await stack.enter_async_context(Callers(service, router))
+            api = TokenDispatcher(callers, service)
+        else:
+            callers = None
+            api = Api(service, router)
         guard = Guard(is_loopback(host), arguments.allowed_host, arguments.read_only, has_tokens)
-        sqs = Dispatcher(service, callers, guard, wrap is not None)
+        sqs = Dispatcher(service, callers, guard, is_https)
 
         def begin(head: Request) -> Work | asyncio.Future[Work]:
             if is_aws_request(head):
@@ -159,9 +176,10 @@ async def _serve(
 
         server = HttpServer(begin, limits, wrap)
         try:
-            found = await server.listen(host, port)
+            bound_host, bound_port = await server.listen(host, port)
         except OSError as error:
-            print(f"{_PROGRAM}: {_reason(error, format_address(host, port))}", file=sys.stderr)
+            text = _listen_error_text(error, format_address(host, port))
+            print(f"{_PROGRAM}: {text}", file=sys.stderr)
             return 1
         # Before the next `await`, because a token's Service keeps the page that it finds.
         plots = arguments.plots or default_path(client.servers, port)
@@ -172,35 +190,37 @@ async def _serve(
             has_tokens,
             OtherShards(service.store, service.report_of),
         )
-        replaced = service.page.replaced
+        replaced = service.page.replaced  # gets an error text if the cluster is replaced
         replaced.add_done_callback(lambda _: stopped.set())
-        if host == _HOST:  # localhost may be both, and some clients try only the first one
+        if host == _HOST:  # localhost may be IPv4 and IPv6, and some clients try only the first
             with contextlib.suppress(OSError):
-                await server.listen(_HOST_6, found[1])
+                await server.listen(_HOST_6, bound_port)
         async with service.page:
-            with contextlib.suppress(OSError):  # nobody reads it, and nothing depends on that
-                print(
-                    f"raftnet web: open {'https' if wrap else 'http'}://"
-                    f"{format_address(*_openable(*found))}/",
-                    flush=True,
-                )
+            _print_url(bound_host, bound_port, is_https)
             await stopped.wait()
             await server.close()
             await service.acks.settled(limits.stop_s)
+
+    status = 0
     if replaced.done():
         print(f"{_PROGRAM}: {replaced.result()}", file=sys.stderr, flush=True)
-    os._exit(int(replaced.done()))  # the interpreter's own end would wait for look-ups of names
+        status = 1
+    os._exit(status)  # a normal exit would wait for the threads of DNS lookups
 
 
 def _handle_sighup(stopped: asyncio.Event, certificate: "ServedCertificate | None") -> None:
     """Let SIGHUP load the certificate, or stop the process if its terminal was closed."""
     if not hasattr(signal, "SIGHUP"):  # Windows
         return
-    loop, has_nohup = asyncio.get_running_loop(), signal.getsignal(signal.SIGHUP) == signal.SIG_IGN
-    terminals = [] if has_nohup else list(filter(os.isatty, range(3)))
+    loop = asyncio.get_running_loop()
+    has_nohup = signal.getsignal(signal.SIGHUP) == signal.SIG_IGN
+    terminals = []  # those of stdin, stdout and stderr that are a terminal at the start
+    if not has_nohup:
+        terminals = [descriptor for descriptor in range(3) if os.isatty(descriptor)]
 
     def hang_up() -> None:
-        if not all(map(os.isatty, terminals)):
+        is_terminal_closed = not all(map(os.isatty, terminals))
+        if is_terminal_closed:
             stopped.set()
         elif certificate:
             certificate.asked.set()
@@ -208,50 +228,61 @@ def _handle_sighup(stopped: asyncio.Event, certificate: "ServedCertificate | Non
     signal.signal(signal.SIGHUP, lambda *_: loop.call_soon_threadsafe(hang_up))
 
 
-def _reason(error: OSError, place: str) -> str:
+def _listen_error_text(error: OSError, address: str) -> str:
     if error.errno == errno.EADDRINUSE:
         return (
-            f"{place} is already in use: stop the process that listens there, or choose "
+            f"{address} is already in use: stop the process that listens there, or choose "
             "another port with --listen"
         )
     if isinstance(error, socket.gaierror):
         return (
-            f"cannot listen on {place}: the host name does not resolve to an address of this "
+            f"cannot listen on {address}: the host name does not resolve to an address of this "
             "machine"
         )
-    return f"cannot listen on {place}: {os.strerror(error.errno or 0)}"
+    return f"cannot listen on {address}: {os.strerror(error.errno or 0)}"
 
 
 def _connections_max(has_tokens: bool) -> int:
-    """As many as there may be sockets."""
+    """Raise the limit on open files as needed, and return how many HTTP connections it allows."""
     wanted = Limits().connections_max
     try:
         from raftnet.server.system.descriptors import allow_descriptors
     except ModuleNotFoundError:  # Windows, which has no such limit
         return wanted
-    of_callers = _CALLER_DESCRIPTORS if has_tokens else 0
-    needed = wanted + of_callers + _OWN_DESCRIPTORS
-    free = allow_descriptors(needed) - _OWN_DESCRIPTORS
+    for_callers = _CALLER_DESCRIPTORS if has_tokens else 0
+    needed = wanted + for_callers + _OWN_DESCRIPTORS
+    available = allow_descriptors(needed) - _OWN_DESCRIPTORS
     if has_tokens:
         allow_descriptors(needed + _SHARDS_DESCRIPTORS)
-    return max(1, free * wanted // (wanted + of_callers))
+    # If there are too few, connections and tokens share them in proportion.
+    return max(1, available * wanted // (wanted + for_callers))
 
 
-def _openable(host: str, port: int) -> tuple[str, int]:
-    """An address that a browser on this machine can open."""
-    return {"0.0.0.0": _HOST, "::": _HOST_6}.get(host, host), port
+def _print_url(host: str, port: int, is_https: bool) -> None:
+    """Print a URL of the server that a browser on this machine can open."""
+    scheme = "https" if is_https else "http"
+    loopback_for_wildcard = {"0.0.0.0": _HOST, "::": _HOST_6}
+    address = format_address(loopback_for_wildcard.get(host, host), port)
+    with contextlib.suppress(OSError):  # nobody reads stdout, and nothing depends on that
+        print(f"raftnet web: open {scheme}://{address}/", flush=True)
 
 
 class _Parser(RepeatWarningParser):
     def error(self, message: str) -> NoReturn:
-        """Ends the process with status 2."""
+        """Print the error, with a hint for a misspelled option, and exit with status 2."""
         kind, _, words = message.partition(": ")
         if kind == "unrecognized arguments":
-            message += did_you_mean(words.partition("=")[0].split()[0], self._option_string_actions)
+            before_value, _, _ = words.partition("=")
+            first_word = before_value.split()[0]
+            message += did_you_mean(first_word, self._option_string_actions)
         super().error(message)
 
 
 def _parser() -> argparse.ArgumentParser:
+    if IS_CHECKOUT:
+        plots_folder = "in raftnet-data, if the nodes store their data there"
+    else:
+        plots_folder = "in ~/.local/share/raftnet"
     parser = _Parser(
         prog=_PROGRAM,
         description="Serve the HTTP API and the dashboard of a raftnet cluster, until Ctrl-C.",
@@ -262,7 +293,7 @@ def _parser() -> argparse.ArgumentParser:
         "-s",
         "--servers",
         metavar="ADDRESS,...",
-        type=_servers,
+        type=_read_servers,
         help="nodes of the cluster as HOST:PORT,... or a raftnet:// URL (default: "
         f"${URL_VARIABLE}, then ${SERVERS_VARIABLE}, then {SERVERS_DEFAULT})",
     )
@@ -278,7 +309,7 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument(
         "--listen",
         metavar="ADDRESS",
-        type=_place,
+        type=_read_listen_address,
         default=(_HOST, _PORT),
         help="address to listen on, as HOST:PORT or PORT; port 0 picks a free port "
         f"(default: {_HOST}:{_PORT})",
@@ -318,31 +349,34 @@ def _parser() -> argparse.ArgumentParser:
         metavar="FILE",
         type=read_path,
         help="file of 3 MB that stores the dashboard's plots across restarts "
-        "(default: web-PORT.plots "
-        + (
-            "in raftnet-data, if the nodes store their data there)"
-            if IS_CHECKOUT
-            else "in ~/.local/share/raftnet)"
-        ),
+        f"(default: web-PORT.plots {plots_folder})",
     )
     parser.add_argument("--version", action="version", version=f"raftnet {VERSION}")
     return parser
 
 
-def _servers(text: str) -> list[str] | str:
+def _read_servers(text: str) -> list[str] | str:
+    """Parse `--servers`: return a raftnet:// URL unchanged, or else a list of addresses."""
     try:
-        return text if is_url(text) else read_addresses(text)
+        if is_url(text):
+            return text
+        return read_addresses(text)
     except MalformedError as error:
         raise argparse.ArgumentTypeError(str(error)) from error
 
 
-def _place(text: str) -> tuple[str, int]:
-    """Where to listen: an address whose port may be 0, or a port alone."""
-    port = re.fullmatch(r"\s*:?(\d+)\s*", text)
-    full = f"{_HOST}:{port[1]}" if port else text
-    any_port = re.sub(r":0+(/?\s*)$", r":1\1", full)
+def _read_listen_address(text: str) -> tuple[str, int]:
+    """Parse `--listen`, which is HOST:PORT or a port alone. The port may be 0."""
+    address = text
+    only_port = re.fullmatch(r"\s*:?(\d+)\s*", text)
+    if only_port:
+        address = f"{_HOST}:{only_port[1]}"
+    # `read_address` refuses port 0, so parse the address with port 1 in its place.
+    without_port_0 = re.sub(r":0+(/?\s*)$", r":1\1", address)
     try:
-        host, number = parse_address(read_address(any_port))
+        host, port = parse_address(read_address(without_port_0))
     except MalformedError as error:
         raise argparse.ArgumentTypeError(str(error)) from error
-    return host, number if any_port == full else 0
+    if without_port_0 != address:
+        return host, 0
+    return host, port

@@ -25,8 +25,9 @@ class TlsLayer(asyncio.BufferedProtocol, asyncio.Transport):
         self._socket: asyncio.Transport
         self._tls: Tls | None = None  # made when the first byte arrives
         self._is_open = False  # the handshake is done, or the client does not use TLS
-        self._early = b""  # a refusal that was written before that
-        self._has_read_end = self._has_written_end = False
+        self._early_output = b""  # a refusal that was written before the layer was open
+        self._has_read_end = False  # the client has closed its side
+        self._has_written_end = False  # our side is closed, or will be once the layer is open
 
     # --- called by the event loop
 
@@ -38,7 +39,8 @@ class TlsLayer(asyncio.BufferedProtocol, asyncio.Transport):
 
     def connection_lost(self, exc: Exception | None) -> None:
         """End the HTTP connection, and free OpenSSL's buffers at once."""
-        self._tls, self._is_open = None, False
+        self._tls = None
+        self._is_open = False
         self._connection.connection_lost(exc)
 
     def get_buffer(self, sizehint: int) -> memoryview:
@@ -48,26 +50,25 @@ class TlsLayer(asyncio.BufferedProtocol, asyncio.Transport):
     def buffer_updated(self, nbytes: int) -> None:
         """Decrypt the bytes that arrived, and pass them on in the same buffer."""
         if self._is_open and self._has_written_end:
-            return
-        buffer = self.get_buffer(-1)
-        if self._tls is None:
+            return  # the last response has been sent, so the input is discarded
+        buffer = self.get_buffer(-1)  # -1: any size
+        if self._tls is None:  # these are the connection's first bytes
             if buffer[0] != FIRST_BYTE:
-                self._refuse_plain()
+                self._refuse_plain_http()
                 return
             self._tls = Tls(self._context)
             self._connection.handshake_began()
         tls = self._tls
         try:
-            plain = (
-                tls.decrypt(buffer[:nbytes])
-                if self._is_open
-                else self._handshake(tls, bytes(buffer[:nbytes]))
-            )
+            if self._is_open:
+                plain = tls.decrypt(buffer[:nbytes])
+            else:
+                plain = self._handshake(tls, bytes(buffer[:nbytes]))
         except FrameError:
             self._socket.write(tls.close())  # the alert tells the client what was wrong
             self.abort()
             return
-        for start in range(0, len(plain), len(buffer)):
+        for start in range(0, len(plain), len(buffer)):  # the plain text may exceed the buffer
             if not self.is_closing():
                 piece = plain[start : start + len(buffer)]
                 buffer[: len(piece)] = piece
@@ -82,9 +83,12 @@ class TlsLayer(asyncio.BufferedProtocol, asyncio.Transport):
             return b""
         self._connection.handshake_ended()
         self._open()
-        return b"" if self._has_written_end else tls.decrypt(b"")
+        if self._has_written_end:
+            return b""
+        return tls.decrypt(b"")  # the data that arrived with the end of the handshake
 
-    def _refuse_plain(self) -> None:
+    def _refuse_plain_http(self) -> None:
+        """Tell a client that does not use TLS, in plain HTTP, to use HTTPS."""
         if not self._has_written_end:
             self._connection.refuse(
                 Problem(400, "this port serves HTTPS: use https:// instead of http://")
@@ -92,15 +96,17 @@ class TlsLayer(asyncio.BufferedProtocol, asyncio.Transport):
         self._open()
 
     def _open(self) -> None:
+        """Start passing output on. Send the refusal and the half-close that had to wait, if any."""
         self._is_open = True
-        if self._early:
-            self.write(self._early)
+        if self._early_output:
+            self.write(self._early_output)
         if self._has_written_end:
             self._has_written_end = False
             self.write_eof()
 
     def eof_received(self) -> bool:
-        """Pass on a half-close, by TCP or by close_notify."""
+        """Pass on the client's half-close, whether by TCP or by TLS's close_notify. Return True, so
+        that asyncio leaves it to this layer to close the socket."""
         if not self._has_read_end:
             self._has_read_end = True
             if not self._connection.eof_received():
@@ -118,11 +124,14 @@ class TlsLayer(asyncio.BufferedProtocol, asyncio.Transport):
     # --- called by the HTTP connection
 
     def write(self, data: bytes | bytearray | memoryview) -> None:
-        """Encrypt and send the data."""
+        """Encrypt and send the data. Before the handshake has ended, keep it for later."""
         if not self._is_open:
-            self._early += data
+            self._early_output += data
         elif not self.is_closing():
-            self._socket.write(data if self._tls is None else self._tls.encrypt(memoryview(data)))
+            if self._tls is None:  # the refusal of plain HTTP
+                self._socket.write(data)
+            else:
+                self._socket.write(self._tls.encrypt(memoryview(data)))
 
     def can_write_eof(self) -> bool:
         """Return True: TLS 1.3 can half-close."""
@@ -130,16 +139,17 @@ class TlsLayer(asyncio.BufferedProtocol, asyncio.Transport):
 
     def write_eof(self) -> None:
         """Send close_notify, and half-close the socket."""
-        self._notify_end()
+        self._send_close_notify()
         if self._is_open:
             self._socket.write_eof()
 
     def close(self) -> None:
         """Send close_notify, and close the socket once everything has left."""
-        self._notify_end()
+        self._send_close_notify()
         self._socket.close()
 
-    def _notify_end(self) -> None:
+    def _send_close_notify(self) -> None:
+        """Send TLS's close_notify once, if that is possible, and mark our side as closed."""
         if (
             self._tls is not None
             and self._is_open

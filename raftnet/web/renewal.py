@@ -16,10 +16,11 @@ from raftnet.web import certificates
 from raftnet.web.http.connection import Connection
 from raftnet.web.https import TlsLayer
 
-_LOOK_S = 1.0
+_CHECK_S = 1.0
 _DAY_S = 86_400
-_WARN_S = 30 * _DAY_S  # before the end, but at most this part of the certificate's lifetime:
-_WARN_PART = 5  # renewal tools act when a third is left
+_WARN_S = 30 * _DAY_S  # warnings start at most this long before the certificate expires
+# They start only in the last fifth of its lifetime, because renewal tools act when a third is left.
+_WARN_PART = 5
 _DATE = "%Y-%m-%d %H:%M UTC"
 _LOG = logging.getLogger(__name__)
 _LOG.setLevel(logging.INFO)
@@ -34,11 +35,16 @@ class ServedCertificate:
         self.asked = asyncio.Event()  # set it to have the files loaded at once
         self._folder = folder
         self._paths = certificates.paths_in(folder)
-        before = self._read()  # first, so that a change during the load is noticed
+        before = self._read_files()  # first, so that a change during the load is noticed
         self._context = certificates.load_context(folder, host, allowed, say)
-        self._seen = self._tried = before if any(before) else self._read()
-        self._validity = certificates.validity(self._tried[0])
-        self._warn_at = 0.0
+        # The contents of the certificate and the key, at the last check and at the last load.
+        if any(before):
+            self._last_read = before
+        else:  # `load_context` has just created the files
+            self._last_read = self._read_files()
+        self._last_tried = self._last_read
+        self._validity = certificates.validity(self._last_tried[0])
+        self._warn_at = 0.0  # the earliest Unix time for the next warning
 
     def wrap(self, connection: Connection) -> TlsLayer:
         """Return the TLS layer of a new connection."""
@@ -51,45 +57,56 @@ class ServedCertificate:
             self.asked.clear()
             await asyncio.to_thread(self.check, is_asked)
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(_LOOK_S):
+                async with asyncio.timeout(_CHECK_S):
                     await self.asked.wait()
 
     def check(self, is_asked: bool = False) -> None:
-        """Load the files if asked to, or if they are new and the same as at the previous call. That
-        gives their writer time to finish both."""
-        previous, self._seen = self._seen, self._read()
-        if is_asked or previous == self._seen != self._tried:
-            self._tried = self._seen
-            self._load()
-        self._warn_of_end()
+        """Load the files if asked to, or if they have changed, and warn of an expiring certificate.
 
-    def _read(self) -> list[bytes]:
+        Changed files are loaded only if they are the same as at the previous call. That gives their
+        writer time to finish both.
+        """
+        previous = self._last_read
+        self._last_read = self._read_files()
+        is_stable = self._last_read == previous
+        has_changed = self._last_read != self._last_tried
+        if is_asked or (is_stable and has_changed):
+            self._last_tried = self._last_read
+            self._load()
+        self._warn_of_expiry()
+
+    def _read_files(self) -> list[bytes]:
+        """Return the contents of the certificate and the key; b"" for an unreadable file."""
         contents = [b"", b""]
-        for place, path in enumerate(self._paths):
+        for index, path in enumerate(self._paths):
             with contextlib.suppress(OSError):  # a load reports it
-                contents[place] = certificates.read_file(path)
+                contents[index] = certificates.read_file(path)
         return contents
 
     def _load(self) -> None:
+        """Serve the certificate in the files. If they are unusable, keep the previous one."""
         try:
             self._context = certificates.read_context(self._folder)
         except RaftnetError as error:
             _LOG.warning("still serving the previous certificate: %s", hide_tokens(str(error)))
             return
-        self._validity, self._warn_at = certificates.validity(self._tried[0]), 0.0
-        _LOG.info(
-            "loaded the certificate %r%s",
-            self._paths[0],
-            f", valid until {self._validity[1]:{_DATE}}" if self._validity else "",
-        )
+        self._validity = certificates.validity(self._last_tried[0])
+        self._warn_at = 0.0
+        valid_until = ""
+        if self._validity:
+            _, end = self._validity
+            valid_until = f", valid until {end:{_DATE}}"
+        _LOG.info("loaded the certificate %r%s", self._paths[0], valid_until)
 
-    def _warn_of_end(self) -> None:
+    def _warn_of_expiry(self) -> None:
+        """Log a warning once a day if the certificate expires soon, or has expired."""
         now = time.time()
         if self._validity is None or now < self._warn_at:
             return
         start, end = self._validity
         left_s = end.timestamp() - now
-        if left_s <= min(_WARN_S, (end - start).total_seconds() / _WARN_PART):
+        lifetime_s = (end - start).total_seconds()
+        if left_s <= min(_WARN_S, lifetime_s / _WARN_PART):
             self._warn_at = now + _DAY_S
             _LOG.warning(
                 "the certificate %r %s on %s: replace it and its key. To get a new "
