@@ -1,9 +1,13 @@
-"""ShardServices: a client, an observer and a dashboard stream for each requested shard."""
+"""ShardServices: a client, an observer and a dashboard stream for each requested shard.
+
+A *store* is a set of shards, each of which is a cluster. Its *map* lists the shards. The observer
+of a web process polls one of them, normally the first in `--servers`.
+"""
 
 import asyncio
 import contextlib
 from collections.abc import Callable
-from typing import Any
+from typing import Any, NamedTuple
 
 from raftnet.client.aio.client import AsyncClient
 from raftnet.client.core.unreachable import stay_silent
@@ -11,6 +15,16 @@ from raftnet.web.http.messages import Problem
 from raftnet.web.http.room import RETRY
 from raftnet.web.observer.observer import Health, Observer
 from raftnet.wire.shards import Shard
+
+
+class _Entry(NamedTuple):
+    """The service of one shard."""
+
+    # The shard's row in the map, and whether it is the observed one. If either changes, the service
+    # is replaced.
+    made_for: tuple[Shard, bool]
+    service: Any
+    stack: contextlib.AsyncExitStack  # closes the service
 
 
 class ShardServices:
@@ -22,67 +36,81 @@ class ShardServices:
         self._client = client
         self._observer = observer
         self._make = make
-        self._services: dict[int, tuple[tuple[Shard, bool], Any, contextlib.AsyncExitStack]] = {}
+        self._services: dict[int, _Entry] = {}  # by the shard's number
         self._lock = asyncio.Lock()  # never held while a node is awaited
         self._background: set[asyncio.Task[Any]] = set()
 
     async def get(self, number: int) -> Any:
-        """Return the service of a shard, or None for the client's own cluster. Raises Problem."""
-        observer, known = self._observer, self._observer.store
-        if known.map is None or number > len(known.map.shards):
+        """Return the service of a shard, and create it if needed. Return None if the shard is the
+        client's own cluster. Raises Problem."""
+        observer = self._observer
+        store = observer.store
+        if store.map is None or number > len(store.map.shards):  # the shard may be new
             has_answered = await observer.locate()
-            if not has_answered and known.map is None and number > 1:
+            if not has_answered and store.map is None and number > 1:
                 raise Problem(
                     503, f"no node is reachable to find shard {number}: retry later", RETRY
                 )
-        own = observer.shard or (1 if known.map is None else 0)
-        if number == own and not observer.has_other_cluster:
+        own_number = observer.shard
+        if not own_number and store.map is None:  # an unsharded cluster counts as shard 1
+            own_number = 1
+        if number == own_number and not observer.has_other_cluster:
             return None
-        if known.map is None or number not in known.map.in_use():
+        if store.map is None or number not in store.map.in_use():
             raise Problem(404, f"shard: there is no shard {number}; GET /shards lists them")
-        shard = known.map.shards[number - 1]
+
+        shard = store.map.shards[number - 1]
         async with self._lock:
-            key = shard, number == observer.shard
-            if number in self._services and self._services[number][0] != key:
-                self._start(self._services.pop(number)[2].aclose())  # restored, or new members
+            made_for = (shard, number == observer.shard)
+            if number in self._services and self._services[number].made_for != made_for:
+                # The shard was restored, or has new members.
+                self._start(self._services.pop(number).stack.aclose())
             if number not in self._services:
                 stack = contextlib.AsyncExitStack()
-                client = await stack.enter_async_context(
-                    AsyncClient(self._client.store_endpoint.at(shard.addresses), nobody=stay_silent)
-                )
-                self._services[number] = key, await self._make(client, number, stack), stack
-            return self._services[number][1]
+                endpoint = self._client.store_endpoint.at(shard.addresses)
+                client = await stack.enter_async_context(AsyncClient(endpoint, nobody=stay_silent))
+                service = await self._make(client, number, stack)
+                self._services[number] = _Entry(made_for, service, stack)
+            return self._services[number].service
 
     async def default(self) -> Any:
-        """Like `get`, for the shard that the observer shows."""
-        observer = self._observer
-        return await self.get(observer.shard) if observer.has_other_cluster else None
+        """Return the service of the observed shard, or None if that is the client's own cluster."""
+        if self._observer.has_other_cluster:
+            return await self.get(self._observer.shard)
+        return None
 
     async def health(self) -> Health:
         """Return the health of the process's cluster. In a store, one serving shard of the server
         list is enough, so that a load balancer keeps sending requests for the healthy ones."""
 
-        async def of_shard(number: int) -> Health:
-            return await (await self.get(number)).observer.health()
+        async def health_of_shard(number: int) -> Health:
+            service = await self.get(number)
+            return await service.observer.health()
 
         observer = self._observer
         if not observer.other_shards:
             health = await observer.health()
+            # The check itself may have found other shards.
             if health.serves or not observer.other_shards or observer.is_split:
                 return health
-            own = asyncio.sleep(0, health)
-        elif observer.is_split:
+            own_check = asyncio.sleep(0, health)  # a coroutine that returns the known result
+        elif observer.is_split:  # a listed server is outside the store
             return await observer.health()
         else:
-            own = observer.health()
-        checks = [self._start(own), *map(self._start, map(of_shard, observer.other_shards))]
+            own_check = observer.health()
+
+        # Check all shards at once. If none of them serves, report the observed one.
+        checks = [self._start(own_check)]
+        checks += [self._start(health_of_shard(number)) for number in observer.other_shards]
         for check in asyncio.as_completed(checks):
-            if (health := await check).serves:
+            health = await check
+            if health.serves:
                 return health
         return checks[0].result()
 
-    def _start(self, work: Any) -> asyncio.Task[Any]:
-        task = asyncio.create_task(work)
+    def _start(self, coroutine: Any) -> asyncio.Task[Any]:
+        """Run a coroutine in a task that `close` waits for."""
+        task = asyncio.create_task(coroutine)
         self._background.add(task)
         task.add_done_callback(self._background.discard)
         return task
@@ -91,4 +119,5 @@ class ShardServices:
         """Close the services."""
         await asyncio.gather(*self._background)
         while self._services:
-            await self._services.popitem()[1][2].aclose()
+            _, entry = self._services.popitem()
+            await entry.stack.aclose()

@@ -16,7 +16,7 @@ _TIMES_FREE = 3
 
 
 class Shares:
-    """The requests in flight, by shard."""
+    """Counts the requests in flight and the bytes of their bodies, by shard."""
 
     def __init__(self, limits: Limits) -> None:
         self._limits = limits
@@ -25,18 +25,22 @@ class Shares:
 
     @contextlib.contextmanager
     def held(self, shard: int, body_bytes: int) -> Iterator[None]:
-        """Count a request while it is answered. Raises Problem if its shard has used its share."""
+        """Count a request while it is answered. Raises Problem if its shard has used its share.
+
+        `shard` is 0 for a request that is not about one name, such as a transaction or a listing.
+        """
         limits = self._limits
-        size = body_bytes if body_bytes > limits.small_body_bytes else 0
-        if (
-            _is_used(self._requests, shard, limits.connections_max)
-            or size
-            and _is_used(self._bytes, shard, limits.bodies_bytes_max)
-        ):
-            whose = f"shard {shard}" if shard else "several names"
+        size = 0  # a small body is not counted
+        if body_bytes > limits.small_body_bytes:
+            size = body_bytes
+        is_full = _has_used_share(self._requests, shard, limits.connections_max)
+        if size and not is_full:
+            is_full = _has_used_share(self._bytes, shard, limits.bodies_bytes_max)
+        if is_full:
+            subject = f"shard {shard}" if shard else "several names"
             raise Problem(
                 503,
-                f"too many requests for {whose} are in flight, and this one was not "
+                f"too many requests for {subject} are in flight, and this one was not "
                 "executed: retry later, and run `raftnet why`",
                 RETRY,
             )
@@ -49,5 +53,7 @@ class Shares:
             self._bytes[shard] -= size
 
 
-def _is_used(held: Counter[int], shard: int, maximum: int) -> bool:
-    return held[shard] >= _TIMES_FREE * (maximum - held.total())
+def _has_used_share(held: Counter[int], shard: int, maximum: int) -> bool:
+    """Return whether a shard holds at least _TIMES_FREE times what is left of `maximum`."""
+    free = maximum - held.total()
+    return held[shard] >= _TIMES_FREE * free

@@ -1,6 +1,7 @@
 """JoinedCommands: the frequent commands of HTTP and SQS, which concurrent requests share.
 
-A command costs the nodes far more than a further message or receipt in it. Each token has its own
+Requests are *joined* when their messages or receipts are sent in one command (joiner.py). A command
+costs the nodes far more than a further message or receipt in it. Each token has its own
 JoinedCommands, with its own client, so the requests of different tokens are never joined.
 """
 
@@ -18,7 +19,7 @@ from raftnet.wire.queueresults import Outcome
 from raftnet.wire.receives import LATE
 from raftnet.wire.slots import slot_of_delivery
 
-BYTES_MAX = 4 * 1024  # of a joined message; a larger one would gain little
+BYTES_MAX = 4 * 1024  # the largest message that is joined; a larger one would gain little
 POLLS_BETWEEN_TRIES = 32  # see `_take`
 
 Receipt = tuple[int, int]  # message id and delivery
@@ -40,7 +41,7 @@ class NewMessage(NamedTuple):
     """A message to enqueue."""
 
     data: bytes
-    dedup: str | bytes = ""  # empty: none
+    dedup: str | bytes = ""  # the deduplication id; empty if there is none
 
 
 class Added(NamedTuple):
@@ -59,7 +60,8 @@ class Source(NamedTuple):
 
 
 class JoinedCommands:
-    """Commands of `client`. `give_back` returns the messages of a cancelled call to their queue."""
+    """Enqueues, acks and leases through `client`, joined where that is possible. `give_back`
+    returns the messages of a cancelled call to their queue."""
 
     def __init__(
         self, client: AsyncClient, give_back: Callable[[list[AsyncLeasedMessage]], object]
@@ -69,20 +71,21 @@ class JoinedCommands:
         self._acks = Joiner(self._ack)
         self._leases = Joiner(self._lease, give_back)
         self._receives = Joiner(
-            self._receive, lambda received: give_back([each.message for each in received])
+            self._receive, lambda received: give_back([item.message for item in received])
         )
-        self._polls_until_try = POLLS_BETWEEN_TRIES
+        self._polls_until_try = POLLS_BETWEEN_TRIES  # long polls that still wait at once
 
     # --- enqueueing
 
     def enqueue(self, to: Destination, messages: list[NewMessage]) -> Awaitable[list[Added]]:
-        """Enqueue all of the messages or none."""
+        """Enqueue all of the messages or none. If one of them is large, they are sent alone."""
         for message in messages:
             if len(message.data) > BYTES_MAX:
                 return self._enqueue(to, messages)
         return self._enqueues.run(to, messages)
 
     async def _enqueue(self, to: Destination, messages: list[NewMessage]) -> list[Added]:
+        """Send one enqueue command, and return the result for each message."""
         queue = self._client.queue(to.queue)
         if len(messages) == 1 and not messages[0].dedup:  # cheaper than a batch
             message_id = await queue.enqueue(
@@ -93,31 +96,32 @@ class JoinedCommands:
                 group=to.group,
                 keep_s=to.keep_s,
             )
-            return [Added(message_id, False)]
+            return [Added(message_id, False)]  # without `dedup`, it cannot be a duplicate
         dedup = [message.dedup for message in messages]
         ids = await queue.enqueue_batch(
             [message.data for message in messages],
             to.priority,
             to.delay_s,
             to.ttl_s,
-            dedup if any(dedup) else None,
+            dedup if any(dedup) else None,  # None if no message has a deduplication id
             group=to.group,
             keep_s=to.keep_s,
         )
-        duplicates = set(ids.duplicates)
-        return [Added(message_id, place in duplicates) for place, message_id in enumerate(ids)]
+        duplicates = set(ids.duplicates)  # indexes into `ids`
+        return [Added(message_id, index in duplicates) for index, message_id in enumerate(ids)]
 
     # --- acknowledging
 
     def ack(self, receipts: list[Receipt]) -> Awaitable[list[Outcome]]:
-        """Acknowledge messages. Only receipts of one slot are joined, because the shards of
-        different slots can fail separately."""
+        """Acknowledge messages. Only receipts of one slot (the unit by which a store is sharded)
+        are joined, because the shards of different slots can fail separately."""
         slots = {slot_of_delivery(delivery) for _, delivery in receipts}
         if len(slots) > 1:
             return self._ack(None, receipts)
         return self._acks.run(slots.pop(), receipts)
 
     def _ack(self, _slot: int | None, receipts: list[Receipt]) -> Awaitable[list[Outcome]]:
+        """Send one ack command. `_slot` is only the key by which the Joiner groups calls."""
         return self._client.ack(list(receipts))
 
     # --- leasing
@@ -132,7 +136,8 @@ class JoinedCommands:
         return self._take(self._leases, self._lease, source, count, wait_s)
 
     def receive(self, source: Source, count: int, wait_s: float) -> Awaitable[list[Received]]:
-        """Lease up to `count` messages with late receipts, for a standard queue of SQS."""
+        """Lease up to `count` messages for a standard queue of SQS, with receipts that still work
+        after the lease has ended (LATE)."""
         return self._take(self._receives, self._receive, source, count, wait_s)
 
     async def _take(
@@ -143,23 +148,28 @@ class JoinedCommands:
         count: int,
         wait_s: float,
     ) -> list[_Taken]:
-        """A command that waits cannot be shared. So a long poll first tries without waiting, as
-        long as such tries find messages. After one that did not, the next polls wait at once."""
-        wanted = [None] * count
+        """Lease up to `count` messages, joined by `joiner` if possible, or else alone with `send`.
+
+        A command that waits cannot be shared. So a long poll first tries a joined command that does
+        not wait. If that finds no message, the next POLLS_BETWEEN_TRIES long polls skip the try.
+        """
+        wanted = [None] * count  # a Joiner takes one item for each wanted result
         if not wait_s:
             return await joiner.run(source, wanted)
         if self._polls_until_try:
             self._polls_until_try -= 1
             return await send(source, wanted, wait_s)
         deadline = clock() + wait_s
-        if found := await joiner.run(source, wanted):
-            return found
+        messages = await joiner.run(source, wanted)
+        if messages:
+            return messages
         self._polls_until_try = POLLS_BETWEEN_TRIES
         return await send(source, wanted, max(0.0, deadline - clock()))
 
     def _lease(
         self, source: Source, wanted: list[None], wait_s: float = 0.0
     ) -> Awaitable[list[AsyncLeasedMessage]]:
+        """Send one lease command for `len(wanted)` messages."""
         return self._client.queue(source.queue).lease(
             source.lease_s, len(wanted), wait_s, source.consumer
         )
@@ -167,6 +177,7 @@ class JoinedCommands:
     def _receive(
         self, source: Source, wanted: list[None], wait_s: float = 0.0
     ) -> Awaitable[list[Received]]:
+        """Send one SQS receive command for `len(wanted)` messages."""
         return receiving.receive(
             self._client,
             to_bytes(source.queue),

@@ -32,7 +32,8 @@ class _Call(Generic[Item, Result]):
 
 @dataclass(slots=True)
 class _Batch(Generic[Item, Result]):
-    """The calls that share a command. Its task sends that, so it depends on none of the callers."""
+    """The calls that share a command. The batch has its own task to send the command, so that it
+    depends on none of the callers."""
 
     calls: list[_Call[Item, Result]] = field(default_factory=list)
     item_count: int = 0
@@ -56,7 +57,8 @@ class Joiner(Generic[Key, Item, Result]):
         self._running = 0  # calls that have not returned
 
     async def run(self, key: Key, items: list[Item]) -> list[Result]:
-        """Return what `send(key, items)` would, or raise its error."""
+        """Return what `send(key, items)` would, or raise its error. If other calls are running, the
+        items are sent together with theirs."""
         self._running += 1
         try:
             results = None
@@ -69,7 +71,8 @@ class Joiner(Generic[Key, Item, Result]):
             self._running -= 1
 
     async def _join(self, key: Key, items: list[Item]) -> list[Result] | None:
-        """Add a call to the next batch of its key, and wait for its results."""
+        """Add a call to the next batch of its key, and wait for its results. Return None if the
+        items must be sent again alone."""
         loop = asyncio.get_running_loop()
         batch = self._unsent.get(key)
         if batch is None or batch.item_count + len(items) > ITEMS_MAX:
@@ -86,10 +89,10 @@ class Joiner(Generic[Key, Item, Result]):
 
     def _leave(self, key: Key, batch: _Batch[Item, Result], call: _Call[Item, Result]) -> None:
         """Clean up after a cancelled call. The last caller to leave cancels the command."""
-        if not call.results.cancelled():  # its outcome had just arrived
+        if not call.results.cancelled():  # the call's outcome had just arrived
             if call.results.exception() is None:
                 self._abandon(call.results.result())
-        elif all(each.results.cancelled() for each in batch.calls):
+        elif all(other.results.cancelled() for other in batch.calls):
             self._close(key, batch)
             batch.task.cancel()
 
@@ -99,30 +102,39 @@ class Joiner(Generic[Key, Item, Result]):
             del self._unsent[key]
 
     async def _send_batch(self, key: Key, batch: _Batch[Item, Result]) -> None:
+        """Send the items of the batch's calls in one command, and give each call its outcome."""
         self._close(key, batch)
         calls = [call for call in batch.calls if not call.results.cancelled()]
         if not calls:
             return
+        items = []
+        for call in calls:
+            items += call.items
         try:
-            results = await self._send(key, [item for call in calls for item in call.items])
+            results = await self._send(key, items)
         except Exception as error:  # noqa: BLE001  # the callers raise it
             self._fail(calls, error)
         else:
             self._distribute(calls, results)
 
     def _distribute(self, calls: list[_Call[Item, Result]], results: list[Result]) -> None:
+        """Give each call the slice of the results that belongs to its items."""
         start = 0
         for call in calls:
-            own = results[start : start + len(call.items)]
+            own_results = results[start : start + len(call.items)]
             start += len(call.items)
             if call.results.cancelled():
-                self._abandon(own)
-            elif results and not own:  # the queue may have more messages than fit in a reply
-                call.results.set_result(None)
+                self._abandon(own_results)
+            elif (
+                results and not own_results
+            ):  # the queue may have more messages than fit in a reply
+                call.results.set_result(None)  # so the caller tries again alone
             else:
-                call.results.set_result(own)
+                call.results.set_result(own_results)
 
     def _fail(self, calls: list[_Call[Item, Result]], error: Exception) -> None:
+        """Pass the error of a joined command to its callers. After a refusal, let each caller try
+        again alone instead, because its own items may be accepted."""
         # The client reports a full disk only when the time limit of all these calls is over.
         may_work_alone = (
             len(calls) > 1 and isinstance(error, RefusedError) and error.code != ErrorCode.DISK_FULL
@@ -137,5 +149,6 @@ class Joiner(Generic[Key, Item, Result]):
                 call.results.set_exception(own_error.with_traceback(error.__traceback__))
 
     def _abandon(self, results: list[Result] | None) -> None:
+        """Pass the results of a cancelled call to `give_back`."""
         if results and self._give_back is not None:
             self._give_back(results)
