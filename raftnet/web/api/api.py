@@ -16,12 +16,13 @@ from raftnet.wire.commands import Status
 
 # Browsers must not treat stored bytes as HTML, and caches must not keep responses.
 ALWAYS = {"X-Content-Type-Options": "nosniff", "Cache-Control": "no-store", "Vary": "Origin"}
-_LIMITS = {WireConfig().message_bytes_max: "message_bytes_max"}  # limit names for errors
-_KEPT, _KEPT_BYTES_MAX = 256, 1024  # number of cached URLs, and their maximum length
-_ASK_THE_LEADER = "/log", "/cluster/"  # routes that the client sends to its own cluster
+_LIMIT_NAMES = {WireConfig().message_bytes_max: "message_bytes_max"}  # by size, for errors
+_CACHE_SIZE = 256  # the number of parsed URLs that are cached
+_CACHED_BYTES_MAX = 1024  # a longer URL is not cached
+_CLUSTER_PATHS = ("/log", "/cluster/")  # routes that the client sends to its own cluster
 
 
-class _Reading(NamedTuple):
+class _ParsedUrl(NamedTuple):
     """A parsed method and URL. It is cached and shared by requests, so it must not be modified."""
 
     found: Found
@@ -37,44 +38,47 @@ class Api:
         self._router = router
 
     def begin(self, head: Request) -> Work:
-        """Route a request that the Guard has admitted. Raises Problem."""
+        """Return the Work of a request that the Guard has admitted. Raises Problem."""
         try:
             return self._begin(head)
         except Problem as problem:
             problem.headers = problem.headers | cors.headers_for(head)
-            self._service.requests["", problem.status] += 1
+            self._service.requests["", problem.status] += 1  # counted without a route
             raise
 
     def _begin(self, head: Request) -> Work:
+        """Find the request's route, check its rights and size, and return its Work."""
         if cors.is_preflight(head):
             return Work(cors.preflight, headers=cors.headers_for(head))
-        path, query = head.path, head.query
-        read = _read_again if len(path) + len(query) <= _KEPT_BYTES_MAX else _read
-        found, given, body_bytes_max = read(self._router, head.method, path, query)
+        path = head.path
+        query = head.query
+        if len(path) + len(query) <= _CACHED_BYTES_MAX:
+            found, given, body_bytes_max = _parse_url_cached(self._router, head.method, path, query)
+        else:
+            found, given, body_bytes_max = _parse_url(self._router, head.method, path, query)
         route = found.route
         if self._service.grant is not None:
             rights.check(self._service.grant, route.method, route.path)
         _check_length(head, body_bytes_max)
 
         async def answer(request: Request) -> Response:
-            name = f"{route.method} {route.path}"
+            """Answer the request, and count it by route and status."""
+            route_name = f"{route.method} {route.path}"
             try:
                 response = await self._answer(found, given, request)
             except Exception:  # the server logs it
-                self._service.requests[name, 500] += 1
+                self._service.requests[route_name, 500] += 1
                 raise
-            self._service.requests[name, int(response.status)] += 1
+            self._service.requests[route_name, int(response.status)] += 1
             return response
 
         # A half-close cancels a waiting request; a quick request is still answered, for `nc -N`.
-        return Work(
-            answer,
-            body_bytes_max,
-            route.ends_with_client or bool(given.get("wait")),
-            cors.headers_for(head),
-        )
+        ends_with_client = route.ends_with_client or bool(given.get("wait"))
+        return Work(answer, body_bytes_max, ends_with_client, cors.headers_for(head))
 
     async def _answer(self, found: Found, given: dict[str, object], request: Request) -> Response:
+        """Call the route's handler with the right service and client. Return its response, or the
+        error response for what it raises. `given` has the query parameters."""
         route = found.route
         call = Call(self._service, request, found.names, given, self._service.client)
         try:
@@ -90,18 +94,23 @@ class Api:
                     "Content-Range is not supported, and nothing was changed: send "
                     "the whole body in one request (curl without -C)",
                 )
-            other = None
+
+            shard_service = None  # if the request is for another cluster than the client's own
             if "shard" in given:
-                other = await self._service.shards.get(call.given["shard"])
-            elif route.path.startswith(_ASK_THE_LEADER):
-                other = await self._service.shards.default()
-            if other:
-                call.service, call.client = other, other.client
+                shard_service = await self._service.shards.get(call.given["shard"])
+            elif route.path.startswith(_CLUSTER_PATHS):
+                shard_service = await self._service.shards.default()
+            if shard_service:
+                call.service = shard_service
+                call.client = shard_service.client
             if idempotency.HEADER in request.headers and route.method != "GET":
-                call.client, call.has_key = self._service.idempotency.client_of(request), True
+                call.client = self._service.idempotency.client_of(request)
+                call.has_key = True
+
             if not route.takes or call.has_key:
+                # Send the acks of earlier takes first, so that their messages are gone.
                 await self._service.acks.send()
-            if self._service.store.map is None:
+            if self._service.store.map is None:  # the cluster is not sharded
                 response = await route.answer(call)
             else:
                 with self._service.shares.held(call.shard, len(request.body)):
@@ -114,25 +123,19 @@ class Api:
         return response
 
 
-def _read(router: Router, method: str, path: str, query: str) -> _Reading:
+def _parse_url(router: Router, method: str, path: str, query: str) -> _ParsedUrl:
     """Find the route and parse the query. Raises Problem."""
     found = router.find(Request(method, path))
     route = found.route
     given = read_query(route, query)
-    body_bytes_max = max(
-        [
-            route.body_bytes_max,
-            *(
-                parameter.body_bytes_max
-                for parameter in route.parameters
-                if parameter.name in given
-            ),
-        ]
-    )
-    return _Reading(found, given, body_bytes_max)
+    body_bytes_max = route.body_bytes_max
+    for parameter in route.parameters:
+        if parameter.name in given:  # a parameter such as `lines` may allow a larger body
+            body_bytes_max = max(body_bytes_max, parameter.body_bytes_max)
+    return _ParsedUrl(found, given, body_bytes_max)
 
 
-_read_again = functools.lru_cache(_KEPT)(_read)
+_parse_url_cached = functools.lru_cache(_CACHE_SIZE)(_parse_url)
 
 
 def _check_length(head: Request, bytes_max: int) -> None:
@@ -143,5 +146,5 @@ def _check_length(head: Request, bytes_max: int) -> None:
             413,
             f"the body has {length} bytes, but the maximum for this request is {bytes_max}",
             code=Status.LIMIT.name,
-            limit=_LIMITS.get(bytes_max, "body"),
+            limit=_LIMIT_NAMES.get(bytes_max, "body"),
         )

@@ -26,8 +26,8 @@ class Call:
     request: Request
     names: dict[str, bytes]
     given: dict[str, Any]
-    client: AsyncClient  # the service's, or a separate one for an Idempotency-Key
-    has_key: bool = False  # if so, a retry of this request gets the same reply
+    client: AsyncClient  # the service's client, or a separate one for an Idempotency-Key
+    has_key: bool = False  # an Idempotency-Key applies, so a retry gets the same reply
 
     @property
     def queue(self) -> AsyncQueue:
@@ -41,7 +41,9 @@ class Call:
         subject: Subject | None = names.get("queue") or names.get("key") or names.get("topic")
         if "receipts" in names:
             with contextlib.suppress(MalformedError):
-                subject = slot_of_delivery(parse_receipt(self.name("receipts").split(",")[0])[1])
+                first_receipt = self.name("receipts").split(",")[0]
+                _, delivery = parse_receipt(first_receipt)
+                subject = slot_of_delivery(delivery)
         return shard_of(self.service.client, subject)
 
     def name(self, part: str) -> str:
@@ -60,10 +62,16 @@ class Call:
         accept = self.request.headers.get("accept", "").lower()
         if JSON not in accept:
             return False
-        qualities = {}
+        qualities = {}  # the client's preference (`q=`), by media type
         for item in accept.split(","):
-            quality = _QUALITY.search(item)
-            qualities[item.partition(";")[0].strip()] = float(quality[1]) if quality else 1.0
-        of_text = qualities.get("text/plain", qualities.get("text/*", qualities.get("*/*", 0.0)))
-        of_json = qualities.get(JSON, 0.0)
-        return of_json > 0 and of_json >= of_text
+            media_type = item.partition(";")[0].strip()
+            match = _QUALITY.search(item)
+            if match:
+                qualities[media_type] = float(match[1])
+            else:
+                qualities[media_type] = 1.0
+        # For text, the most specific media type counts.
+        wildcard_quality = qualities.get("text/*", qualities.get("*/*", 0.0))
+        text_quality = qualities.get("text/plain", wildcard_quality)
+        json_quality = qualities.get(JSON, 0.0)
+        return json_quality > 0 and json_quality >= text_quality

@@ -8,12 +8,14 @@ so every answer to an admitted page has them, errors included.
 from raftnet.web.http.messages import Problem, Request, Response
 
 _EXPOSED = "Receipt, Message-Id, Group, ETag, Applied-Index, Retry-After, Allow, Link, Progress"
-_METHOD, _HEADERS = "access-control-request-method", "access-control-request-headers"
-_PREFLIGHT_S = 600  # a browser may keep the answer for so long
+_METHOD = "access-control-request-method"
+_HEADERS = "access-control-request-headers"
+_PREFLIGHT_S = 600  # how long a browser may cache the response to a preflight
 
 
 def headers_for(request: Request) -> dict[str, str]:
-    """Return the headers of any answer to a request whose Origin, if it has one, was admitted."""
+    """Return the CORS headers for any response to this request; none if it has no Origin. The Guard
+    must have admitted that origin."""
     origin = request.headers.get("origin")
     if origin is None:
         return {}
@@ -33,8 +35,8 @@ def is_preflight(request: Request) -> bool:
 
 
 async def preflight(request: Request) -> Response:
-    """Permit any method, headers and path: a wrong request then gets an error that the page can
-    read."""
+    """Answer a preflight by permitting any method, headers and path. A wrong request then gets an
+    error that the page can read."""
     return Response(
         204,
         headers={

@@ -15,53 +15,61 @@ from raftnet.web.api.routes import Parameter, Schema
 from raftnet.wire.commands import Status
 
 _LIMITS = MachineConfig()
-_TRUE, _FALSE = ("", "1", "true", "yes", "on"), ("0", "false", "no", "off")
-_TEXT_MAX = 255  # bytes of a short text
+_TRUE = ("", "1", "true", "yes", "on")
+_FALSE = ("0", "false", "no", "off")
+_TEXT_MAX = 255  # the most bytes in a short text, such as a name
 
 
-def _over(text: str, limit: str) -> RefusedError:
+def _limit_error(text: str, limit: str) -> RefusedError:
+    """Return the error for a value `text` that is outside the limit with this name."""
+    one_line = " ".join(text.split())
     return RefusedError(
         ErrorCode.TOO_LARGE,
-        f"{' '.join(text.split()):.50}: {LIMIT_MEANING[limit]}",
+        f"{one_line:.50}: {LIMIT_MEANING[limit]}",
         status=Status.LIMIT,
         limit=limit,
     )
 
 
 def time(limit: str) -> Callable[[str], float]:
-    """Return a parser for a time such as 10, 0.5, 10s or 5m. `limit` is a key of LIMIT_MEANING."""
-    longest_s, is_lease = getattr(_LIMITS, limit) / 1000, limit == "lease_ms_max"
+    """Return a parser that converts a time such as 10, 0.5, 10s or 5m to seconds. `limit` names the
+    field of MachineConfig that has the maximum, and is a key of LIMIT_MEANING."""
+    longest_s = getattr(_LIMITS, limit) / 1000
+    allows_zero = limit != "lease_ms_max"
 
     def read(text: str) -> float:
-        seconds = read_time(text, _say_nothing)
-        if not (is_lease and not seconds) and seconds <= longest_s:
-            return seconds
-        raise _over(text, limit)
+        time_s = read_time(text, _ignore_warning)
+        if (time_s or allows_zero) and time_s <= longest_s:
+            return time_s
+        raise _limit_error(text, limit)
 
     return read
 
 
-def _say_nothing(_: str) -> None:
+def _ignore_warning(_: str) -> None:
     """Drop the warning about an ambiguous number: a program that sends 1.125 means it."""
 
 
 def seconds(limit: str) -> Schema:
-    """Return the schema of a time in seconds. The parser also accepts units, as in 5m."""
-    least = "exclusiveMinimum" if limit == "lease_ms_max" else "minimum"
-    return {"type": "number", least: 0, "maximum": getattr(_LIMITS, limit) / 1000}
+    """Return the schema of a time in seconds, up to the named limit. The parser also accepts units,
+    as in 5m."""
+    longest_s = getattr(_LIMITS, limit) / 1000
+    if limit == "lease_ms_max":  # a lease cannot be 0
+        return {"type": "number", "exclusiveMinimum": 0, "maximum": longest_s}
+    return {"type": "number", "minimum": 0, "maximum": longest_s}
 
 
 def number(limit: str) -> Callable[[str], int]:
     """Return a parser for a count from 1 to the named limit."""
-    most = getattr(_LIMITS, limit)
+    maximum = getattr(_LIMITS, limit)
 
     def read(text: str) -> int:
-        found = read_whole(text)
-        if found is None:
+        count = read_whole(text)
+        if count is None:
             raise MalformedError(f"expected a whole number, got {text[:50]!r}")
-        if not 1 <= found <= most:
-            raise _over(text, limit)
-        return found
+        if not 1 <= count <= maximum:
+            raise _limit_error(text, limit)
+        return count
 
     return read
 
@@ -75,10 +83,10 @@ def positive(most: int) -> Callable[[str], int]:
     """Return a parser for a whole number from 1 to `most`."""
 
     def read(text: str) -> int:
-        found = read_whole(text)
-        if found is None or not 1 <= found <= most:
+        value = read_whole(text)
+        if value is None or not 1 <= value <= most:
             raise MalformedError(f"expected a whole number from 1 to {most}, got {text[:50]!a}")
-        return found
+        return value
 
     return read
 
@@ -88,8 +96,8 @@ def read_id(text: str) -> int:
     return id_in_uuid(text) or positive(U64_MAX)(text)
 
 
-def _ids(text: str) -> list[int]:
-    return [read_id(each) for each in text.split(",")]
+def _read_ids(text: str) -> list[int]:
+    return [read_id(part) for part in text.split(",")]
 
 
 def flag(text: str) -> bool:
@@ -100,13 +108,15 @@ def flag(text: str) -> bool:
     return word in _TRUE
 
 
-def _priority(text: str) -> int:
-    found = read_whole(text)
-    return check_priority(text if found is None else found)  # type: ignore[arg-type]
+def _read_priority(text: str) -> int:
+    priority = read_whole(text)
+    if priority is None:  # let `check_priority` raise its usual error
+        return check_priority(text)  # type: ignore[arg-type]
+    return check_priority(priority)
 
 
 def short(text: str) -> bytes:
-    """Encode a text of at most 255 bytes."""
+    """Return the bytes of a text, after checking that there are at most 255."""
     return short_text(text, "too long")
 
 
@@ -124,7 +134,7 @@ NAME: Schema = SHORT | {"minLength": 1}
 
 PRIORITY = Parameter(
     "priority",
-    _priority,
+    _read_priority,
     "priority from 0 to 7; higher priorities are delivered first",
     {"type": "integer", "minimum": 0, "maximum": _LIMITS.priorities - 1},
 )
@@ -164,7 +174,7 @@ SECONDS = Parameter(
 )
 IDS = Parameter(
     "ids",
-    _ids,
+    _read_ids,
     "message ids, such as `3,17`",
     {"type": "string", "pattern": "^[1-9][0-9]{0,17}(,[1-9][0-9]{0,17}){0,9}$"},
 )

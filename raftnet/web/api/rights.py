@@ -20,71 +20,80 @@ class Rule(NamedTuple):
 
 
 HEALTH = "/healthz"  # needs no token
-PAGE = "GET /page/"  # stands for all routes that start like this
-RULES = {
-    name: rule
-    for rule, names in {
-        Rule(Role.READ): (
-            "GET /queues",
-            "GET /queues/{queue}",
-            "GET /kv/",
-            "GET /kv/{key*}",
-            "GET /watch",
-            "GET /queues/{queue}/jobs/{id}",
-            "GET /subscriptions",
-            "GET /schedules",
-            "GET /queues/{queue}/messages",
-            "GET /queues/{queue}/messages/{id}",
-            "GET /openapi.json",
-            "GET /shards",
-        ),
-        Rule(Role.READ, allows_prefix=False): (
-            "GET /status",
-            "GET /metrics",
-            "GET /log",
-            "GET /",
-            PAGE,
-        ),
-        Rule(Role.WRITE): (
-            "POST /queues/{queue}",
-            "PUT /queues/{queue}",
-            "DELETE /queues/{queue}",
-            "POST /queues/{queue}/take",
-            "POST /queues/{queue}/lease",
-            "POST /queues/{queue}/redrive",
-            "DELETE /queues/{queue}/messages",
-            "POST /ack/{receipts}",
-            "POST /nack/{receipts}",
-            "POST /reject/{receipts}",
-            "POST /extend/{receipts}",
-            "PUT /kv/{key*}",
-            "DELETE /kv/{key*}",
-            "POST /execute",
-            "PUT /queues/{queue}/topics/{topic}",
-            "DELETE /queues/{queue}/topics/{topic}",
-            "PUT /queues/{queue}/schedules/{name}",
-            "DELETE /queues/{queue}/schedules/{name}",
-            "POST /queues/{queue}/cancel",
-            "POST /queues/{queue}/promote",
-            "DELETE /queues/{queue}/messages/{id}",
-            "POST /queues/{queue}/schedules/{name}/run",
-            "POST /queues/{queue}/jobs/{id}/events/{event}",
-        ),
-        Rule(Role.ADMIN): (
-            "PUT /cluster/members/{address}",
-            "DELETE /cluster/members/{address}",
-            "POST /cluster/leader",
-            "POST /cluster/snapshot",
-        ),
-    }.items()
-    for name in names
+PAGE = "GET /page/"  # stands for all routes of the dashboard, which start like this
+_ROUTES_BY_RULE = {
+    Rule(Role.READ): (
+        "GET /queues",
+        "GET /queues/{queue}",
+        "GET /kv/",
+        "GET /kv/{key*}",
+        "GET /watch",
+        "GET /queues/{queue}/jobs/{id}",
+        "GET /subscriptions",
+        "GET /schedules",
+        "GET /queues/{queue}/messages",
+        "GET /queues/{queue}/messages/{id}",
+        "GET /openapi.json",
+        "GET /shards",
+    ),
+    Rule(Role.READ, allows_prefix=False): (
+        "GET /status",
+        "GET /metrics",
+        "GET /log",
+        "GET /",
+        PAGE,
+    ),
+    Rule(Role.WRITE): (
+        "POST /queues/{queue}",
+        "PUT /queues/{queue}",
+        "DELETE /queues/{queue}",
+        "POST /queues/{queue}/take",
+        "POST /queues/{queue}/lease",
+        "POST /queues/{queue}/redrive",
+        "DELETE /queues/{queue}/messages",
+        "POST /ack/{receipts}",
+        "POST /nack/{receipts}",
+        "POST /reject/{receipts}",
+        "POST /extend/{receipts}",
+        "PUT /kv/{key*}",
+        "DELETE /kv/{key*}",
+        "POST /execute",
+        "PUT /queues/{queue}/topics/{topic}",
+        "DELETE /queues/{queue}/topics/{topic}",
+        "PUT /queues/{queue}/schedules/{name}",
+        "DELETE /queues/{queue}/schedules/{name}",
+        "POST /queues/{queue}/cancel",
+        "POST /queues/{queue}/promote",
+        "DELETE /queues/{queue}/messages/{id}",
+        "POST /queues/{queue}/schedules/{name}/run",
+        "POST /queues/{queue}/jobs/{id}/events/{event}",
+    ),
+    Rule(Role.ADMIN): (
+        "PUT /cluster/members/{address}",
+        "DELETE /cluster/members/{address}",
+        "POST /cluster/leader",
+        "POST /cluster/snapshot",
+    ),
 }
+
+
+def _rules_by_route() -> dict[str, Rule]:
+    rules = {}
+    for rule, route_names in _ROUTES_BY_RULE.items():
+        for name in route_names:
+            rules[name] = rule
+    return rules
+
+
+RULES = _rules_by_route()  # by "METHOD PATH"
 
 
 def check(grant: Grant, method: str, path: str) -> None:
     """Raise Problem unless the grant allows the route with this method and path pattern."""
     name = f"{method} {path}"
-    rule = RULES.get(PAGE if name.startswith(PAGE) else name)
+    if name.startswith(PAGE):
+        name = PAGE
+    rule = RULES.get(name)
     if rule is None:
         text = "this route has no access rule, so no token can use it: report this as a bug"
     elif grant.role < rule.role:

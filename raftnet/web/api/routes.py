@@ -19,7 +19,7 @@ from raftnet.web.http.messages import Problem, Request, Response
 Schema = Mapping[str, object]  # a JSON Schema for OpenAPI; never modified
 IDEMPOTENCY_KEY = "Idempotency-Key"  # for routes that send a single command
 KEY_REUSED = "not executed: the Idempotency-Key was used for a different request"  # status 422
-_PART = re.compile(r"\{(\w+)(\*?)\}")
+_PLACEHOLDER = re.compile(r"\{(\w+)(\*?)\}")
 
 
 class Parameter(NamedTuple):
@@ -79,109 +79,141 @@ class Router:
         self.routes = tuple(routes)
         self._patterns: dict[str, list[tuple[re.Pattern[str], Route]]] = {}  # by first segment
         for route in self.routes:
-            self._patterns.setdefault(route.words[0], []).append(
-                (re.compile(_pattern(route.path)), route)
-            )
+            pattern = re.compile(_path_regex(route.path))
+            self._patterns.setdefault(route.words[0], []).append((pattern, route))
 
     def find(self, request: Request) -> Found:
         """Return the route. Raises Problem: 404 for an unknown path, 405 for a wrong method."""
-        wanted = "GET" if request.method == "HEAD" else request.method
-        allowed = []
+        method = request.method
+        if method == "HEAD":
+            method = "GET"
+        allowed = []  # the other methods that the path accepts
         for route, match in self._matches(request.path):
-            if route.method == wanted:
-                return Found(
-                    route,
-                    {name: unquote_to_bytes(part) for name, part in match.groupdict().items()},
-                )
+            if route.method == method:
+                names = {name: unquote_to_bytes(part) for name, part in match.groupdict().items()}
+                return Found(route, names)
             allowed.append(route.method)
         if not allowed:
             raise Problem(
                 404,
                 f"unknown path {_shown(request.path)} (/openapi.json lists all "
-                f"paths){self._nearly(request.path)}",
+                f"paths){self._hint(request.path)}",
             )
-        methods = ", ".join(sorted({*allowed, *(["HEAD"] if "GET" in allowed else [])}))
+        if "GET" in allowed:
+            allowed.append("HEAD")
+        methods = ", ".join(sorted(set(allowed)))
         raise Problem(
             405,
             f"{_shown(request.method)} is not allowed for {_shown(request.path)}, "
-            f"which accepts {methods}{self._nearly(request.path, wanted)}",
+            f"which accepts {methods}{self._hint(request.path, method)}",
             {"Allow": methods},
         )
 
     def _matches(self, path: str) -> Iterator[tuple[Route, re.Match[str]]]:
-        for pattern, route in self._patterns.get(
-            path.split("/", 2)[1] if path[:1] == "/" else "", ()
-        ):
+        """Yield each route whose pattern matches the path, whatever its method, with the match."""
+        first_segment = ""
+        if path[:1] == "/":
+            first_segment = path.split("/", 2)[1]
+        for pattern, route in self._patterns.get(first_segment, ()):
             match = pattern.fullmatch(path)
             if match is not None:
                 yield route, match
 
-    def _nearly(self, path: str, method: str = "") -> str:
-        """Return a hint if the path lacks a name after its last slash, has a trailing slash too
-        many or too few, or has a misspelled word."""
-        words = path.split("/")[1:] or [path]
-        for route, _ in self._matches(f"{path}-") if words[-1] == "" else ():
-            if len(route.words) == len(words) and method in ("", route.method):
-                what = "an id" if route.words[-1] == "{id}" else "a name"
-                return f"; {what} is missing after the last slash"
+    def _hint(self, path: str, method: str = "") -> str:
+        """Return a hint to append to the error for a path that is nearly right, or else "".
+
+        The path may lack a name after its last slash, have a trailing slash too many or too few, or
+        have a misspelled segment. `method` is given if only the method was refused; then only a
+        missing name is looked for.
+        """
+        segments = path.split("/")[1:] or [path]
+        if segments[-1] == "":
+            for route, _ in self._matches(f"{path}-"):  # "-" stands for the missing name
+                if len(route.words) == len(segments) and method in ("", route.method):
+                    missing = "an id" if route.words[-1] == "{id}" else "a name"
+                    return f"; {missing} is missing after the last slash"
         if method:
             return ""
-        for other in (path.rstrip("/"), f"{path}/"):
-            if other != path and any(self._matches(other)):
-                return f"; did you mean {_shown(other)}?"
+        for other_path in (path.rstrip("/"), f"{path}/"):
+            if other_path != path and any(self._matches(other_path)):
+                return f"; did you mean {_shown(other_path)}?"
+        return self._spelling_hint(segments)
+
+    def _spelling_hint(self, segments: list[str]) -> str:
+        """Return a hint if a path differs from a route by one misspelled segment, or else ""."""
         for route in self.routes:
-            wrong = [
-                place
-                for place, its in enumerate(route.words[: len(words)])
-                if its[:1] != "{" and words[place] != its
-            ]
-            if len(words) == len(route.words) and len(wrong) == 1:
-                place = wrong[0]
-                if did_you_mean(words[place], [route.words[place]]):
-                    words[place] = route.words[place]
-                    return f"; did you mean {_shown('/' + '/'.join(words))}?"
+            expected = route.words
+            if len(segments) != len(expected):
+                continue
+            wrong_indexes = []
+            for index, word in enumerate(expected):
+                is_placeholder = word.startswith("{")
+                if not is_placeholder and segments[index] != word:
+                    wrong_indexes.append(index)
+            if len(wrong_indexes) != 1:
+                continue
+            index = wrong_indexes[0]
+            if did_you_mean(segments[index], [expected[index]]):
+                corrected = segments.copy()
+                corrected[index] = expected[index]
+                return f"; did you mean {_shown('/' + '/'.join(corrected))}?"
         return ""
 
 
-def _pattern(path: str) -> str:
-    parts, end = [], 0
-    for match in _PART.finditer(path):
-        name, rest = match.groups()
-        parts += [re.escape(path[end : match.start()]), f"(?P<{name}>{'.+' if rest else '[^/]+'})"]
+def _path_regex(path: str) -> str:
+    """Return the regular expression for a route's path, with a named group for each placeholder."""
+    parts = []
+    end = 0  # of the previous placeholder
+    for match in _PLACEHOLDER.finditer(path):
+        name, star = match.groups()
+        parts.append(re.escape(path[end : match.start()]))
+        if star:  # the rest of the path, slashes included
+            parts.append(f"(?P<{name}>.+)")
+        else:
+            parts.append(f"(?P<{name}>[^/]+)")
         end = match.end()
-    return "(?s:" + "".join(parts) + re.escape(path[end:]) + ")"
+    parts.append(re.escape(path[end:]))
+    return "(?s:" + "".join(parts) + ")"
 
 
-def _shown(text: str, most: int = 200) -> str:
+def _shown(text: str, length_max: int = 200) -> str:
     """Escape and shorten a text for an error message."""
     text = text.encode("ascii", "backslashreplace").decode()
-    return text if len(text) <= most else f"{text[:most]}..."
+    if len(text) <= length_max:
+        return text
+    return f"{text[:length_max]}..."
+
+
+def _decode_query_part(text: str) -> str:
+    """Decode a name or value of a query. Bytes that are not UTF-8 become surrogates."""
+    return unquote_to_bytes(text.replace("+", " ")).decode("utf-8", "surrogateescape")
 
 
 def read_query(route: Route, query: str) -> dict[str, Any]:
-    """Parse the query parameters. Raises Problem for an invalid value and, except in a GET or HEAD
-    request, for a name that the route does not know."""
+    """Return the parsed query parameters by name. Raises Problem for an invalid value and, except
+    in a GET or HEAD request, for a name that the route does not know."""
     given: dict[str, Any] = {}
     if not query:
         return given
-    known = {parameter.name: parameter for parameter in route.parameters}
-    for pair in filter(None, query.split("&")):
-        name, _, value = (
-            unquote_to_bytes(part.replace("+", " ")).decode("utf-8", "surrogateescape")
-            for part in pair.partition("=")
-        )
-        if name not in known:
+    parameters = {parameter.name: parameter for parameter in route.parameters}
+    for pair in query.split("&"):
+        if not pair:
+            continue
+        encoded_name, _, encoded_value = pair.partition("=")
+        name = _decode_query_part(encoded_name)
+        value = _decode_query_part(encoded_value)
+        if name not in parameters:
             if route.method == "GET":
                 continue
             raise Problem(
                 400,
                 f"unknown parameter {_shown(name)!r}: this route accepts "
-                f"{', '.join(known) or 'no parameters'}{did_you_mean(name, known)}",
+                f"{', '.join(parameters) or 'no parameters'}{did_you_mean(name, parameters)}",
             )
         if name in given:
             raise Problem(400, f"the parameter {name} is given twice: remove one")
         try:
-            given[name] = known[name].read(value)
+            given[name] = parameters[name].read(value)
         except RaftnetError as error:
             error.args = (f"{name}: {error}",)
             raise problem_of(error) from error

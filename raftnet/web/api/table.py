@@ -1,4 +1,4 @@
-"""All routes. What is asked for most stands first."""
+"""The table of all routes. The most frequently requested ones come first."""
 
 import functools
 
@@ -31,8 +31,9 @@ def _document(has_tokens: bool) -> bytes:
 
 
 async def describe_api(call: Call) -> Response:
-    """For programs."""
-    return Response(200, _document(call.service.grant is not None), {"Content-Type": JSON})
+    """Return the OpenAPI document."""
+    has_tokens = call.service.grant is not None
+    return Response(200, _document(has_tokens), {"Content-Type": JSON})
 
 
 ROUTES: tuple[Route, ...] = tuple(
