@@ -1,8 +1,10 @@
-"""Answers that several routes give: bytes, lines, JSON, and lists of any length.
+"""Builds the responses that several routes share: bytes, lines, JSON, and lists of any length.
 
-Rules: stored bytes are never taken for a page: they are text/plain, or application/octet-stream. A
-list that is long is sent piece by piece, so that it needs no memory; its first pieces are there
-before the head leaves, so that most errors come as a problem.
+A browser must never take stored bytes for a web page, so they are sent as text/plain or
+application/octet-stream.
+
+A long list is streamed piece by piece, so that it needs little memory. Its first pieces are read
+before the status is sent, so that most errors still become a proper error response.
 """
 
 import asyncio
@@ -17,21 +19,25 @@ from raftnet.errors import RaftnetError
 from raftnet.web.api.problems import problem_of
 from raftnet.web.http.messages import BYTES, JSON, TEXT, Response, json_line
 
-_ALONE = re.compile(r"[\w\-.~!$'()*,;=:@]*", re.ASCII)  # need no escape in a path or a query
+_NEEDS_NO_ESCAPE = re.compile(r"[\w\-.~!$'()*,;=:@]*", re.ASCII)  # in a path or a query
 _SAFE = "-.~!$'()*,;=:@"
 # Clients and proxies resolve the path segments . and .. before a request gets here.
 _DOT_SEGMENTS = re.compile(r"(?:^|/)\.\.?(?:/\.\.?)*(?:/|$)")
-_LONG_BYTES = 64 * 1024
+_LONG_BYTES = 64 * 1024  # JSON with more stored bytes than this is encoded in a thread
 _PAGE = 1_000  # rows converted at a time
+# The pieces that are read before the status is sent. A JSON list of one page has only two, the
+# page and the closing bracket, so it is sent whole.
+_FIRST_PIECES = 3
 
 
 def value(data: bytes, headers: dict[str, str]) -> Response:
-    """Stored bytes, as they are."""
-    return Response(200, data, {"Content-Type": TEXT if is_text(data) else BYTES} | headers)
+    """Return a response with stored bytes as its body, unchanged."""
+    content_type = TEXT if is_text(data) else BYTES
+    return Response(200, data, {"Content-Type": content_type} | headers)
 
 
 def is_text(data: bytes) -> bool:
-    """Whether it is UTF-8."""
+    """Return whether the bytes are valid UTF-8."""
     if data.isascii():
         return True
     try:
@@ -42,12 +48,12 @@ def is_text(data: bytes) -> bool:
 
 
 def line(text: object, status: int = 200, headers: dict[str, str] | None = None) -> Response:
-    """One line."""
+    """Return a text/plain response with `text` and a line feed."""
     return Response(status, f"{text}\n".encode(), {"Content-Type": TEXT} | (headers or {}))
 
 
 def document(found: object, status: int = 200, headers: dict[str, str] | None = None) -> Response:
-    """JSON."""
+    """Return a response with the value `found` as JSON."""
     return Response(status, json_line(found), {"Content-Type": JSON} | (headers or {}))
 
 
@@ -56,7 +62,7 @@ def messages(
     as_object: Callable[[Any], object],
     headers: dict[str, str] | None = None,
 ) -> Response:
-    """A list in JSON."""
+    """Return a response with a JSON list of the messages. `as_object` converts each one."""
     return stored(
         lambda: [as_object(message) for message in found],
         sum([len(message.data) for message in found]),
@@ -67,44 +73,49 @@ def messages(
 def stored(
     make: Callable[[], object], size_bytes: int, headers: dict[str, str] | None = None
 ) -> Response:
-    """JSON with so many stored bytes in it. Those that are no text take 0.2 s a MiB, so many are
-    written beside the event loop, while the answer leaves."""
+    """Return a JSON response with the value of `make()`, which contains `size_bytes` of stored
+    data.
+
+    Encoding bytes that are not text takes 0.2 s per MiB. So a large value is made and encoded in a
+    thread, after the status has been sent.
+    """
     if size_bytes <= _LONG_BYTES:
         return document(make(), headers=headers)
 
-    async def later() -> AsyncIterator[bytes]:
+    async def encode_in_thread() -> AsyncIterator[bytes]:
         yield await asyncio.to_thread(lambda: json_line(make()))
 
-    return Response(200, later(), {"Content-Type": JSON} | (headers or {}))
+    return Response(200, encode_in_thread(), {"Content-Type": JSON} | (headers or {}))
 
 
 def rows(found: Iterable[tuple[str, str | bytes]]) -> Response:
-    """Lines of two cells, with a tab between them."""
-    return Response(
-        200,
-        b"".join(
-            name.encode() + b"\t" + (cell if isinstance(cell, bytes) else cell.encode()) + b"\n"
-            for name, cell in found
-        ),
-        {"Content-Type": TEXT},
-    )
+    """Return a text response with a line for each name and value, separated by a tab."""
+    lines = []
+    for name, cell in found:
+        if not isinstance(cell, bytes):
+            cell = cell.encode()
+        lines.append(name.encode() + b"\t" + cell + b"\n")
+    return Response(200, b"".join(lines), {"Content-Type": TEXT})
 
 
 async def objects(found: Sequence[Any], as_object: Callable[[Any], dict]) -> Response:
-    """Return a JSON list of any length."""
-    return await pieces(json_list(_converted(found, as_object)), JSON)
+    """Return a response with a JSON list of any length. `as_object` converts each item."""
+    return await pieces(json_list(_converted_pages(found, as_object)), JSON)
 
 
 async def table(found: Sequence[Any], cells: Callable[[Any], list[str]]) -> Response:
-    """Return any number of lines, with tabs between their cells."""
-    pages = _converted(found, lambda row: "\t".join(cells(row)) + "\n")
+    """Return a text response with a line for each item. `cells` returns an item's columns, which
+    are separated by tabs."""
+    pages = _converted_pages(found, lambda row: "\t".join(cells(row)) + "\n")
     return await pieces(("".join(page).encode() async for page in pages), TEXT)
 
 
-async def _converted(found: Sequence[Any], convert: Callable[[Any], Any]) -> AsyncIterator[list]:
+async def _converted_pages(
+    items: Sequence[Any], convert: Callable[[Any], Any]
+) -> AsyncIterator[list]:
     """Yield the converted items in pages, without blocking the event loop."""
-    for start in range(0, len(found), _PAGE):
-        yield await asyncio.to_thread(list, map(convert, found[start : start + _PAGE]))
+    for start in range(0, len(items), _PAGE):
+        yield await asyncio.to_thread(list, map(convert, items[start : start + _PAGE]))
 
 
 def header_text(name: bytes) -> str:
@@ -113,38 +124,49 @@ def header_text(name: bytes) -> str:
 
 
 def name_text(name: bytes, safe: str = "") -> str:
-    """A name in a line, escaped so that it can be pasted into the path or the query of a URL.
-    `safe`: further characters that need no escape."""
+    """Return a name for a line of text, escaped so that it can be pasted into a URL's path or
+    query.
+
+    Printable characters outside ASCII are not escaped, nor are the characters in `safe`.
+    """
     text = name.decode("utf-8", "surrogateescape")
     if text in (".", ".."):
         return "%2E" * len(text)
-    if _ALONE.fullmatch(text):
+    if _NEEDS_NO_ESCAPE.fullmatch(text):
         return text
-    text = "".join(
-        letter
-        if letter > "\x7f" and letter.isprintable()
-        else quote_from_bytes(letter.encode("utf-8", "surrogateescape"), _SAFE + safe)
-        for letter in text
-    )
-    return _DOT_SEGMENTS.sub(lambda found: found[0].replace("/", "%2F"), text)
+    parts = []
+    for char in text:
+        if char > "\x7f" and char.isprintable():
+            parts.append(char)
+        else:
+            parts.append(quote_from_bytes(char.encode("utf-8", "surrogateescape"), _SAFE + safe))
+    # Escape the slashes around . and .., so that they are not path segments.
+    return _DOT_SEGMENTS.sub(lambda match: match[0].replace("/", "%2F"), "".join(parts))
 
 
 async def json_list(pages: AsyncIterator[list[dict]]) -> AsyncGenerator[bytes, None]:
-    """The pieces of a list."""
-    begin = "["
+    """Yield one JSON list of the objects of all pages, in one piece per page and a final one."""
+    prefix = "["
     async for page in pages:
         if page:
             text = await asyncio.to_thread(json.dumps, page, ensure_ascii=False)
-            yield (begin + text[1:-1]).encode()
-            begin = ", "
-    yield b"[]\n" if begin == "[" else b"]\n"
+            yield (prefix + text[1:-1]).encode()  # without the page's own brackets
+            prefix = ", "
+    if prefix == "[":  # all pages were empty
+        yield b"[]\n"
+    else:
+        yield b"]\n"
 
 
 async def pieces(found: AsyncGenerator[bytes, None], content_type: str) -> Response:
-    """All of them. Where the cluster fails before the end, the answer is cut."""
+    """Return a response whose body is all pieces that `found` yields.
+
+    A body of few pieces is sent whole, and a longer one is streamed. If the cluster fails during
+    the stream, the response is cut short.
+    """
     headers = {"Content-Type": content_type}
-    first = [piece async for piece in _some(found)]
-    if len(first) < _FIRST:
+    first = [piece async for piece in _first_pieces(found)]
+    if len(first) < _FIRST_PIECES:
         return Response(200, b"".join(first), headers)
 
     async def all_pieces() -> AsyncIterator[bytes]:
@@ -158,12 +180,10 @@ async def pieces(found: AsyncGenerator[bytes, None], content_type: str) -> Respo
     return Response(200, all_pieces(), headers)
 
 
-_FIRST = 3  # a page, and the end of a list
-
-
-async def _some(found: AsyncGenerator[bytes, None]) -> AsyncIterator[bytes]:
-    for _ in range(_FIRST):
+async def _first_pieces(source: AsyncGenerator[bytes, None]) -> AsyncIterator[bytes]:
+    """Yield up to _FIRST_PIECES pieces, and leave the others in `source`."""
+    for _ in range(_FIRST_PIECES):
         try:
-            yield await anext(found)
+            yield await anext(source)
         except StopAsyncIteration:
             return

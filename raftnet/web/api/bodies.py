@@ -1,4 +1,4 @@
-"""Bodies that the web process reads itself: JSON, and lines."""
+"""Parses the request bodies that the web process must understand itself: JSON, and lines."""
 
 import asyncio
 import gc
@@ -10,29 +10,30 @@ from raftnet.input.plaintext import clean_blocks
 from raftnet.web.api.call import Call
 from raftnet.web.http.messages import Problem
 
-JSON_BYTES_MAX = 4 * 1024 * 1024  # twice what a request to the cluster may have
-SHORT_BYTES = 64 * 1024  # read at once: a longer one would hold up other requests
+JSON_BYTES_MAX = 4 * 1024 * 1024  # twice the size limit of a request to the cluster
+SHORT_BYTES = 64 * 1024  # a longer body is parsed in a thread, or it would hold up other requests
 
 
 async def read_document(call: Call) -> object:
-    """What the body says, whatever its Content-Type. Raises MalformedError."""
-    body = _uncompressed(call)
+    """Parse the body as JSON, whatever its Content-Type. Raises MalformedError."""
+    body = _plain_body(call)
     if len(body) <= SHORT_BYTES:
-        return _read(body)
+        return _parse_json(body)
     gc.disable()  # collections among millions of new lists would block the loop for a second
     try:
-        return await asyncio.to_thread(_read, body)
+        return await asyncio.to_thread(_parse_json, body)
     finally:
         gc.enable()
 
 
 def read_lines(call: Call) -> bytes:
     """Return a body of lines, cleaned as `enqueue -` cleans stdin unless `raw` is given."""
-    body = _uncompressed(call)
+    body = _plain_body(call)
     if call.given.get("raw"):
         return body
     try:
-        return b"".join(filter(None, clean_blocks(iter([body]), lambda _: None)))
+        blocks = clean_blocks(iter([body]), lambda _: None)  # the callback drops warnings
+        return b"".join(filter(None, blocks))
     except MalformedError as error:
         raise MalformedError(
             f"{error}; nothing was enqueued: convert the text to UTF-8, or keep "
@@ -40,7 +41,8 @@ def read_lines(call: Call) -> bytes:
         ) from error
 
 
-def _uncompressed(call: Call) -> bytes:
+def _plain_body(call: Call) -> bytes:
+    """Return the request's body. Raises Problem (415) if it is compressed."""
     encoding = call.request.headers.get("content-encoding", "")
     if encoding.lower() not in ("", "identity"):
         raise Problem(
@@ -51,11 +53,11 @@ def _uncompressed(call: Call) -> bytes:
     return call.request.body
 
 
-def _read(body: bytes) -> object:
-    return read_json(body, _refuse, json_object)
+def _parse_json(body: bytes) -> object:
+    return read_json(body, _refuse_invalid_utf8, json_object)
 
 
-def _refuse(_: str) -> None:
+def _refuse_invalid_utf8(_: str) -> None:
     raise MalformedError(
         "a JSON body must be valid UTF-8: write other bytes as escapes, such as "
         "\\udcff for the byte FF"

@@ -27,15 +27,15 @@ def without_envelope(message: _Inspected) -> _Inspected:
     returned unchanged."""
     if not message.message.startswith(MARK):
         return message
-    found = with_data(message, unwrap(message.message).body)
-    if isinstance(found, Listed):
-        found.size -= len(message.message) - len(found.message)
-    return found
+    stripped = with_data(message, unwrap(message.message).body)
+    if isinstance(stripped, Listed):
+        stripped.size -= len(message.message) - len(stripped.message)
+    return stripped
 
 
 def with_data(message: _Inspected, data: bytes) -> _Inspected:
-    """Return a copy of an inspected message that has these bytes."""
-    found = message._replace(message=data)
-    if type(found) is not Inspected:  # a subclass has more than the tuple's fields
-        vars(found).update(vars(message))
-    return found
+    """Return a copy of an inspected message with `data` in place of its stored bytes."""
+    copy = message._replace(message=data)
+    if type(copy) is not Inspected:  # a subclass has more than the tuple's fields
+        vars(copy).update(vars(message))
+    return copy

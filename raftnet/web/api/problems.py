@@ -1,4 +1,5 @@
-"""Errors of the library as refusals of HTTP (raftnet/docs/http.md, Errors)."""
+"""Converts the library's exceptions to HTTP error responses (see Errors in
+raftnet/docs/http.md)."""
 
 from typing import Any
 
@@ -15,8 +16,9 @@ from raftnet.web.http.room import RETRY
 from raftnet.wire.commands import Status
 from raftnet.wire.text.describevalues import describe_number
 
-_UNAVAILABLE, _UNKNOWN_OUTCOME = 503, 504
-# Of a request that was refused as a whole. Those of operators' requests are here as well.
+_UNAVAILABLE = 503
+_UNKNOWN_OUTCOME = 504
+# The HTTP status for a request that the cluster refused as a whole, including an operator's.
 OF_CODE: dict[int, int] = {
     ErrorCode.NOT_LEADER: 503,
     ErrorCode.LEADERSHIP_LOST: 504,
@@ -49,7 +51,7 @@ OF_CODE: dict[int, int] = {
     ErrorCode.FORBIDDEN: 403,
     ErrorCode.MOVED: 409,
 }
-# Of a command that was executed, and did nothing. The others are no errors.
+# The HTTP status for a command that was executed but did nothing. Other statuses are not errors.
 OF_STATUS: dict[int, int] = {
     Status.MALFORMED: 400,
     Status.UNKNOWN: 501,
@@ -64,60 +66,69 @@ OF_STATUS: dict[int, int] = {
     Status.WRONG_STATE: 409,
     Status.MOVED: 409,
 }
-_BODY_LIMITS = ("message_bytes_max", "request_bytes_max")  # passed by a body that is too large
+_BODY_LIMITS = ("message_bytes_max", "request_bytes_max")  # the limits that a body can exceed
 
 
 def problem_of(error: RaftnetError, has_key: bool = False) -> Problem:
-    """What the client is told of an error that a call of the library raised. `has_key`: the request
-    has an Idempotency-Key."""
+    """Return the Problem for an exception of the library. `has_key` says whether the request has an
+    Idempotency-Key."""
     if isinstance(error, StateRefusedError):
-        return _of_state(error)
+        return _state_problem(error)
     if isinstance(error, RefusedError):
-        if error.limit in _BODY_LIMITS:
-            number = 413
-        elif error.status is not None:
-            number = OF_STATUS.get(error.status, 400)
-        else:
-            number = OF_CODE.get(error.code, 400)
-        code = (
-            describe_number(ErrorCode, error.code)
-            if error.status is None
-            else describe_number(Status, error.status)
-        )
-        more = {} if error.limit is None else {"limit": error.limit}
-        return Problem(
-            number, str(error), RETRY if number == _UNAVAILABLE else None, code=code.upper(), **more
-        )
+        return _refusal_problem(error)
     if isinstance(error, NoAnswerError):
-        return _of_no_answer(error, has_key)
+        return _no_answer_problem(error, has_key)
     if isinstance(error, MalformedError):
         return Problem(400, str(error), code=Status.MALFORMED.name)
     return Problem(500, str(error))
 
 
-def _of_state(error: StateRefusedError) -> Problem:
-    """What the queues or keys hold forbids it."""
-    status = error.status if error.reason is None else error.reason
+def _refusal_problem(error: RefusedError) -> Problem:
+    """Return the Problem for a refused request (it has a code) or command (it has a status)."""
+    if error.status is None:
+        http_status = OF_CODE.get(error.code, 400)
+        code = describe_number(ErrorCode, error.code)
+    else:
+        http_status = OF_STATUS.get(error.status, 400)
+        code = describe_number(Status, error.status)
+    if error.limit in _BODY_LIMITS:
+        http_status = 413
+    headers = RETRY if http_status == _UNAVAILABLE else None
+    members = {"code": code.upper()}
+    if error.limit is not None:
+        members["limit"] = error.limit
+    return Problem(http_status, str(error), headers, **members)
+
+
+def _state_problem(error: StateRefusedError) -> Problem:
+    """Return the Problem for a command that the current state of a queue or key forbids."""
+    status = error.reason  # why a transaction was aborted
+    if status is None:
+        status = error.status
     assert status is not None, "the library gives each of these one"
-    more: dict[str, Any] = {"code": describe_number(Status, status).upper()}
+    members: dict[str, Any] = {"code": describe_number(Status, status).upper()}
     for name in ("position", "limit", "version"):
         if getattr(error, name) is not None:
-            more[name] = getattr(error, name)
-    if error.position is not None:  # of a list
-        return Problem(OF_STATUS[Status.ABORTED], str(error), **more)
-    if status == Status.CONFLICT:  # a header's condition
-        return Problem(412, str(error), {"ETag": f'"{error.version}"'}, **more)
-    return Problem(OF_STATUS.get(status, 409), str(error), **more)
+            members[name] = getattr(error, name)
+    if error.position is not None:  # a step of a transaction has failed
+        return Problem(OF_STATUS[Status.ABORTED], str(error), **members)
+    if status == Status.CONFLICT:  # the condition of If-Match or If-None-Match has failed
+        return Problem(412, str(error), {"ETag": f'"{error.version}"'}, **members)
+    return Problem(OF_STATUS.get(status, 409), str(error), **members)
 
 
-def _of_no_answer(error: NoAnswerError, has_key: bool) -> Problem:
+def _no_answer_problem(error: NoAnswerError, has_key: bool) -> Problem:
+    """Return 503 if the request was certainly not executed, and 504 if its outcome is unknown."""
     if error.known:
-        advice = "" if "retry later" in str(error) else "; retry later"
-        return Problem(_UNAVAILABLE, f"{error}{advice}", RETRY)
-    advice = (
-        "retry with the same Idempotency-Key, and the request will not be executed twice"
-        if has_key
-        else "check whether the request took effect before you retry; an Idempotency-Key makes "
-        "retries safe"
-    )
+        text = str(error)
+        if "retry later" not in text:
+            text += "; retry later"
+        return Problem(_UNAVAILABLE, text, RETRY)
+    if has_key:
+        advice = "retry with the same Idempotency-Key, and the request will not be executed twice"
+    else:
+        advice = (
+            "check whether the request took effect before you retry; an Idempotency-Key makes "
+            "retries safe"
+        )
     return Problem(_UNKNOWN_OUTCOME, f"{error}; {advice}", outcome="unknown")
