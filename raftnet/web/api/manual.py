@@ -1,6 +1,6 @@
-"""The table of raftnet/docs/http.md, out of the table of routes:
+"""Generates the table of routes in raftnet/docs/http.md.
 
-python3 -m raftnet.web.api.manual       prints it; a test compares
+`python3 -m raftnet.web.api.manual` prints the table, and a test compares it with the manual.
 """
 
 import re
@@ -14,23 +14,21 @@ _HEAD = "| route | description | parameters |\n|---|---|---|\n"
 
 def table(routes: Iterable[Route]) -> str:
     """Return a Markdown table with a row for each route."""
-    return _HEAD + "".join(map(_route, routes))
+    return _HEAD + "".join(map(_row, routes))
 
 
 def _path(route: Route) -> str:
-    """With QUEUE for {queue}."""
+    """Return the route's path as the manual writes it, with QUEUE in place of {queue}."""
     return re.sub(r"\{(\w+)\*?\}", lambda part: part[1].upper(), route.path)
 
 
-def _route(route: Route) -> str:
-    wanted = [
-        f"`{name}`"
-        for name in (
-            *(parameter.name for parameter in route.parameters),
-            *(header for header in route.headers if header != IDEMPOTENCY_KEY),
-        )
-    ]
-    return f"| `{route.method} {_path(route)}` | {route.text} | {', '.join(wanted)} |\n"
+def _row(route: Route) -> str:
+    """Return the route's row. It lists the query parameters, and all headers except for the
+    Idempotency-Key."""
+    names = [parameter.name for parameter in route.parameters]
+    names += [header for header in route.headers if header != IDEMPOTENCY_KEY]
+    parameters = ", ".join(f"`{name}`" for name in names)
+    return f"| `{route.method} {_path(route)}` | {route.text} | {parameters} |\n"
 
 
 if __name__ == "__main__":

@@ -1,6 +1,7 @@
-"""/openapi.json, out of the table of routes: OpenAPI 3.1.
+"""Generates /openapi.json (OpenAPI 3.1) from the table of routes.
 
-Rules: it says what is true, no more. Whatever else goes wrong is the `default` answer, a problem.
+The document states only what is true. Any error that a route does not list is covered by the
+`default` response, which is a problem+json. The name of a route's handler is its `operationId`.
 """
 
 from collections.abc import Iterable, Mapping
@@ -17,7 +18,8 @@ from raftnet.web.api.schemas import COMPONENTS, ref
 
 _PROBLEM = {"application/problem+json": {"schema": ref("Problem")}}
 _NAME: Schema = {"type": "string", "minLength": 1, "maxLength": WireConfig().queue_name_bytes_max}
-_PARTS: dict[str, tuple[str, Schema]] = {
+# This table and those of the headers have a description and a schema for each name.
+_PATH_PARAMETERS: dict[str, tuple[str, Schema]] = {
     "queue": ("the queue name, 1 to 255 arbitrary bytes; write a slash as %2F", _NAME),
     "key": ("the key, 1 to 255 arbitrary bytes; slashes need no escaping", _NAME),
     "topic": ("the topic, 1 to 255 arbitrary bytes; write a slash as %2F", _NAME),
@@ -33,22 +35,28 @@ _PARTS: dict[str, tuple[str, Schema]] = {
         {"type": "string", "pattern": r"^[0-9]{1,18}:[0-9]{1,18}(,[0-9]{1,18}:[0-9]{1,18}){0,99}$"},
     ),
 }
-_NONE, _ONLY_NEW = "If-None-Match", "If-None-Match of a PUT"
-_MATCH, _MATCH_READ = "If-Match", "If-Match of a GET"
+_IF_NONE_MATCH = "If-None-Match"
+_IF_NONE_MATCH_OF_PUT = "If-None-Match of a PUT"
+_IF_MATCH = "If-Match"
+_IF_MATCH_OF_GET = "If-Match of a GET"
 _TAG = r'(W/)?("[0-9]{1,18}"|[0-9]{1,18})'
-_BY_METHOD = {(_NONE, "PUT"): _ONLY_NEW, (_MATCH, "GET"): _MATCH_READ}
-_HEADERS: dict[str, tuple[str, Schema]] = {
-    _MATCH: (
+# For a header whose meaning depends on the method, its key in _REQUEST_HEADERS.
+_BY_METHOD = {(_IF_NONE_MATCH, "PUT"): _IF_NONE_MATCH_OF_PUT, (_IF_MATCH, "GET"): _IF_MATCH_OF_GET}
+_REQUEST_HEADERS: dict[str, tuple[str, Schema]] = {
+    _IF_MATCH: (
         "change the key only if it has one of these versions; * matches any existing key",
         {"type": "string", "pattern": rf"^({_TAG}(, ?{_TAG})*|\*)$"},
     ),
-    _MATCH_READ: ("return the value only if it has one of these versions", {"type": "string"}),
-    _NONE: ("return the value only if its version differs from this one", {"type": "string"}),
+    _IF_MATCH_OF_GET: ("return the value only if it has one of these versions", {"type": "string"}),
+    _IF_NONE_MATCH: (
+        "return the value only if its version differs from this one",
+        {"type": "string"},
+    ),
     "Group": (
         "the message's group, percent-encoded; used if the query has no `group`",
         {"type": "string", "maxLength": WireConfig().queue_name_bytes_max},
     ),
-    _ONLY_NEW: ("set the key only if it does not exist", {"const": "*"}),
+    _IF_NONE_MATCH_OF_PUT: ("set the key only if it does not exist", {"const": "*"}),
     IDEMPOTENCY_KEY: (
         (
             "a request that is retried with the same key is executed only once; use a "
@@ -65,7 +73,7 @@ _HEADERS: dict[str, tuple[str, Schema]] = {
         {"type": "string", "pattern": r"^\d{1,18}\.\d+$"},
     ),
 }
-_GIVEN: dict[str, tuple[str, Schema]] = {
+_RESPONSE_HEADERS: dict[str, tuple[str, Schema]] = {
     "ETag": ('the version in quotes; "0" if the key does not exist', {"type": "string"}),
     "Receipt": (
         "the receipts for /ack, /nack, /reject and /extend, if there are at most 100",
@@ -91,12 +99,18 @@ _SCHEMES: dict[str, Schema] = {
 
 
 def document(routes: Iterable[Route], has_tokens: bool = False) -> dict[str, Any]:
-    """Return the document for these routes."""
+    """Return the OpenAPI document for these routes. With `has_tokens`, it includes the rights that
+    each route needs."""
     paths: dict[str, dict[str, object]] = {}
     for route in routes:
-        path = paths.setdefault(route.path.replace("*}", "}"), {})
-        path[route.method.lower()] = _operation(route) | (_security(route) if has_tokens else {})
-    components = {"schemas": COMPONENTS} | ({"securitySchemes": _SCHEMES} if has_tokens else {})
+        path = route.path.replace("*}", "}")  # OpenAPI has no {name*}
+        operation = _operation(route)
+        if has_tokens:
+            operation |= _security(route)
+        paths.setdefault(path, {})[route.method.lower()] = operation
+    components = {"schemas": COMPONENTS}
+    if has_tokens:
+        components["securitySchemes"] = _SCHEMES
     return {
         "openapi": "3.1.0",
         "info": {
@@ -111,62 +125,73 @@ def document(routes: Iterable[Route], has_tokens: bool = False) -> dict[str, Any
 
 
 def _security(route: Route) -> dict[str, Any]:
+    """Return the fields of an operation that say which token it needs."""
     if route.path == rights.HEALTH:
         return {"security": []}
     role, allows_prefix = rights.RULES[f"{route.method} {route.path}"]
-    return {
-        "security": [{name: []} for name in _SCHEMES],
-        "description": f"Requires a token with at least the {role.name.lower()} role"
-        + ("." if allows_prefix else " and no prefix."),
-    }
+    description = f"Requires a token with at least the {role.name.lower()} role"
+    if allows_prefix:
+        description += "."
+    else:
+        description += " and no prefix."
+    return {"security": [{name: []} for name in _SCHEMES], "description": description}
 
 
 def _operation(route: Route) -> dict[str, Any]:
-    found: dict[str, Any] = {
+    """Return the OpenAPI Operation Object of a route."""
+    parameters = _path_parameters(route)
+    parameters += [_query_parameter(parameter) for parameter in route.parameters]
+    parameters += _header_parameters(route)
+    responses = {}
+    for status, answer in sorted(route.answers.items()):
+        responses[str(status)] = _response(status, answer)
+    responses["default"] = {"description": "the request was refused or failed", "content": _PROBLEM}
+    operation: dict[str, Any] = {
         "operationId": route.answer.__name__,
         "summary": route.text,
-        "parameters": [*_parts(route), *map(_parameter, route.parameters), *_headers(route)],
-        "responses": {
-            str(status): _answer(status, answer) for status, answer in sorted(route.answers.items())
-        }
-        | {"default": {"description": "the request was refused or failed", "content": _PROBLEM}},
+        "parameters": parameters,
+        "responses": responses,
     }
     if route.body:
-        content = (
-            {"application/json": {"schema": route.body_schema}}
-            if route.body_schema
-            else {"application/octet-stream": {}, "text/plain": {}}
-        )
-        found["requestBody"] = {
+        if route.body_schema:
+            content = {"application/json": {"schema": route.body_schema}}
+        else:
+            content = {"application/octet-stream": {}, "text/plain": {}}
+        operation["requestBody"] = {
             "description": route.body,
             "content": content,
             "required": route.body_schema is not None,
         }
-    return found
+    return operation
 
 
-def _parts(route: Route) -> list[dict[str, Any]]:
-    """Of the path."""
-    return [
-        {
-            "name": name,
-            "in": "path",
-            "required": True,
-            "description": _PARTS[name][0],
-            "schema": _PARTS[name][1],
-        }
-        for name in (word.strip("{*}") for word in route.words if word[:1] == "{")
-    ]
+def _path_parameters(route: Route) -> list[dict[str, Any]]:
+    """Return a Parameter Object for each placeholder in the route's path, such as {queue}."""
+    parameters = []
+    for segment in route.words:
+        if not segment.startswith("{"):
+            continue
+        name = segment.strip("{*}")
+        text, schema = _PATH_PARAMETERS[name]
+        parameters.append(
+            {"name": name, "in": "path", "required": True, "description": text, "schema": schema}
+        )
+    return parameters
 
 
-def _parameter(parameter: Parameter) -> dict[str, Any]:
-    marks = {"required": parameter.is_required, "allowEmptyValue": _needs_no_value(parameter)}
-    return {
+def _query_parameter(parameter: Parameter) -> dict[str, Any]:
+    """Return the Parameter Object of a query parameter."""
+    fields: dict[str, Any] = {
         "name": parameter.name,
         "in": "query",
         "description": parameter.text,
         "schema": parameter.schema,
-    } | {name: True for name, is_set in marks.items() if is_set}
+    }
+    if parameter.is_required:
+        fields["required"] = True
+    if _needs_no_value(parameter):
+        fields["allowEmptyValue"] = True
+    return fields
 
 
 def _needs_no_value(parameter: Parameter) -> bool:
@@ -178,31 +203,36 @@ def _needs_no_value(parameter: Parameter) -> bool:
     return parameter.schema.get("type") != "string"
 
 
-def _headers(route: Route) -> list[dict[str, Any]]:
-    found = []
+def _header_parameters(route: Route) -> list[dict[str, Any]]:
+    """Return a Parameter Object for each request header that affects the route."""
+    parameters = []
     for name in route.headers:
-        text, schema = _HEADERS[_BY_METHOD.get((name, route.method), name)]
-        found.append({"name": name, "in": "header", "description": text, "schema": schema})
-    return found
+        key = _BY_METHOD.get((name, route.method), name)
+        text, schema = _REQUEST_HEADERS[key]
+        parameters.append({"name": name, "in": "header", "description": text, "schema": schema})
+    return parameters
 
 
-def _answer(status: int, answer: Answer | str) -> dict[str, Any]:
+def _response(status: int, answer: Answer | str) -> dict[str, Any]:
+    """Return the Response Object for one status of a route."""
     if isinstance(answer, str):
         answer = Answer(answer)
-    found: dict[str, Any] = {"description": answer.text}
+    response: dict[str, Any] = {"description": answer.text}
     if answer.headers:
-        found["headers"] = {
-            name: {"description": _GIVEN[name][0], "schema": _GIVEN[name][1]}
-            for name in answer.headers
+        response["headers"] = {}
+        for name in answer.headers:
+            text, schema = _RESPONSE_HEADERS[name]
+            response["headers"][name] = {"description": text, "schema": schema}
+    if "Receipt" in answer.headers:  # link to the operations that take a receipt
+        response["links"] = {
+            name: {"operationId": name, "parameters": {"receipts": "$response.header.Receipt"}}
+            for name in ("ack", "nack", "reject", "extend")
         }
     content: Mapping[str, object] = {
-        kind: {"schema": schema} for kind, schema in answer.content.items()
+        content_type: {"schema": schema} for content_type, schema in answer.content.items()
     }
-    if "Receipt" in answer.headers:
-        found["links"] = {
-            each: {"operationId": each, "parameters": {"receipts": "$response.header.Receipt"}}
-            for each in ("ack", "nack", "reject", "extend")
-        }
     if status >= 400:
         content = {**content, **_PROBLEM}
-    return found | ({"content": content} if content else {})
+    if content:
+        response["content"] = content
+    return response

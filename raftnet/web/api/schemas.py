@@ -27,31 +27,30 @@ _OUTCOMES = [outcome.name.lower() for outcome in Outcome]
 
 
 def record(members: Mapping[str, Schema], needed: tuple[str, ...] | None = None) -> dict[str, Any]:
-    """An object with these members, all of them or those that are needed."""
-    return {
-        "type": "object",
-        "properties": members,
-        "required": list(members if needed is None else needed),
-    }
+    """Return the schema of an object with these members. `needed` names the required ones; by
+    default, all are required."""
+    if needed is None:
+        needed = tuple(members)
+    return {"type": "object", "properties": members, "required": list(needed)}
 
 
 def ref(name: str) -> Schema:
-    """One of COMPONENTS."""
+    """Return a reference to the schema with this name in COMPONENTS."""
     return {"$ref": f"#/components/schemas/{name}"}
 
 
 def listed(name: str) -> dict[str, Any]:
-    """A list of them."""
+    """Return the schema of a list whose items have the named schema in COMPONENTS."""
     return {"type": "array", "items": ref(name)}
 
 
 def _texts(*names: str) -> dict[str, Schema]:
-    """Return the fields that `text_object` writes for each of the names."""
-    return {
-        field: schema
-        for name in names
-        for field, schema in ((name, _TEXT), (f"{name}_base64", _BASE64))
-    }
+    """Return the schemas of the two fields that `text_object` writes for each of the names."""
+    fields: dict[str, Schema] = {}
+    for name in names:
+        fields[name] = _TEXT
+        fields[f"{name}_base64"] = _BASE64
+    return fields
 
 
 _MESSAGE = {"id": _NUMBER, "text": _TEXT, "base64": _BASE64} | _texts("group")
@@ -68,19 +67,20 @@ _SETTING: dict[str, Schema] = {
 }
 
 
-def _words(setting: str) -> Schema:
-    """Its values, as people, /queues/{queue} and the protocol write them."""
-    words = WORDS[setting]
-    return {
-        "enum": [
-            *dict.fromkeys((*words, *(word.replace("-", "_") for word in words))),
-            *words.values(),
-        ]
-    }
+def _word_setting(setting: str) -> Schema:
+    """Return the schema of a setting whose value is one of a few words.
+
+    Each word may be written with hyphens as people do, with underscores as GET /queues/{queue}
+    does, or as its number in the protocol.
+    """
+    numbers_by_word = WORDS[setting]
+    with_underscores = [word.replace("-", "_") for word in numbers_by_word]
+    spellings = dict.fromkeys((*numbers_by_word, *with_underscores))  # without duplicates
+    return {"enum": [*spellings, *numbers_by_word.values()]}
 
 
-# What one may ask of a queue. Times are a number of seconds, or a text.
-def _time(longest_ms: int) -> Schema:
+def _time_schema(longest_ms: int) -> Schema:
+    """Return the schema of a time: a number of seconds, or a text such as "5m"."""
     return {
         "anyOf": [
             {"type": "number", "minimum": 0, "maximum": longest_ms / 1000},
@@ -89,18 +89,20 @@ def _time(longest_ms: int) -> Schema:
     }
 
 
-_DELAY, _TTL = _time(MachineConfig().delay_ms_max), _time(MachineConfig().ttl_ms_max)
+_DELAY = _time_schema(MachineConfig().delay_ms_max)
+_TTL = _time_schema(MachineConfig().ttl_ms_max)
+# The settings that a request may give a queue.
 _GIVEN: dict[str, Schema] = {
     "dead_letter": {"type": ["string", "null"], "maxLength": WireConfig().queue_name_bytes_max},
     "delivery_limit": _U64,
     "ttl": _TTL,
     "max_messages": _U64,
     "max_bytes": _U64,
-    "overflow": _words("overflow"),
+    "overflow": _word_setting("overflow"),
     "dedup_window": _TTL,
     "backoff": _DELAY,
     "backoff_max": _DELAY,
-    "expired": _words("expired"),
+    "expired": _word_setting("expired"),
     "group_limit": _U64,
     "max_leased": _U64,
     "rate": {
@@ -112,26 +114,33 @@ _GIVEN: dict[str, Schema] = {
     },
     "paused": {"enum": [True, False, "yes", "no", 1, 0]},
 }
-# The same settings under the field names of responses, which have times in milliseconds.
-_GIVEN_AS_FIELDS: dict[str, Schema] = {
-    setting.name.lower(): _GIVEN[name]
-    if setting not in TIMES
-    else {
-        "type": "number",
-        "minimum": 0,
-        "maximum": MachineConfig().ttl_ms_max
-        if _GIVEN[name] is _TTL
-        else MachineConfig().delay_ms_max,
-    }
-    for name, setting in NAMES.items()
-} | {"rate_per_day": _NUMBER | {"maximum": RATE_MAX * DAY_S}}
+
+
+def _given_as_fields() -> dict[str, Schema]:
+    """Return the settings of _GIVEN under the field names of responses, which have times in
+    milliseconds."""
+    fields: dict[str, Schema] = {}
+    for name, setting in NAMES.items():
+        schema = _GIVEN[name]
+        if setting in TIMES:
+            if schema is _TTL:
+                longest_ms = MachineConfig().ttl_ms_max
+            else:
+                longest_ms = MachineConfig().delay_ms_max
+            schema = {"type": "number", "minimum": 0, "maximum": longest_ms}
+        fields[setting.name.lower()] = schema
+    fields["rate_per_day"] = _NUMBER | {"maximum": RATE_MAX * DAY_S}
+    return fields
+
+
+# The three ways in which a request may name the settings.
 _SPELLINGS = (
     _GIVEN,
     {name.replace("_", "-"): schema for name, schema in _GIVEN.items()},
-    _GIVEN_AS_FIELDS,
+    _given_as_fields(),
 )
 
-# What `execute` takes (client/transactions.py).
+# The parts of a transaction, as `execute` takes them (client/transactions.py).
 _NAME: Schema = {"type": "string", "minLength": 1, "maxLength": WireConfig().queue_name_bytes_max}
 _SHORT: Schema = {"type": "string", "maxLength": WireConfig().queue_name_bytes_max}
 _RECEIPT: Schema = {"type": "string", "pattern": "^[0-9]{1,18}:[0-9]{1,18}$"}
@@ -151,8 +160,12 @@ _IDS: Schema = {
 _TRUE: Schema = {"const": True}
 
 
-def _exactly(needed: Mapping[str, Schema], more: Mapping[str, Schema] | None = None) -> Schema:
-    return record({**needed, **(more or {})}, tuple(needed)) | {"additionalProperties": False}
+def _exactly(
+    required: Mapping[str, Schema], optional: Mapping[str, Schema] | None = None
+) -> Schema:
+    """Return the schema of an object that may have no other members than these."""
+    members = {**required, **(optional or {})}
+    return record(members, needed=tuple(required)) | {"additionalProperties": False}
 
 
 _MESSAGES: Schema = {"type": "array", "items": _TEXT, "minItems": 1}
@@ -310,5 +323,5 @@ LINES: Content = {"text/plain": _TEXT}
 
 
 def as_json(schema: Schema) -> Content:
-    """The same as JSON alone."""
+    """Return the content of a response that is only available as JSON with this schema."""
     return {"application/json": schema}
