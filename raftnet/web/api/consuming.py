@@ -1,4 +1,4 @@
-"""Routes that take messages from a queue, and routes for receipts.
+"""Routes that take messages from a queue, and routes that settle leased messages by their receipts.
 
 Without an Idempotency-Key, `take` is a lease that the web process holds until the response has
 arrived (delivery.py). With a key, the message is dequeued at once, and the cluster keeps the reply.
@@ -30,53 +30,54 @@ from raftnet.web.joining.commands import Source
 from raftnet.wire.commands import Status
 from raftnet.wire.queueresults import Outcome
 
-_TOLD = 100  # maximum number of receipts in a header, to keep it short
+_HEADER_RECEIPTS_MAX = 100  # maximum number of receipts in a header, to keep it short
 
 
 async def take(call: Call) -> Response:
     """Remove messages from the queue and return them."""
     cors.check_readable(call.request)
+    wait_s = call.given.get("wait", 0.0)
     if call.has_key:
-        return _answer(
-            call,
-            await call.queue.dequeue_many(call.given.get("count", 1), call.given.get("wait", 0.0)),
-            is_taken=True,
-        )
+        dequeued = await call.queue.dequeue_many(call.given.get("count", 1), wait_s)
+        return _messages_response(call, dequeued, is_taken=True)
     acks = call.service.acks
-    was_busy = acks.is_busy
-    messages = await _leased(call, LEASE_S, call.given.get("wait", 0.0))
-    if not messages and was_busy and await _holds_back(call):
-        # An earlier take may block the group, or fill `max-leased`.
+    had_pending_acks = acks.is_busy
+    messages = await _lease_messages(call, LEASE_S, wait_s)
+    if not messages and had_pending_acks and await _has_blocked_messages(call):
+        # An earlier take may block the group, or fill `max-leased`. Try again after its ack.
         await acks.settled(shard=call.shard)
-        messages = await _leased(call, LEASE_S, 0.0)
-    response = _answer(call, messages, is_taken=True)
-    if messages:
+        messages = await _lease_messages(call, LEASE_S, wait_s=0.0)
+    response = _messages_response(call, messages, is_taken=True)
+    if messages:  # acknowledge them once the response has arrived
         response.told = Delivery(acks, messages).told
     return response
 
 
-async def _holds_back(call: Call) -> bool:
+async def _has_blocked_messages(call: Call) -> bool:
     """Return whether the queue has messages that an acknowledgement could make available."""
-    found = await call.queue.describe()
-    return bool(found.ready or found.behind)
+    description = await call.queue.describe()
+    return bool(description.ready or description.behind)
 
 
 async def lease(call: Call) -> Response:
-    """Lease messages and return them."""
-    messages = await _leased(call, call.given.get("seconds", LEASE_S), call.given.get("wait", 0.0))
-    response = _answer(call, messages)
+    """Lease messages and return them. If the response does not arrive, they are released."""
+    lease_s = call.given.get("seconds", LEASE_S)
+    messages = await _lease_messages(call, lease_s, call.given.get("wait", 0.0))
+    response = _messages_response(call, messages)
     if messages and not call.has_key:  # with a key, the client retries instead
 
-        async def told(arrived: bool) -> None:
+        async def release_if_lost(arrived: bool) -> None:
             if not arrived:
                 await call.service.acks.give_back(messages)
 
-        response.told = told
+        response.told = release_if_lost
     return response
 
 
-async def _leased(call: Call, lease_s: float, wait_s: float) -> list[Any]:
-    count, consumer = call.given.get("count", 1), call.given.get("consumer")
+async def _lease_messages(call: Call, lease_s: float, wait_s: float) -> list[Any]:
+    """Lease up to `count` messages, in a command shared with other requests if possible."""
+    count = call.given.get("count", 1)
+    consumer = call.given.get("consumer")
     if call.has_key:
         return await call.queue.lease(lease_s, count, wait_s, consumer)
     try:
@@ -84,7 +85,7 @@ async def _leased(call: Call, lease_s: float, wait_s: float) -> list[Any]:
             Source(call.name("queue"), lease_s, consumer), count, wait_s
         )
     except NoAnswerError as error:
-        if error.known:
+        if error.known:  # the lease was certainly not executed
             raise
         raise Problem(
             503,
@@ -94,21 +95,25 @@ async def _leased(call: Call, lease_s: float, wait_s: float) -> list[Any]:
         ) from error
 
 
-def _answer(call: Call, messages: list[Any], is_taken: bool = False) -> Response:
-    """Return one message as raw bytes, or a JSON list of messages."""
+def _messages_response(call: Call, messages: list[Any], is_taken: bool = False) -> Response:
+    """Return one message as raw bytes, or a JSON list of messages, or 204 if there is none.
+    Messages that were taken (`is_taken`) have no receipts."""
     if not messages:
         return Response(204)
     strip_envelopes(messages)
     headers = {}
     if len(messages) == 1:
         headers["Message-Id"] = str(messages[0].id)
-        if group := messages[0].group:
+        group = messages[0].group
+        if group:
             headers["Group"] = answers.header_text(to_bytes(group))
-    if not is_taken and len(messages) <= _TOLD:
+    if not is_taken and len(messages) <= _HEADER_RECEIPTS_MAX:
         headers["Receipt"] = ",".join([message.receipt for message in messages])
     if call.wants_json or call.given.get("count", 1) > 1:
-        return answers.messages(messages, _taken_object if is_taken else leased_object, headers)
-    if len(messages) > 1:
+        if is_taken:
+            return answers.messages(messages, _taken_object, headers)
+        return answers.messages(messages, leased_object, headers)
+    if len(messages) > 1:  # the stored reply of an earlier request with a larger `count`
         raise Problem(
             422,
             f"this Idempotency-Key was used for a request that got {len(messages)} "
@@ -126,7 +131,8 @@ def _taken_object(message: Any) -> Object:
 
 async def ack(call: Call) -> Response:
     """Acknowledge the messages. A body that is not empty is the result of a job."""
-    receipts, result = _receipts(call), call.request.body or None
+    receipts = _read_receipts(call)
+    result = call.request.body or None
     if result and len(receipts) > 1:
         raise Problem(
             422,
@@ -134,33 +140,36 @@ async def ack(call: Call) -> Response:
             "receipts: acknowledge each job separately, or send no body",
         )
     if result or call.has_key:
-        return _outcomes(receipts, await call.client.ack(receipts, result=result))
-    return _outcomes(receipts, await call.service.joined.ack(list(map(parse_receipt, receipts))))
+        outcomes = await call.client.ack(receipts, result=result)
+    else:  # share a command with other requests
+        outcomes = await call.service.joined.ack(list(map(parse_receipt, receipts)))
+    return _outcomes_response(receipts, outcomes)
 
 
 async def nack(call: Call) -> Response:
     """Return the messages to their queue."""
-    receipts, given = _receipts(call), call.given
-    return _outcomes(
-        receipts, await call.client.nack(receipts, given.get("delay", 0.0), given.get("reason", ""))
-    )
+    receipts = _read_receipts(call)
+    given = call.given
+    outcomes = await call.client.nack(receipts, given.get("delay", 0.0), given.get("reason", ""))
+    return _outcomes_response(receipts, outcomes)
 
 
 async def reject(call: Call) -> Response:
     """Make the messages dead letters."""
-    receipts = _receipts(call)
-    return _outcomes(receipts, await call.client.reject(receipts, call.given.get("reason", "")))
+    receipts = _read_receipts(call)
+    outcomes = await call.client.reject(receipts, call.given.get("reason", ""))
+    return _outcomes_response(receipts, outcomes)
 
 
 async def extend(call: Call) -> Response:
     """Extend the leases."""
-    receipts = _receipts(call)
-    return _outcomes(
-        receipts, await call.client.extend(receipts, call.given.get("seconds", LEASE_S))
-    )
+    receipts = _read_receipts(call)
+    outcomes = await call.client.extend(receipts, call.given.get("seconds", LEASE_S))
+    return _outcomes_response(receipts, outcomes)
 
 
-def _receipts(call: Call) -> list[Any]:
+def _read_receipts(call: Call) -> list[Any]:
+    """Return the receipts in the path as texts, after checking their number and format."""
     receipts = call.names["receipts"].decode("utf-8", "backslashreplace").split(",")
     check_receipt_count(len(receipts))
     for receipt in receipts:
@@ -168,7 +177,8 @@ def _receipts(call: Call) -> list[Any]:
     return receipts
 
 
-def _outcomes(receipts: list[str], outcomes: list[Outcome]) -> Response:
+def _outcomes_response(receipts: list[str], outcomes: list[Outcome]) -> Response:
+    """Return 204, or raise Problem (410) if any of the receipts was stale."""
     stale = [
         receipt
         for receipt, outcome in zip(receipts, outcomes, strict=True)
@@ -176,24 +186,27 @@ def _outcomes(receipts: list[str], outcomes: list[Outcome]) -> Response:
     ]
     if not stale:
         return Response(204)
-    of = (
-        f" ({len(stale)} of {len(receipts)} receipts; the others succeeded)" if receipts[1:] else ""
-    )
+    counts = ""
+    if len(receipts) > 1:
+        counts = f" ({len(stale)} of {len(receipts)} receipts; the others succeeded)"
     raise Problem(
         410,
-        f"{', '.join(stale[:10])}: {STALE_MEANING}{of}; abandon the work if you "
+        f"{', '.join(stale[:10])}: {STALE_MEANING}{counts}; abandon the work if you "
         "can, and next time use a longer lease or extend it before it expires",
         code=Status.STALE.name,
         outcomes=receipt_objects(receipts, outcomes),
     )
 
 
-def _delay(text: str) -> float | None:
-    return None if text == "backoff" else time("delay_ms_max")(text)
+def _read_delay(text: str) -> float | None:
+    """Parse the delay of a nack, in seconds. None stands for the queue's backoff."""
+    if text == "backoff":
+        return None
+    return time("delay_ms_max")(text)
 
 
 _STALE = "a receipt is stale"
-_KEY = (IDEMPOTENCY_KEY,)
+_KEY_HEADER = (IDEMPOTENCY_KEY,)
 _REASON = Parameter(
     "reason", reason_text, "reason for the failure, stored in the message's history"
 )
@@ -213,7 +226,7 @@ ROUTES = (
             422: KEY_REUSED,
         },
         (WAIT, COUNT),
-        _KEY,
+        _KEY_HEADER,
         takes=True,
     ),
     Route(
@@ -236,7 +249,7 @@ ROUTES = (
             COUNT,
             Parameter("consumer", short, "name of the consumer, shown in lists of leases", SHORT),
         ),
-        _KEY,
+        _KEY_HEADER,
     ),
     Route(
         "POST",
@@ -244,7 +257,7 @@ ROUTES = (
         ack,
         "acknowledge leased messages, which deletes them; the body is the result of a job",
         {204: "success", 410: _STALE},
-        headers=_KEY,
+        headers=_KEY_HEADER,
         body="optional: the result of the job (any bytes), with a single receipt",
     ),
     Route(
@@ -256,13 +269,13 @@ ROUTES = (
         (
             Parameter(
                 "delay",
-                _delay,
+                _read_delay,
                 "time before the message is redelivered, or `backoff` to use the queue's backoff",
                 {"anyOf": [seconds("delay_ms_max"), {"const": "backoff"}]},
             ),
             _REASON,
         ),
-        _KEY,
+        _KEY_HEADER,
     ),
     Route(
         "POST",
@@ -272,7 +285,7 @@ ROUTES = (
         "now; if there is none, they are retried after the backoff",
         {204: "success", 410: _STALE},
         (_REASON,),
-        _KEY,
+        _KEY_HEADER,
     ),
     Route(
         "POST",
@@ -281,6 +294,6 @@ ROUTES = (
         "extend leases",
         {204: "success", 410: _STALE},
         (SECONDS,),
-        _KEY,
+        _KEY_HEADER,
     ),
 )

@@ -35,20 +35,20 @@ from raftnet.wire.queueresults import Outcome
 from raftnet.wire.slots import slot_of_delivery
 
 LEASE_S = 30.0
-_EXTENDS = 3  # extensions per lease period
+_EXTENSIONS_PER_LEASE = 3  # so the lease is extended after a third of its time
 _JOIN_S = 0.01  # time to collect a batch of acknowledgements
 _SETTLED_S = 1.0  # a reader's timeout for a batch, which cannot end without a leader
 _TCP_DELAY_S = 0.25  # a client's TCP acknowledges an answer within this time
 _AGAIN_S = 1.0  # pause before a retry
 _RECEIPTS_MAX = MachineConfig().receipts_per_command_max
-_GONE = "the client disconnected before it received the response"
+_DISCONNECTED = "the client disconnected before it received the response"
 _LOG = logging.getLogger("raftnet")
 
 Messages = list[AsyncLeasedMessage]
 
 
 class Delivery:
-    """The delivery of the messages in one response."""
+    """Keeps the messages of one response leased until it is known whether the response arrived."""
 
     def __init__(self, acks: "Acks", messages: Messages) -> None:
         self._acks = acks
@@ -57,24 +57,28 @@ class Delivery:
         loop = asyncio.get_running_loop()
         self._done: asyncio.Future[None] = loop.create_future()
         acks.in_flight[self._done] = loop.time()
-        self._wait()
+        self._schedule_extension()
 
-    def _wait(self) -> None:
-        self._timer = asyncio.get_running_loop().call_later(LEASE_S / _EXTENDS, self._extend)
+    def _schedule_extension(self) -> None:
+        self._timer = asyncio.get_running_loop().call_later(
+            LEASE_S / _EXTENSIONS_PER_LEASE, self._extend
+        )
 
     def _extend(self) -> None:
-        if self._extending is None or self._extending.done():  # else there is no leader
-            self._extending = asyncio.create_task(
-                _settle(
-                    lambda: self._acks.client.extend(self._messages, LEASE_S),
-                    "cannot extend the "
-                    "leases for a slow client, so its messages may be delivered twice",
-                )
+        """Extend the leases in the background, and schedule the next extension."""
+        # If the previous extension is still running, there is no leader.
+        if self._extending is None or self._extending.done():
+            extension = _settle(
+                lambda: self._acks.client.extend(self._messages, LEASE_S),
+                "cannot extend the leases for a slow client, so its messages may be "
+                "delivered twice",
             )
-        self._wait()
+            self._extending = asyncio.create_task(extension)
+        self._schedule_extension()
 
     async def told(self, arrived: bool) -> None:
-        """Acknowledge the messages if the response has arrived; otherwise return them."""
+        """Acknowledge the messages if the response has arrived; otherwise return them to their
+        queue. This is the callback `Response.told`."""
         self._timer.cancel()
         del self._acks.in_flight[self._done]
         self._done.set_result(None)
@@ -89,10 +93,13 @@ class Acks:
 
     def __init__(self, client: AsyncClient) -> None:
         self.client = client
-        self.in_flight: dict[asyncio.Future[None], float] = {}  # start time by response
-        self._waiting: Messages = []
+        # The responses that may not have arrived yet. Each has a future that is done once that is
+        # known, and its start time.
+        self.in_flight: dict[asyncio.Future[None], float] = {}
+        self._waiting: Messages = []  # the next batch of acknowledgements
         self._timer: asyncio.TimerHandle | None = None  # sends `_waiting`
-        self._under_way: dict[asyncio.Task[None], int] = {}  # with its shard, or 0
+        # The tasks that are sending acks or releases, each with its shard (0 without shards).
+        self._under_way: dict[asyncio.Task[None], int] = {}
 
     @property
     def is_busy(self) -> bool:
@@ -102,14 +109,15 @@ class Acks:
     def add(self, messages: Messages) -> None:
         """Add delivered messages to the next batch of acknowledgements."""
         if len(self._waiting) + len(messages) > _RECEIPTS_MAX:
-            self._begin()
+            self._send_batch()
         self._waiting += messages
         if any(message.group is not None for message in messages):
-            self._begin()
+            self._send_batch()  # at once, because a leased message blocks its group
         elif self._timer is None:
-            self._timer = asyncio.get_running_loop().call_later(_JOIN_S, self._begin)
+            self._timer = asyncio.get_running_loop().call_later(_JOIN_S, self._send_batch)
 
-    def _begin(self) -> None:
+    def _send_batch(self) -> None:
+        """Start acknowledging the waiting messages, with one command for each shard."""
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
@@ -118,18 +126,17 @@ class Acks:
             batches.setdefault(self._shard_of(message), []).append(message)
         self._waiting = []
         for shard, batch in batches.items():
-            self._start(
-                shard,
-                _settle(
-                    functools.partial(self.client.ack, batch),
-                    "cannot acknowledge dequeued messages, so they may be redelivered",
-                ),
+            acknowledging = _settle(
+                functools.partial(self.client.ack, batch),
+                "cannot acknowledge dequeued messages, so they may be redelivered",
             )
+            self._start(shard, acknowledging)
 
     def _shard_of(self, message: AsyncLeasedMessage) -> int:
         return shard_of(self.client, slot_of_delivery(message.delivery))
 
     def _start(self, shard: int, settling: Coroutine[None, None, None]) -> asyncio.Task[None]:
+        """Run an ack or a release in a task that `settled` can wait for."""
         task = asyncio.create_task(settling)
         self._under_way[task] = shard
         task.add_done_callback(self._under_way.pop)
@@ -145,7 +152,7 @@ class Acks:
         return self._start(
             self._shard_of(messages[0]),
             _settle(
-                lambda: self.client.release(messages, 0.0, _GONE),
+                lambda: self.client.release(messages, 0.0, _DISCONNECTED),
                 "cannot return messages to their queue before their leases expire",
                 may_be_stale=True,
             ),
@@ -153,44 +160,58 @@ class Acks:
 
     async def send(self) -> None:
         """Send the pending acknowledgements, so that they precede all later commands."""
-        self._begin()
+        self._send_batch()
         if self._under_way:
             await asyncio.sleep(0)  # lets each task start and send its command
 
     async def settled(self, limit_s: float = 0.0, shard: int = 0) -> None:
-        """Wait until the acknowledgements have succeeded or failed, or until the timeout. With a
-        `shard`, those of other shards do not count."""
+        """Wait until the pending acknowledgements have succeeded or failed, or until a timeout.
+
+        The timeout is `limit_s`, or _SETTLED_S if that is 0. If a `shard` is given, the
+        acknowledgements of other shards do not count.
+        """
+        # A client may have read a recent response, although its TCP has not acknowledged it yet.
         since = asyncio.get_running_loop().time() - _TCP_DELAY_S
-        recent = [answer for answer, began in self.in_flight.items() if began > since]
+        recent = [response for response, began in self.in_flight.items() if began > since]
         if recent:
             await asyncio.wait(recent, timeout=_TCP_DELAY_S)
-        self._begin()
-        if tasks := [
-            task for task, its in self._under_way.items() if not shard or its in (shard, 0)
-        ]:
+        self._send_batch()
+        tasks = []
+        for task, task_shard in self._under_way.items():
+            if not shard or task_shard in (shard, 0):
+                tasks.append(task)
+        if tasks:
             await asyncio.wait(tasks, timeout=limit_s or _SETTLED_S)
 
 
 async def _settle(
-    call: Callable[[], Awaitable[list[Outcome]]], otherwise: str, may_be_stale: bool = False
+    call: Callable[[], Awaitable[list[Outcome]]], warning: str, may_be_stale: bool = False
 ) -> None:
-    """Retry the call until a node answers. Failures are logged, as no client is left to tell."""
-    why, is_again = "", False
+    """Run an ack, release or extension, and retry it until a node answers.
+
+    No client is left to tell about a failure, so `warning` is logged with the reason. A stale
+    receipt is a failure too, unless `may_be_stale` is set.
+    """
+    failure = ""
+    may_have_been_executed = False  # by an earlier attempt that got no answer
     clock = asyncio.get_running_loop().time
-    leased_until = clock() + LEASE_S - LEASE_S / _EXTENDS  # or longer
+    leased_until = clock() + LEASE_S - LEASE_S / _EXTENSIONS_PER_LEASE  # or longer
     while True:
         try:
             outcomes = await call()
         except NoAnswerError as error:
-            is_again = is_again or not error.known
+            if not error.known:
+                may_have_been_executed = True
             await asyncio.sleep(_AGAIN_S)
             continue
         except RaftnetError as error:
-            why = str(error)
+            failure = str(error)
         else:
-            was_done = is_again and clock() < leased_until  # by an earlier attempt
+            # While the lease cannot have expired, a stale receipt means that an earlier attempt
+            # has succeeded.
+            was_done = may_have_been_executed and clock() < leased_until
             if Outcome.STALE in outcomes and not (was_done or may_be_stale):
-                why = STALE_MEANING
+                failure = STALE_MEANING
         break
-    if why:
-        _LOG.warning("%s: %s", otherwise, why)
+    if failure:
+        _LOG.warning("%s: %s", warning, failure)
