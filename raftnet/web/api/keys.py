@@ -21,46 +21,56 @@ from raftnet.wire.commands import Status
 from raftnet.wire.kvcommands import NO_CONDITION, Condition, ConditionKind
 
 _PAGE = 1_000  # keys fetched per request
-_TIME_WAIT_S = 2.0  # timeout for the TTL query, in case the cluster cannot write
+_TTL_TIMEOUT_S = 2.0  # timeout for the TTL query, in case the cluster cannot write
 # Versions in headers. Proxies prefix W/ when they have compressed a response.
 _TAGS = re.compile(r'(?:W/)?("?)([^\s",]+)\1')
 _VERSION = re.compile(r'(?:W/)?("?)(\d{1,20})\1', re.ASCII)
-_IF_MATCH, _IF_NONE_MATCH = "If-Match", "If-None-Match"
+_IF_MATCH = "If-Match"
+_IF_NONE_MATCH = "If-None-Match"
 
 
 # --- one key
 
 
-class _State(NamedTuple):
+class _KeyState(NamedTuple):
     """The result of reading a key."""
 
-    item: KeyItem | None
-    seen: int | None  # the read reflects the log up to this index
+    item: KeyItem | None  # None if the key does not exist
+    log_index: int | None  # the read reflects the log up to this index
 
-    def is_among(self, tags: list[str]) -> bool:
+    def matches(self, tags: list[str]) -> bool:
         """Return whether the key's version matches one of these entity tags."""
-        return (
-            self.item is not None
-            if tags == ["*"]
-            else str(self.item.version if self.item else 0) in tags
-        )
+        if tags == ["*"]:
+            return self.item is not None
+        version = self.item.version if self.item else 0
+        return str(version) in tags
 
 
 async def get_key(call: Call) -> Response:
-    """Return the value. `wait` waits until the key exists, or differs from the version that the
-    client knows. `node` reads that node's own copy."""
-    key, node = key_name(call.names["key"]), await nodes.chosen(call)
-    known, wanted = _tags(call, _IF_NONE_MATCH), _tags(call, _IF_MATCH)
+    """Return the key's value.
+
+    With `wait`, first wait until the key exists, or until its version differs from the one in
+    If-None-Match. With `node`, read that node's own copy.
+    """
+    key = key_name(call.names["key"])
+    node = await nodes.chosen(call)
+    none_match_tags = _entity_tags(call, _IF_NONE_MATCH)
+    match_tags = _entity_tags(call, _IF_MATCH)
     wait_s = call.given.get("wait", 0.0)
-    state = await _read(call, key, node)
-    told = ["0"] if known is None else known
-    if wait_s and state.is_among(told):
-        state = await _changed(call, key, node, state, told, wait_s)
+    state = await _read_key(call, key, node)
+    if wait_s:
+        known_tags = none_match_tags
+        if known_tags is None:
+            known_tags = ["0"]  # wait while the key is absent
+        if state.matches(known_tags):
+            state = await _await_change(call, key, node, state, known_tags, wait_s)
+
     item = state.item
-    headers = {"ETag": f'"{item.version if item else 0}"'}
+    version = item.version if item else 0
+    headers = {"ETag": f'"{version}"'}
     if node is not None:
-        headers[nodes.APPLIED_INDEX] = str(state.seen)
-    if item is not None and wanted is not None and not state.is_among(wanted):
+        headers[nodes.APPLIED_INDEX] = str(state.log_index)
+    if item is not None and match_tags is not None and not state.matches(match_tags):
         raise Problem(
             412,
             f"the key has version {item.version}, which does not match {_IF_MATCH}",
@@ -68,7 +78,7 @@ async def get_key(call: Call) -> Response:
             code=Status.CONFLICT.name,
             version=item.version,
         )
-    if known is not None and state.is_among(known):
+    if none_match_tags is not None and state.matches(none_match_tags):
         return Response(304, headers=headers)
     if item is None:
         raise Problem(
@@ -76,52 +86,56 @@ async def get_key(call: Call) -> Response:
             f"there is no key {answers.name_text(key, '/')}; add ?wait=60 to wait for it",
             headers,
         )
+
     if not call.wants_json:
         return answers.value(item.value, headers)
     left_ms = None
     if item.expires_ms and node is None:  # a chosen node's time may be stale
         left_ms = await _time_left_ms(call, key, item)
     return answers.stored(
-        lambda: item_object(key, item, left_ms, state.seen), len(item.value), headers
+        lambda: item_object(key, item, left_ms, state.log_index), len(item.value), headers
     )
 
 
-def _tags(call: Call, name: str) -> list[str] | None:
+def _entity_tags(call: Call, name: str) -> list[str] | None:
     """Return the entity tags of a header without their quotes, or None if it is missing."""
     header = call.request.headers.get(name.lower())
-    return None if header is None else [tag for _, tag in _TAGS.findall(header)]
+    if header is None:
+        return None
+    return [tag for _quote, tag in _TAGS.findall(header)]
 
 
-async def _read(call: Call, key: bytes, node: str | None) -> _State:
-    found = await call.client.kv_get(key, node)
-    return _State(found, call.client.read_index)
+async def _read_key(call: Call, key: bytes, node: str | None) -> _KeyState:
+    item = await call.client.kv_get(key, node)
+    return _KeyState(item, call.client.read_index)
 
 
-async def _changed(
-    call: Call, key: bytes, node: str | None, state: _State, told: list[str], wait_s: float
-) -> _State:
-    """Return the key's state once its version is not in `told`, or when the wait ends."""
+async def _await_change(
+    call: Call, key: bytes, node: str | None, state: _KeyState, known_tags: list[str], wait_s: float
+) -> _KeyState:
+    """Watch the key from `state` on. Return its state once its version is not in `known_tags`, or
+    after `wait_s`."""
     loop = asyncio.get_running_loop()
-    end = loop.time() + wait_s
-    async with call.client.watch(key, from_index=state.seen or 0, local=node) as events:
-        while state.is_among(told):
-            event = await events.take(end - loop.time())
-            if event is None:
+    deadline = loop.time() + wait_s
+    async with call.client.watch(key, from_index=state.log_index or 0, local=node) as events:
+        while state.matches(known_tags):
+            event = await events.take(deadline - loop.time())
+            if event is None:  # the wait has timed out
                 break
-            if event.type == GONE or event.type == PUT and call.wants_json:
-                state = await _read(call, key, node)  # the event lacks some details
-            else:
-                state = _State(
-                    KeyItem(event.version, 0, event.value) if event.type == PUT else None,
-                    event.index,
-                )
+            if event.type == GONE or (event.type == PUT and call.wants_json):
+                state = await _read_key(call, key, node)  # the event lacks some details
+            elif event.type == PUT:
+                # A plain response does not show the expiry, so 0 will do for it.
+                state = _KeyState(KeyItem(event.version, 0, event.value), event.index)
+            else:  # the key was deleted or has expired
+                state = _KeyState(None, event.index)
     return state
 
 
 async def _time_left_ms(call: Call, key: bytes, item: KeyItem) -> int | None:
     """Return the key's remaining time to live, or None if that is not available now."""
     try:
-        async with asyncio.timeout(_TIME_WAIT_S):
+        async with asyncio.timeout(_TTL_TIMEOUT_S):
             return await call.client.kv_time_left_ms(key, item)
     except (RaftnetError, TimeoutError):
         return None
@@ -140,10 +154,10 @@ async def put_key(call: Call) -> Response:
     version = await call.client.kv_put(
         key, call.request.body, call.given.get("ttl", 0.0), condition
     )
-    tag = {"ETag": f'"{version}"'}
+    headers = {"ETag": f'"{version}"'}
     if call.wants_json:
-        return answers.document({"version": version}, headers=tag)
-    return answers.line(version, headers=tag)
+        return answers.document({"version": version}, headers=headers)
+    return answers.line(version, headers=headers)
 
 
 async def delete_key(call: Call) -> Response:
@@ -156,17 +170,20 @@ async def delete_key(call: Call) -> Response:
 async def _condition(call: Call) -> Condition:
     """Return the condition that If-Match and If-None-Match express."""
     headers = call.request.headers
-    match, none_match = headers.get(_IF_MATCH.lower()), headers.get(_IF_NONE_MATCH.lower())
-    found = NO_CONDITION if match is None else await _matching(call, match)
+    match = headers.get(_IF_MATCH.lower())
+    none_match = headers.get(_IF_NONE_MATCH.lower())
+    condition = NO_CONDITION
+    if match is not None:
+        condition = await _if_match_condition(call, match)
     if none_match is None:
-        return found
+        return condition
     if none_match != "*" or call.request.method != "PUT":
         raise Problem(
             400,
             f"the only write that supports {_IF_NONE_MATCH} is a PUT with the value "
             "*, which requires that the key does not exist",
         )
-    if found not in (NO_CONDITION, ABSENT):
+    if condition not in (NO_CONDITION, ABSENT):
         raise Problem(
             412,
             f"a key cannot both exist ({_IF_MATCH}) and not exist "
@@ -175,11 +192,15 @@ async def _condition(call: Call) -> Condition:
     return ABSENT
 
 
-async def _matching(call: Call, text: str) -> Condition:
-    if text == "*":
+async def _if_match_condition(call: Call, header: str) -> Condition:
+    """Return the condition for the value of an If-Match header. Raises Problem."""
+    if header == "*":
         return Condition(ConditionKind.PRESENT)
-    tags = (_VERSION.fullmatch(tag.strip()) for tag in text.split(","))
-    versions = [int(tag[2]) for tag in tags if tag is not None and int(tag[2]) <= U64_MAX]
+    versions = []
+    for tag in header.split(","):
+        match = _VERSION.fullmatch(tag.strip())
+        if match is not None and int(match[2]) <= U64_MAX:
+            versions.append(int(match[2]))
     if not versions:
         raise Problem(400, f'{_IF_MATCH} must be * or a version from an ETag, such as "7"')
     version = versions[0]
@@ -189,7 +210,9 @@ async def _matching(call: Call, text: str) -> Condition:
         current = item.version if item else 0
         if current in versions:
             version = current
-    return Condition(ConditionKind.VERSION, version) if version else ABSENT
+    if version == 0:
+        return ABSENT
+    return Condition(ConditionKind.VERSION, version)
 
 
 # --- listing keys
@@ -199,29 +222,35 @@ async def list_keys(call: Call) -> Response:
     """List the keys that the query selects."""
     pages = _pages(call)
     if call.wants_json:
-        return await answers.pieces(answers.json_list(_objects(call, pages)), JSON)
-    return await answers.pieces(_lines(pages), TEXT)
+        return await answers.pieces(answers.json_list(_object_pages(call, pages)), JSON)
+    return await answers.pieces(_text_pieces(pages), TEXT)
 
 
 async def _pages(call: Call) -> AsyncIterator[list[tuple[bytes, int, bytes]]]:
-    prefix, last = call.given.get("prefix", b""), call.given.get("after", b"")
-    left, more = call.given.get("limit"), True
-    while more and left != 0:
-        count = _PAGE if left is None else min(left, _PAGE)
-        more, page = await call.client.kv_page(prefix, last, count)
+    """Yield pages of the selected keys in byte order, each key as (name, version, value)."""
+    prefix = call.given.get("prefix", b"")
+    after = call.given.get("after", b"")
+    remaining = call.given.get("limit")  # None if there is no limit
+    has_more = True
+    while has_more and remaining != 0:
+        count = _PAGE
+        if remaining is not None:
+            count = min(remaining, _PAGE)
+        has_more, page = await call.client.kv_page(prefix, after, count)
         if not page:
             return
         yield page
-        last = page[-1][0]
-        if left is not None:
-            left -= len(page)
+        after = page[-1][0]  # the name of the last key
+        if remaining is not None:
+            remaining -= len(page)
 
 
-async def _objects(
+async def _object_pages(
     call: Call,
     pages: AsyncIterator[list[tuple[bytes, int, bytes]]],
 ) -> AsyncIterator[list[dict[str, Any]]]:
-    index = None  # the first page's index: a watch from there misses nothing
+    """Yield each page of keys as a list of JSON objects."""
+    index = None  # the log index of the first page: a watch from there misses nothing
     async for page in pages:
         index = index or call.client.read_index
         yield await asyncio.to_thread(_page_objects, page, index)  # values may be long
@@ -231,7 +260,10 @@ def _page_objects(page: list[tuple[bytes, int, bytes]], index: int | None) -> li
     return [key_object(*item) | {"index": index} for item in page]
 
 
-async def _lines(pages: AsyncIterator[list[tuple[bytes, int, bytes]]]) -> AsyncGenerator[bytes]:
+async def _text_pieces(
+    pages: AsyncIterator[list[tuple[bytes, int, bytes]]],
+) -> AsyncGenerator[bytes]:
+    """Yield each page of keys as text, with one name per line."""
     async for page in pages:
         yield "".join([f"{answers.name_text(key, '/')}\n" for key, _, _ in page]).encode()
 

@@ -47,13 +47,13 @@ from raftnet.wire.queuecommands import Setting
 
 _DEAD = "dead"
 _STATES = (*STATES, _DEAD)
-_LISTED = 100  # default number of messages in a page
-_REQUESTS_MAX = 20  # to the cluster for one page; each examines at most page_work_max
-_BODIES_BYTES = WireConfig().result_bytes_max  # with more, a page gets no further request
+_DEFAULT_LIMIT = 100  # default number of messages in a page
+_REQUESTS_MAX = 20  # requests to the cluster for one page; each examines at most page_work_max
+_BODIES_BYTES = WireConfig().result_bytes_max  # a page ends once its bodies have this size
 _ROW_BYTES = 200  # about the JSON of one message without its body, or of one event
 _IDS_MAX = MachineConfig().ids_per_command_max
-_TRACEBACK_S = 5.0  # then a message is returned without its traceback
-_NAMED = 10  # failed ids in the text of an error
+_TRACEBACK_S = 5.0  # after this timeout, a message is returned without its traceback
+_NAMED_IDS_MAX = 10  # the most failed ids that the text of an error names
 _REASONS = {
     "unknown": "is not in this queue",
     "leased": "is leased",
@@ -66,62 +66,74 @@ _REASONS = {
 
 
 async def list_messages(call: Call) -> Response:
-    """Return one page of the messages that the query selects."""
+    """Return one page of the messages that the query selects, and the queue's counts by state."""
     await call.service.acks.settled(shard=call.shard)
-    given, queue = call.given, call.queue
+    given = call.given
+    queue = call.queue
     state = given.get("state", "all")
-    dead = await _dead_letter_queue(call, is_needed=state == _DEAD)
-    source = dead if dead is not None and state == _DEAD else queue
-    now_ms, page = await _page(
+    lists_dead = state == _DEAD
+    dead_queue = await _dead_letter_queue(call, is_needed=lists_dead)
+    source = queue
+    if lists_dead:  # dead letters are the ready messages of the dead-letter queue
+        assert dead_queue is not None
+        source = dead_queue
+        state = "ready"
+    now_ms, page = await _read_page(
         source,
-        given.get("limit", _LISTED),
-        "ready" if state == _DEAD else state,
-        given.get("find"),
-        given.get("after") or None,
-        given.get("group"),
+        given.get("limit", _DEFAULT_LIMIT),
+        state,
+        find=given.get("find"),
+        after=given.get("after") or None,
+        group=given.get("group"),
     )
-    counted = page if source is queue else (await _inspect(queue, 1, preview=1))[1]
-    summary = text_object("queue", to_bytes(source.name)) | {
-        "counts": counted.by_state
-        | {_DEAD: None if dead is None else (await dead.size()).messages},
-        "after": page.after,
-    }
+
+    # Each page has the counts of its queue. They must be those of the requested queue.
+    page_with_counts = page
+    if source is not queue:
+        _, page_with_counts = await _inspect(queue, limit=1, preview=1)
+    dead_count = None
+    if dead_queue is not None:
+        dead_count = (await dead_queue.size()).messages
+    counts = page_with_counts.by_state | {_DEAD: dead_count}
+    summary = text_object("queue", to_bytes(source.name)) | {"counts": counts, "after": page.after}
+
     # A link with only a query also works behind a proxy that adds a prefix to the path.
     query = urlencode(given | {"after": page.after}, errors="surrogateescape")
-    link = {"Link": f'<?{query}>; rel="next"'}
-    return answers.stored(
-        lambda: (
-            summary
-            | {"messages": [_listed_object(message, now_ms, state == _DEAD) for message in page]}
-        ),
-        sum(map(_json_bytes, page)),
-        link if page.after else None,
-    )
+    headers = None
+    if page.after:
+        headers = {"Link": f'<?{query}>; rel="next"'}
+
+    def make_document() -> Object:
+        objects = [_listed_object(message, now_ms, lists_dead) for message in page]
+        return summary | {"messages": objects}
+
+    return answers.stored(make_document, sum(map(_json_bytes, page)), headers)
 
 
 async def get_message(call: Call) -> Response:
     """Return one message in any state, even if it has become a dead letter."""
-    found = await _locate(call, _id(call))
-    if found is None:
-        raise _absent(call)
-    queue, now_ms, message = found
-    example = await _traceback(call, queue, message)
-    return answers.stored(
-        lambda: (
-            text_object("queue", to_bytes(queue.name))
-            | _listed_object(message, now_ms, queue.name != call.queue.name)
-            | example
-        ),
-        _json_bytes(message),
-    )
+    location = await _locate(call, _message_id(call))
+    if location is None:
+        raise _not_found(call)
+    queue, now_ms, message = location
+    traceback_field = await _traceback(call, queue, message)
+
+    def make_document() -> Object:
+        queue_fields = text_object("queue", to_bytes(queue.name))
+        is_dead = queue.name != call.queue.name
+        return queue_fields | _listed_object(message, now_ms, is_dead) | traceback_field
+
+    return answers.stored(make_document, _json_bytes(message))
 
 
 async def _traceback(call: Call, queue: AsyncQueue, message: Listed) -> Object:
-    """Return the field `traceback`, or no field if there is none that can be read."""
+    """Return an object whose field `traceback` has a stored example of the message's newest
+    exception. The object is empty if there is none that can be read."""
     for stored in candidates(to_bytes(queue.name), message):
         with contextlib.suppress(RaftnetError, TimeoutError):
             async with asyncio.timeout(_TRACEBACK_S):
-                if item := await call.client.kv_get(stored.key):
+                item = await call.client.kv_get(stored.key)
+                if item:
                     return {"traceback": stored.document(item.value)}
     return {}
 
@@ -130,25 +142,32 @@ async def peek(queue: AsyncQueue, count: int) -> Response:
     """Return the first ready messages. Dead letters also have their origin and history."""
     messages = await queue.peek(count)
     strip_envelopes(messages)
-    now_ms, page = 0, MessagePage()
+    # Only a listing has the origin and history. An older cluster cannot list messages.
+    now_ms = 0
+    page = MessagePage()
     try:
         if messages:
-            now_ms, page = await _page(queue, len(messages), "ready")
+            now_ms, page = await _read_page(queue, len(messages), "ready")
     except RefusedError as error:
         if not is_too_old(error):
             raise
-    dead = {message.id: message for message in page if message.origin}
-    return answers.stored(
-        lambda: [
-            message_object(message)
-            | (history_object(dead[message.id], now_ms) if message.id in dead else {})
-            for message in messages
-        ],
-        sum([len(message.data) for message in messages]) + sum(map(_json_bytes, dead.values())),
-    )
+    dead_letters = {listed.id: listed for listed in page if listed.origin}
+
+    def make_document() -> list[Object]:
+        objects = []
+        for message in messages:
+            fields = message_object(message)
+            if message.id in dead_letters:
+                fields = fields | history_object(dead_letters[message.id], now_ms)
+            objects.append(fields)
+        return objects
+
+    size_bytes = sum([len(message.data) for message in messages])
+    size_bytes += sum(map(_json_bytes, dead_letters.values()))
+    return answers.stored(make_document, size_bytes)
 
 
-async def _page(
+async def _read_page(
     queue: AsyncQueue,
     limit: int,
     state: str,
@@ -156,38 +175,50 @@ async def _page(
     after: str | None = None,
     group: str | None = None,
 ) -> tuple[int, MessagePage]:
-    """Return the cluster's time and up to `limit` messages, with bounded work and memory."""
-    found, body_bytes = MessagePage(), 0
+    """Return the cluster's time in milliseconds, and a page of up to `limit` messages.
+
+    The page combines several replies of the cluster. To bound the work and memory, it may end
+    early; its cursor `after` then says where to continue.
+    """
+    collected = MessagePage()
+    body_bytes = 0
     for _ in range(_REQUESTS_MAX):
         now_ms, page = await _inspect(
-            queue, limit - len(found), state=state, find=find, after=after, group=group
+            queue, limit - len(collected), state=state, find=find, after=after, group=group
         )
-        found += page
-        found.counts, found.waiting, found.after = page.counts, page.waiting, page.after
+        collected += page
+        collected.counts = page.counts
+        collected.waiting = page.waiting
+        collected.after = page.after
         after = page.after
         body_bytes += sum([message.size for message in page])
-        if after is None or len(found) == limit or body_bytes >= _BODIES_BYTES:
+        if after is None or len(collected) == limit or body_bytes >= _BODIES_BYTES:
             break
-    return now_ms, found
+    return now_ms, collected
 
 
 async def _inspect(queue: AsyncQueue, limit: int, **query: Any) -> tuple[int, MessagePage]:
-    """Read one page from the cluster."""
+    """Return the cluster's time in milliseconds, and the messages of a single request."""
     return await queue.inspect(limit, requests_max=1, **query)
 
 
 async def _locate(call: Call, message_id: int) -> tuple[AsyncQueue, int, Listed] | None:
-    """Return the queue that holds a message of the call's queue, the time, and the message."""
+    """Find a message in the call's queue, or among that queue's dead letters.
+
+    Return the queue that holds it, the cluster's time in milliseconds, and the message. Return None
+    if it is in neither.
+    """
     await call.service.acks.settled(shard=call.shard)
     queue = call.queue
-    now_ms, page = await _inspect(queue, 1, id=message_id)
+    now_ms, page = await _inspect(queue, limit=1, id=message_id)
     if page:
         return queue, now_ms, page[0]
-    dead = await _dead_letter_queue(call)
-    if dead is not None:
-        now_ms, page = await _inspect(dead, 1, id=message_id)
-        if page and page[0].origin == call.names["queue"]:  # other queues may share `dead`
-            return dead, now_ms, page[0]
+    dead_queue = await _dead_letter_queue(call)
+    if dead_queue is not None:
+        now_ms, page = await _inspect(dead_queue, limit=1, id=message_id)
+        # Other queues may use the same dead-letter queue.
+        if page and page[0].origin == call.names["queue"]:
+            return dead_queue, now_ms, page[0]
     return None
 
 
@@ -196,7 +227,8 @@ async def _dead_letter_queue(call: Call, is_needed: bool = False) -> AsyncQueue 
     token's prefix, return None, or with `is_needed` raise Problem."""
     configured = (await call.queue.describe()).settings[Setting.DEAD_LETTER]
     assert isinstance(configured, bytes)
-    name, grant = configured or default_dead_letter(call.names["queue"]), call.service.grant
+    name = configured or default_dead_letter(call.names["queue"])
+    grant = call.service.grant
     if name and (grant is None or name.startswith(grant.prefix)):
         return call.client.queue(name.decode("utf-8", "surrogateescape"))
     if not is_needed:
@@ -216,27 +248,31 @@ async def _dead_letter_queue(call: Call, is_needed: bool = False) -> AsyncQueue 
 
 
 def _listed_object(message: Listed, now_ms: int, is_dead: bool) -> Object:
-    found = inspected_object(without_envelope(message), now_ms)
-    return found | ({"state": _DEAD} if is_dead else {})
+    """Return the JSON object of a listed message. With `is_dead`, its state is shown as dead."""
+    fields = inspected_object(without_envelope(message), now_ms)
+    if is_dead:
+        return fields | {"state": _DEAD}
+    return fields
 
 
 def _json_bytes(message: Listed) -> int:
+    """Return the approximate size of a message's JSON object, including its history."""
     return len(message.message) + _ROW_BYTES * (1 + len(message.history))
 
 
-def _id(call: Call) -> int:
+def _message_id(call: Call) -> int:
     return read_id(call.names["id"].decode(errors="replace"))
 
 
-def _absent(call: Call) -> Problem:
+def _not_found(call: Call) -> Problem:
     return Problem(
         404,
-        f"this queue has no message {_id(call)}: it was consumed or deleted, or "
+        f"this queue has no message {_message_id(call)}: it was consumed or deleted, or "
         "the id belongs to another queue",
     )
 
 
-def _state(text: str) -> str:
+def _read_state(text: str) -> str:
     if text not in _STATES:
         raise MalformedError(f"expected one of {', '.join(_STATES)}, got {text[:50]!a}")
     return text
@@ -246,14 +282,18 @@ def _state(text: str) -> str:
 
 
 async def delete_message(call: Call) -> Response:
-    """Cancel the message that `get_message` returns."""
-    message_id, running = _id(call), _stops_running(call)
-    found = await _locate(call, message_id)
-    # The cancel is sent in any case, because a retry with an Idempotency-Key needs its reply.
-    outcomes = await (found[0] if found else call.queue).cancel(message_id, running=running)
+    """Cancel a message of the queue, or one of its dead letters."""
+    message_id = _message_id(call)
+    running = _stops_running(call)
+    location = await _locate(call, message_id)
+    if location:
+        queue, _, _ = location
+    else:  # cancel anyway, because a retry with an Idempotency-Key needs the stored reply
+        queue = call.queue
+    outcomes = await queue.cancel(message_id, running=running)
     if outcomes[message_id] == "unknown":
-        raise _absent(call)
-    _check(outcomes, "cancelled")
+        raise _not_found(call)
+    _check_outcomes(outcomes, "cancelled")
     return Response(204)
 
 
@@ -261,11 +301,15 @@ async def cancel(call: Call) -> Response:
     """Remove the messages that are not leased, and with `running` stop the others."""
     running = _stops_running(call)
     queue, ids = await _selection(call)
-    return _outcomes(call, await queue.cancel(ids, running=running), "cancelled")
+    outcomes = await queue.cancel(ids, running=running)
+    return _outcomes_response(call, outcomes, "cancelled")
 
 
 def _stops_running(call: Call) -> bool:
-    if running := call.given.get("running", False):
+    """Return whether the request also stops running jobs. If so, make the call ignore its
+    Idempotency-Key. Raises Problem if the queue cannot stop jobs."""
+    running = call.given.get("running", False)
+    if running:
         if len(call.names["queue"]) > JOB_QUEUE_BYTES_MAX:
             raise Problem(
                 409,
@@ -273,19 +317,21 @@ def _stops_running(call: Call) -> bool:
                 "cannot stop running jobs: cancel without `running`",
             )
         # An Idempotency-Key covers only one command. A retry is safe without it.
-        call.client, call.has_key = call.service.client, False
+        call.client = call.service.client
+        call.has_key = False
     return running
 
 
 async def promote(call: Call) -> Response:
     """Make delayed messages ready."""
     queue, ids = await _selection(call)
-    return _outcomes(call, await queue.promote(ids, delay=call.given.get("delay", 0)), "promoted")
+    outcomes = await queue.promote(ids, delay=call.given.get("delay", 0))
+    return _outcomes_response(call, outcomes, "promoted")
 
 
 async def _selection(call: Call) -> tuple[AsyncQueue, list[int]]:
     """Return the queue and the ids of a cancel or promote, which must fit in one command."""
-    ids = list(dict.fromkeys(call.given.get("ids", ())))
+    ids = list(dict.fromkeys(call.given.get("ids", ())))  # without duplicates
     if not ids:
         raise Problem(400, "the message ids are missing: add ?ids=3,17")
     if len(ids) > _IDS_MAX:
@@ -297,45 +343,53 @@ async def _selection(call: Call) -> tuple[AsyncQueue, list[int]]:
             limit="ids_per_command_max",
         )
     if call.has_key:
-        # A stored reply has no ids. With other ids, the key must not get that reply.
+        # A stored reply has no ids, and a request with other ids must not get it. So add the ids to
+        # the path, which is part of the name of the key's session.
         path = f"{call.request.path}/{','.join(map(str, ids))}"
         call.client = call.service.idempotency.client_of(call.request._replace(path=path))
     await call.service.acks.settled(shard=call.shard)
     return call.queue, ids
 
 
-def _check(outcomes: IdOutcomes, done: str) -> None:
-    """Raise Problem, with the outcome for each id, unless all succeeded."""
-    if failed := outcomes.failed:
-        reasons = ", ".join(
-            [f"message {number} {_REASONS[outcomes[number]]}" for number in failed[:_NAMED]]
-        )
-        raise Problem(
-            409,
-            f"{reasons}; {len(outcomes) - len(failed)} of {len(outcomes)} {done}",
-            code=Status.WRONG_STATE.name,
-            outcomes=id_outcome_objects(outcomes),
-        )
+def _check_outcomes(outcomes: IdOutcomes, verb: str) -> None:
+    """Raise Problem, with the outcome for each id, unless all succeeded. `verb` is "cancelled" or
+    "promoted"."""
+    failed_ids = outcomes.failed
+    if not failed_ids:
+        return
+    reasons = [
+        f"message {message_id} {_REASONS[outcomes[message_id]]}"
+        for message_id in failed_ids[:_NAMED_IDS_MAX]
+    ]
+    raise Problem(
+        409,
+        f"{', '.join(reasons)}; {len(outcomes) - len(failed_ids)} of {len(outcomes)} {verb}",
+        code=Status.WRONG_STATE.name,
+        outcomes=id_outcome_objects(outcomes),
+    )
 
 
-def _outcomes(call: Call, outcomes: IdOutcomes, done: str) -> Response:
-    _check(outcomes, done)
+def _outcomes_response(call: Call, outcomes: IdOutcomes, verb: str) -> Response:
+    """Return the outcome for each id of a cancel or promote. Raises Problem if any id failed."""
+    _check_outcomes(outcomes, verb)
     if call.wants_json:
         return answers.document({"outcomes": id_outcome_objects(outcomes)})
-    return answers.line("\n".join([f"{number} {word}" for number, word in outcomes.items()]))
+    lines = [f"{message_id} {outcome}" for message_id, outcome in outcomes.items()]
+    return answers.line("\n".join(lines))
 
 
-def _changed(done: str) -> dict[int, Answer | str]:
+def _documented_answers(verb: str) -> dict[int, Answer | str]:
+    """Return the description of the responses of a cancel or promote, by status."""
     return {
         200: Answer(
-            f"all were {done}: one line per message, with its id and outcome",
+            f"all were {verb}: one line per message, with its id and outcome",
             LINES | as_json(ref("IdOutcomes")),
         ),
-        409: f"not all were {done}; `outcomes` has the outcome for each id",
+        409: f"not all were {verb}; `outcomes` has the outcome for each id",
     }
 
 
-_KEY = (IDEMPOTENCY_KEY,)
+_KEY_HEADER = (IDEMPOTENCY_KEY,)
 _IDS = IDS._replace(text=f"the ids of 1 to {_IDS_MAX} messages, such as `3,17`", is_required=True)
 _RUNNING = Parameter(
     "running",
@@ -361,7 +415,7 @@ ROUTES = (
         (
             Parameter(
                 "state",
-                _state,
+                _read_state,
                 f"only messages in this state: {', '.join(_STATES)} "
                 "(default: all, which does not include dead)",
                 {"enum": list(_STATES)},
@@ -378,7 +432,7 @@ ROUTES = (
             Parameter(
                 "limit",
                 number("shown_count_max"),
-                f"maximum number of messages (default: {_LISTED})",
+                f"maximum number of messages (default: {_DEFAULT_LIMIT})",
                 numbers("shown_count_max"),
             ),
         ),
@@ -400,24 +454,24 @@ ROUTES = (
         "delete a message that is not leased, or a dead letter of this queue",
         {204: "success", 404: _ABSENT, 409: "the message is leased"},
         (_RUNNING,),
-        _KEY,
+        _KEY_HEADER,
     ),
     Route(
         "POST",
         "/queues/{queue}/cancel",
         cancel,
         "delete messages that are not leased",
-        _changed("cancelled"),
+        _documented_answers("cancelled"),
         (_IDS, _RUNNING),
-        _KEY,
+        _KEY_HEADER,
     ),
     Route(
         "POST",
         "/queues/{queue}/promote",
         promote,
         "make delayed messages ready now",
-        _changed("promoted"),
+        _documented_answers("promoted"),
         (_IDS, DELAY),
-        _KEY,
+        _KEY_HEADER,
     ),
 )

@@ -37,7 +37,7 @@ from raftnet.wire.queuecommands import Setting
 from raftnet.wire.slots import subject_of_prefix
 
 _PAGE = 1_000  # queues fetched per request
-_PEEKED = 10  # default number of messages for `peek`
+_DEFAULT_PEEK = 10  # default number of messages for `peek`
 _NAME_BYTES_MAX = WireConfig().queue_name_bytes_max
 
 
@@ -47,11 +47,11 @@ async def describe_queue(call: Call) -> Response:
     if "peek" in call.given:
         return await messages.peek(call.queue, call.given["peek"])
     queue = call.queue
-    found = await queue.describe()
+    description = await queue.describe()
     if call.wants_json:
-        name = text_object("queue", to_bytes(queue.name))
-        return answers.document(description_object(queue.name, found) | name)
-    return answers.rows(description_rows(queue.name, found))
+        name_fields = text_object("queue", to_bytes(queue.name))
+        return answers.document(description_object(queue.name, description) | name_fields)
+    return answers.rows(description_rows(queue.name, description))
 
 
 def check_another(call: Call, name: object) -> None:
@@ -61,24 +61,25 @@ def check_another(call: Call, name: object) -> None:
 
 
 async def configure_queue(call: Call) -> Response:
-    """Change the settings that the body names."""
+    """Change the settings that the body names, and return their new values."""
     try:
         document = await read_document(call)
     except MalformedError as error:  # perhaps from `curl -T FILE`, which sends a PUT
         raise MalformedError(
             f"{error} (PUT changes the queue's settings; to enqueue a message, use POST)"
         ) from error
-    settings = _settings(document)
+    settings = _read_settings(document)
     await _unescape_dead_letter(call, settings)
     check_another(call, settings.get("dead_letter"))
     name = call.queue.name
-    changed = dict(setting_value(*item) for item in settings.items())
+    changed = dict(setting_value(setting, value) for setting, value in settings.items())
     await call.queue.configure(**settings)
     return answers.document(settings_object(changed, name))
 
 
-def _settings(document: object) -> dict[str, Any]:
-    """Parse the settings. The names in a description are accepted too: `ttl_ms` for `ttl`."""
+def _read_settings(document: object) -> dict[str, Any]:
+    """Return the settings in a JSON body, under their usual names. The field names of a queue's
+    description are accepted too, such as `ttl_ms` for `ttl`."""
     if not isinstance(document, JsonObject) or not document:
         raise MalformedError('expected a JSON object with settings, such as {"max_messages": 1000}')
     if document.twice is not None:
@@ -120,40 +121,53 @@ async def purge_queue(call: Call) -> Response:
 
 async def list_queues(call: Call) -> Response:
     """List the queues that the query selects."""
-    await call.service.acks.settled(
-        shard=shard_of(call.client, subject_of_prefix(call.given.get("prefix", b"")))
-    )
+    subject = subject_of_prefix(call.given.get("prefix", b""))
+    await call.service.acks.settled(shard=shard_of(call.client, subject))
     pages = _pages(call)
     if call.wants_json:
-        return await answers.pieces(answers.json_list(_objects(pages)), JSON)
-    return await answers.pieces(_rows(pages), TEXT)
+        return await answers.pieces(answers.json_list(_object_pages(pages)), JSON)
+    return await answers.pieces(_text_pieces(pages), TEXT)
 
 
 async def _pages(call: Call) -> AsyncIterator[calls.Names]:
-    """Yield pages of the matching queues, ordered by name."""
+    """Yield pages of the matching queues, ordered by name. Each queue is its name and its number of
+    ready messages."""
     given = call.given
-    prefix, part = given.get("prefix", b""), given.get("search", b"")
-    last, left = max(given.get("after", b""), _before(prefix)), given.get("limit")
-    while left != 0:
-        page, last = await queues_page(call.client, last, _PAGE, prefix)
-        found = [item for item in page if item[0].startswith(prefix) and part in item[0]][:left]
-        if found:
-            yield found
-        if left is not None:
-            left -= len(found)
-        if not last or last > prefix and not last.startswith(prefix):
+    prefix = given.get("prefix", b"")
+    search = given.get("search", b"")
+    cursor = max(given.get("after", b""), _last_name_before(prefix))
+    remaining = given.get("limit")  # None if there is no limit
+    while remaining != 0:
+        page, cursor = await queues_page(call.client, cursor, _PAGE, prefix)
+        matches = [
+            (name, count) for name, count in page if name.startswith(prefix) and search in name
+        ]
+        matches = matches[:remaining]
+        if matches:
+            yield matches
+        if remaining is not None:
+            remaining -= len(matches)
+        if not cursor:  # that was the last page
+            return
+        if cursor > prefix and not cursor.startswith(prefix):  # past all names with the prefix
             return
 
 
-def _before(prefix: bytes) -> bytes:
+def _last_name_before(prefix: bytes) -> bytes:
     """Return the last possible name that sorts before all names with this prefix."""
     if not prefix:
         return b""
-    rest, last = prefix[:-1], prefix[-1]
-    return rest + bytes((last - 1,)) + b"\xff" * (_NAME_BYTES_MAX - len(prefix)) if last else rest
+    start = prefix[:-1]
+    last_byte = prefix[-1]
+    if last_byte == 0:
+        return start
+    # Decrement the last byte, and fill the name up with the highest byte.
+    padding = b"\xff" * (_NAME_BYTES_MAX - len(prefix))
+    return start + bytes((last_byte - 1,)) + padding
 
 
-async def _objects(pages: AsyncIterator[calls.Names]) -> AsyncIterator[list[dict[str, Any]]]:
+async def _object_pages(pages: AsyncIterator[calls.Names]) -> AsyncIterator[list[dict[str, Any]]]:
+    """Yield each page of queues as JSON objects, with base64 for names that are not UTF-8."""
     async for page in pages:
         yield [
             listed_object(name.decode("utf-8", "surrogateescape"), count)
@@ -162,13 +176,16 @@ async def _objects(pages: AsyncIterator[calls.Names]) -> AsyncIterator[list[dict
         ]
 
 
-async def _rows(pages: AsyncIterator[calls.Names]) -> AsyncGenerator[bytes, None]:
+async def _text_pieces(pages: AsyncIterator[calls.Names]) -> AsyncGenerator[bytes, None]:
+    """Yield each page of queues as text, with a name and a count on each line."""
     async for page in pages:
         yield "".join([f"{answers.name_text(name)}\t{count}\n" for name, count in page]).encode()
 
 
-def _peeked(text: str) -> int:
-    return number("dequeue_count_max")(text) if text else _PEEKED
+def _read_peek_count(text: str) -> int:
+    if not text:  # `?peek` without a value
+        return _DEFAULT_PEEK
+    return number("dequeue_count_max")(text)
 
 
 _ABSENT = "there is no such queue"
@@ -187,9 +204,9 @@ ROUTES = (
         (
             Parameter(
                 "peek",
-                _peeked,
+                _read_peek_count,
                 "return this many messages from the front of the queue "
-                f"without removing them ({_PEEKED} if no number is given)",
+                f"without removing them ({_DEFAULT_PEEK} if no number is given)",
                 numbers("dequeue_count_max"),
             ),
         ),
