@@ -1,4 +1,7 @@
-"""Changes as they happen, for browsers and curl (raftnet/web/streams)."""
+"""GET /watch: streams changes as server-sent events, for browsers and curl (see web/streams).
+
+A *topic* here is what a stream watches: a key, a prefix or a queue.
+"""
 
 from raftnet.client.watching import PREFIX, named
 from raftnet.errors import ErrorCode, MalformedError
@@ -10,28 +13,30 @@ from raftnet.web.http.messages import Problem, Response
 from raftnet.web.streams.source import Topic
 from raftnet.web.streams.streams import read_place
 
-_EVENTS = "text/event-stream"
-_LAST = "Last-Event-ID"
-_PLACE = {"type": "string", "pattern": r"^[0-9]{1,18}(\.[0-9]{1,18})?$"}
+_EVENT_STREAM = "text/event-stream"
+_LAST_EVENT_ID = "Last-Event-ID"
+_EVENT_ID_SCHEMA = {"type": "string", "pattern": r"^[0-9]{1,18}(\.[0-9]{1,18})?$"}
 
 
 async def watch(call: Call) -> Response:
-    """From now on, or behind an event."""
+    """Stream the changes of a key, a prefix or a queue, from now on or after a given event."""
     given = call.given
     topic = Topic(*named(given.get("key"), given.get("prefix"), given.get("queue")))
     if call.service.grant is not None:
-        topic = _inside(topic, call.service.grant.prefix)
+        topic = _within_prefix(topic, call.service.grant.prefix)
     start = given.get("after")
-    last = call.request.headers.get(_LAST.lower())
-    if last:  # a browser sends it to the same address, and it is the newer one
+    last_event_id = call.request.headers.get(_LAST_EVENT_ID.lower())
+    # A browser reconnects with the same URL, so this header is newer than `after`.
+    if last_event_id:
         try:
-            start = read_place(last)
+            start = read_place(last_event_id)
         except MalformedError as error:
-            raise Problem(400, f"{_LAST}: {error}") from error
-    return Response(200, await call.service.streams.begin(topic, start), {"Content-Type": _EVENTS})
+            raise Problem(400, f"{_LAST_EVENT_ID}: {error}") from error
+    events = await call.service.streams.begin(topic, start)
+    return Response(200, events, {"Content-Type": _EVENT_STREAM})
 
 
-def _inside(topic: Topic, prefix: bytes) -> Topic:
+def _within_prefix(topic: Topic, prefix: bytes) -> Topic:
     """Narrow the topic to a token's prefix, or raise Problem. The nodes do the same, but their
     refusal would come after the stream's status has been sent."""
     if topic.what == PREFIX and prefix.startswith(topic.name):
@@ -52,7 +57,7 @@ ROUTES = (
         "/watch",
         watch,
         "watch a key, a prefix or a queue for changes",
-        {200: Answer("an endless stream of events", {_EVENTS: {"type": "string"}})},
+        {200: Answer("an endless stream of events", {_EVENT_STREAM: {"type": "string"}})},
         (
             Parameter("key", str, "the key to watch; the first event is its current state", SHORT),
             Parameter(
@@ -62,9 +67,11 @@ ROUTES = (
                 SHORT,
             ),
             Parameter("queue", str, "the queue whose size to watch", SHORT),
-            Parameter("after", read_place, "resume after this event id or log index", _PLACE),
+            Parameter(
+                "after", read_place, "resume after this event id or log index", _EVENT_ID_SCHEMA
+            ),
         ),
-        (_LAST,),
+        (_LAST_EVENT_ID,),
         ends_with_client=True,
     ),
 )

@@ -14,7 +14,8 @@ _REASON_BYTES_MAX = 4096  # in an error response; the job's key has the whole re
 
 
 async def get_job(call: Call) -> Response:
-    """Return the job's result. With `wait`, wait until the job has ended."""
+    """Return the job's result, or its state if it has none. With `wait`, first wait until the job
+    has ended."""
     job_id = read_id(call.names["id"].decode(errors="replace"))
     if len(call.names["queue"]) > JOB_QUEUE_BYTES_MAX:
         raise Problem(
@@ -25,7 +26,7 @@ async def get_job(call: Call) -> Response:
         )
     wait_s = call.given.get("wait", 0.0)
     if not wait_s:
-        await call.service.acks.settled(shard=call.shard)  # it may just have been taken
+        await call.service.acks.settled(shard=call.shard)  # its message may just have been taken
     state, data = await call.queue.job(job_id).outcome(wait_s)
     job = {"id": job_id, "state": state}
     if state == "done":
@@ -33,15 +34,19 @@ async def get_job(call: Call) -> Response:
             return answers.stored(lambda: job | text_object("result", data), len(data))
         return answers.value(data, {})
     if state == "pending":
-        attempt, reason, text = progress = await call.queue.job(job_id).progress()
-        headers = {"Progress": text.encode("ascii", "backslashreplace").decode()} if text else {}
-        job |= {"attempt": attempt, "reason": reason} if attempt or reason else {}
-        job |= {} if progress.value is None else {"progress": progress.value}
-        return (
-            answers.document(job, 202, headers)
-            if call.wants_json
-            else answers.line(state, 202, headers)
-        )
+        progress = await call.queue.job(job_id).progress()
+        attempt, reason, text = progress
+        headers = {}
+        if text:
+            headers["Progress"] = text.encode("ascii", "backslashreplace").decode()
+        if attempt or reason:
+            job["attempt"] = attempt
+            job["reason"] = reason
+        if progress.value is not None:
+            job["progress"] = progress.value
+        if call.wants_json:
+            return answers.document(job, 202, headers)
+        return answers.line(state, 202, headers)
     if state == "failed":
         reason = printable(data[:_REASON_BYTES_MAX])
         raise Problem(409, f"job {job_id} failed: {reason[:200]!r}", state=state, reason=reason)
@@ -58,10 +63,12 @@ async def send_event(call: Call) -> Response:
     job_id = read_id(call.names["id"].decode(errors="replace"))
     if not call.request.body.strip():
         raise Problem(400, "the body is empty: send the event's value as JSON, or null")
-    await read_document(call)
+    await read_document(call)  # only to check that the body is JSON
     # An Idempotency-Key covers only one command. A retry is safe without it, and gets 409.
-    call.client, call.has_key = call.service.client, False
-    if not await call.queue.job(job_id).send(call.name("event"), bytes(call.request.body)):
+    call.client = call.service.client
+    call.has_key = False
+    is_accepted = await call.queue.job(job_id).send(call.name("event"), bytes(call.request.body))
+    if not is_accepted:
         raise Problem(
             409,
             f"job {job_id} does not accept the event: the job is not in this queue, "

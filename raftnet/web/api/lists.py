@@ -1,4 +1,4 @@
-"""Lists of operations that are done together, or not at all."""
+"""POST /execute: runs a transaction, a list of operations that are done together or not at all."""
 
 import asyncio
 from typing import Any
@@ -19,36 +19,38 @@ _ROW_BYTES = 24  # about the JSON of one message without its body
 
 
 async def execute(call: Call) -> Response:
-    """What client/transactions.py explains."""
-    operations, when = split_document(await read_document(call))
-    for place, operation in enumerate(operations if isinstance(operations, list) else (), 1):
-        if isinstance(operation, dict):
-            _check(call, place, operation)
+    """Run the transaction in the JSON body, and return a result for each operation.
+    client/transactions.py defines the format."""
+    operations, conditions = split_document(await read_document(call))
+    if isinstance(operations, list):  # the client refuses anything that is malformed
+        for number, operation in enumerate(operations, start=1):
+            if isinstance(operation, dict):
+                _check_operation(call, number, operation)
     if len(call.request.body) <= SHORT_BYTES:
-        outcomes = await call.client.execute(operations, when)
+        outcomes = await call.client.execute(operations, conditions)
     else:  # the method encodes the transaction, and returns the coroutine that sends it
-        outcomes = await (await asyncio.to_thread(call.client.execute, operations, when))
+        sending = await asyncio.to_thread(call.client.execute, operations, conditions)
+        outcomes = await sending
     for outcome in outcomes:
         strip_envelopes(_messages(outcome))
-    return answers.stored(
-        lambda: [outcome_object(outcome) for outcome in outcomes], sum(map(_data_bytes, outcomes))
-    )
+    stored_bytes = sum(map(_data_bytes, outcomes))
+    return answers.stored(lambda: [outcome_object(outcome) for outcome in outcomes], stored_bytes)
 
 
-def _check(call: Call, place: int, operation: dict) -> None:
-    """Raise the Problem that the operation's own route would raise."""
+def _check_operation(call: Call, number: int, operation: dict) -> None:
+    """Raise the Problem that the operation's own route would raise. `number` is the operation's
+    position, counted from 1."""
     if "dequeue" in operation:
         cors.check_readable(call.request)
-    queue, settings = operation.get("configure"), operation.get("settings")
-    if (
-        queue
-        and isinstance(queue, str)
-        and isinstance(settings, dict)
-        and queue in (settings.get("dead_letter"), settings.get("dead-letter"))
-    ):
+    queue = operation.get("configure")
+    settings = operation.get("settings")
+    is_configure = queue and isinstance(queue, str)
+    if not is_configure or not isinstance(settings, dict):
+        return
+    if queue in (settings.get("dead_letter"), settings.get("dead-letter")):
         raise Problem(
             422,
-            f"operation {place}: a queue cannot send dead letters to itself: name a "
+            f"operation {number}: a queue cannot send dead letters to itself: name a "
             "different queue",
         )
 
@@ -57,14 +59,14 @@ def _messages(outcome: Any) -> list[Message]:
     """Return the messages in the result of one operation."""
     if not isinstance(outcome, list):
         return []
-    return [each for each in outcome if isinstance(each, Message)]
+    return [item for item in outcome if isinstance(item, Message)]
 
 
 def _data_bytes(outcome: Any) -> int:
-    """Of the value or the messages in it."""
+    """Return the approximate size of the value or the messages in the result of one operation."""
     if isinstance(outcome, KvItem):
         return len(outcome.value)
-    return sum([_ROW_BYTES + len(each.data) for each in _messages(outcome)])
+    return sum([_ROW_BYTES + len(message.data) for message in _messages(outcome)])
 
 
 ROUTES = (

@@ -21,7 +21,7 @@ _LARGE_BYTES = 20_000  # formatting a larger entry may take more than a few mill
 _PIECE_BYTES = 100_000
 _INDEX_MAX = 10**18 - 1
 _NUMBER = {"type": "integer", "minimum": 1, "maximum": _INDEX_MAX}
-_positive = positive(_INDEX_MAX)
+_read_positive = positive(_INDEX_MAX)
 
 
 async def read_log(call: Call) -> Response:
@@ -29,54 +29,61 @@ async def read_log(call: Call) -> Response:
     node = await nodes.chosen(call)
     entries = call.client.log(call.given.get("from", 1), call.given.get("limit"), node)
     if call.wants_json:
-        return await answers.pieces(answers.json_list(_objects(entries)), JSON)
-    return await answers.pieces(_lines(entries), TEXT)
+        return await answers.pieces(answers.json_list(_object_pages(entries)), JSON)
+    return await answers.pieces(_text_pieces(entries), TEXT)
 
 
 async def _pages(entries: AsyncIterator[Entry]) -> AsyncIterator[list[tuple[Entry, list[str]]]]:
     """Yield pages of entries, each entry with the text of its commands."""
-    page, size = [], 0
+    page = []
+    page_bytes = 0
     async for entry in entries:
-        is_large = len(entry.payload) > _LARGE_BYTES
-        page.append(
-            (
-                entry,
-                await asyncio.to_thread(entry_commands, entry)
-                if is_large
-                else entry_commands(entry),
-            )
-        )
-        size += len(entry.payload)
-        if size > _PIECE_BYTES:
+        if len(entry.payload) > _LARGE_BYTES:
+            page.append((entry, await asyncio.to_thread(entry_commands, entry)))
+        else:
+            page.append((entry, entry_commands(entry)))
+        page_bytes += len(entry.payload)
+        if page_bytes > _PIECE_BYTES:
             yield page
-            page, size = [], 0
+            page = []
+            page_bytes = 0
     yield page
 
 
-async def _lines(entries: AsyncIterator[Entry]) -> AsyncGenerator[bytes, None]:
+async def _text_pieces(entries: AsyncIterator[Entry]) -> AsyncGenerator[bytes, None]:
     async for page in _pages(entries):
-        yield "".join(
-            [
-                f"{entry.index}.{offset} {entry.term} {text}\n"
-                for entry, texts in page
-                for offset, text in enumerate(texts)
-            ]
-        ).encode()
+        yield _page_text(page).encode()
 
 
-async def _objects(entries: AsyncIterator[Entry]) -> AsyncIterator[list[dict[str, Any]]]:
+def _page_text(page: list[tuple[Entry, list[str]]]) -> str:
+    """Return a line for each command in a page of entries."""
+    lines = []
+    for entry, commands in page:
+        for offset, command in enumerate(commands):
+            lines.append(f"{entry.index}.{offset} {entry.term} {command}\n")
+    return "".join(lines)
+
+
+async def _object_pages(entries: AsyncIterator[Entry]) -> AsyncIterator[list[dict[str, Any]]]:
     async for page in _pages(entries):
-        yield [
-            {
-                "index": entry.index,
-                "offset": offset,
-                "term": entry.term,
-                "kind": EntryKind(entry.kind).name.lower(),
-                "command": text,
-            }
-            for entry, texts in page
-            for offset, text in enumerate(texts)
-        ]
+        yield _page_objects(page)
+
+
+def _page_objects(page: list[tuple[Entry, list[str]]]) -> list[dict[str, Any]]:
+    """Return a JSON object for each command in a page of entries."""
+    objects = []
+    for entry, commands in page:
+        for offset, command in enumerate(commands):
+            objects.append(
+                {
+                    "index": entry.index,
+                    "offset": offset,
+                    "term": entry.term,
+                    "kind": EntryKind(entry.kind).name.lower(),
+                    "command": command,
+                }
+            )
+    return objects
 
 
 ROUTES = (
@@ -93,8 +100,8 @@ ROUTES = (
             )
         },
         (
-            Parameter("from", _positive, "index of the first log entry to return", _NUMBER),
-            Parameter("limit", _positive, "maximum number of log entries", _NUMBER),
+            Parameter("from", _read_positive, "index of the first log entry to return", _NUMBER),
+            Parameter("limit", _read_positive, "maximum number of log entries", _NUMBER),
             nodes.NODE,
         ),
     ),

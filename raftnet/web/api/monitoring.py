@@ -20,27 +20,28 @@ _ALL = "all"
 async def status(call: Call) -> Response:
     """Return the output of `mqclient why` and `mqclient status`."""
     report = await call.service.observer.explained()
-    found = report.status
+    cluster_status = report.status
     if call.wants_json:
-        return answers.document(found)
-    lines = [
-        *(finding.line for finding in report.findings),
-        "",
-        *status_lines(found),
-        *(node["error"] for node in found["nodes"] if not node["reachable"]),
-    ]
+        return answers.document(cluster_status)
+    lines = [finding.line for finding in report.findings]
+    lines.append("")
+    lines += status_lines(cluster_status)
+    lines += [node["error"] for node in cluster_status["nodes"] if not node["reachable"]]
     return answers.line("\n".join(lines))
 
 
 async def health(call: Call) -> Response:
     """Answer the health check of a load balancer or container."""
     serves, text = await call.service.shards.health()
-    return answers.line(text, 200 if serves else 503)
+    if serves:
+        return answers.line(text, 200)
+    return answers.line(text, 503)
 
 
 async def metrics(call: Call) -> Response:
     """Return the metrics for Prometheus."""
-    pieces = await call.service.scraper.text("queues" in call.given)
+    wants_all_queues = "queues" in call.given
+    pieces = await call.service.scraper.text(wants_all_queues)
     return await answers.pieces(_encoded(pieces), CONTENT_TYPE)
 
 
@@ -49,7 +50,7 @@ async def _encoded(pieces: Iterator[str]) -> AsyncGenerator[bytes, None]:
         yield piece.encode()
 
 
-def _which_queues(text: str) -> str:
+def _read_queues_parameter(text: str) -> str:
     if text != _ALL:
         raise MalformedError(f"expected {_ALL!r}, got {text[:50]!a}")
     return text
@@ -79,7 +80,7 @@ ROUTES = (
         (
             Parameter(
                 "queues",
-                _which_queues,
+                _read_queues_parameter,
                 "`all` reports every queue by name, not only the 500 with the most ready messages",
                 {"const": _ALL},
             ),

@@ -18,18 +18,18 @@ NODE = Parameter(
 
 
 async def chosen(call: Call) -> str | None:
-    """Return the address of the requested node, or None if the request names none."""
+    """Return the address of the requested node, or None if the request names none. Raises Problem
+    (404) if the address is not a node of this cluster."""
     address: str | None = call.given.get("node")
     if address is None or address in call.client.known_nodes:
         return address
     report = await call.service.observer.look()  # it may be a new member
-    known = dict.fromkeys(
-        (*call.client.known_nodes, *(member.address for member in report.view.members))
-    )
-    if address not in known:
+    members = [member.address for member in report.view.members]
+    known_addresses = dict.fromkeys((*call.client.known_nodes, *members))  # without duplicates
+    if address not in known_addresses:
         raise Problem(
             404,
             f"node: {address[:100]!a} is not a node of this cluster: choose one of "
-            f"{', '.join(known)}",
+            f"{', '.join(known_addresses)}",
         )
     return address

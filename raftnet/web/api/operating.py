@@ -13,16 +13,18 @@ from raftnet.web.http.messages import Problem, Response
 
 _NUMBER = {"type": "integer", "minimum": 1, "maximum": U64_MAX}
 _ADDRESS = {"type": "string", "maxLength": 255}
-_number = positive(U64_MAX)
+_read_limit = positive(U64_MAX)
 
 
 async def redrive(call: Call) -> Response:
     """Redrive all dead letters of a queue, the first few, or the ones with given ids."""
     given = call.given
     check_another(call, given.get("to"))
-    ids, limit = given.get("ids"), given.get("limit")
-    if ids is not None:
-        ids, limit = ids[:limit], None
+    ids = given.get("ids")
+    limit = given.get("limit")
+    if ids is not None:  # apply the limit to the ids here
+        ids = ids[:limit]
+        limit = None
     moved = await call.queue.redrive(given.get("to", ""), limit, ids)
     return answers.line(int(moved))
 
@@ -33,29 +35,33 @@ def _address(call: Call) -> str:
 
 async def add(call: Call) -> Response:
     """Add a node, without waiting until it has caught up."""
-    changed = await call.client.add(_address(call), learner="learner" in call.given, wait=False)
-    return answers.line(changed.text)
+    change = await call.client.add(_address(call), learner="learner" in call.given, wait=False)
+    return answers.line(change.text)
 
 
 async def remove(call: Call) -> Response:
     """Remove a node permanently."""
-    return answers.line((await call.client.remove(_address(call))).text)
+    change = await call.client.remove(_address(call))
+    return answers.line(change.text)
 
 
 async def transfer(call: Call) -> Response:
     """Transfer the leadership to the named voter."""
     if "to" not in call.given:
         raise Problem(400, "the new leader is missing: add ?to=HOST:PORT")
-    return answers.line((await call.client.transfer(call.given["to"])).text)
+    change = await call.client.transfer(call.given["to"])
+    return answers.line(change.text)
 
 
 async def snapshot(call: Call) -> Response:
-    """Take a snapshot on the leader, or on the chosen node."""
-    held = await call.client.snapshot(await nodes.chosen(call))
-    return answers.line(held.index)
+    """Take a snapshot on the leader, or on the chosen node. Return the index of its last entry."""
+    node = await nodes.chosen(call)
+    new_snapshot = await call.client.snapshot(node)
+    return answers.line(new_snapshot.index)
 
 
-def _line(text: str) -> dict[int, Answer | str]:
+def _text_answer(text: str) -> dict[int, Answer | str]:
+    """Return the description of a route's only response: status 200, with one line of text."""
     return {200: Answer(text, LINES)}
 
 
@@ -65,7 +71,7 @@ ROUTES = (
         "/queues/{queue}/redrive",
         redrive,
         "move the dead letters in this queue back to their original queues",
-        _line("the number of messages moved"),
+        _text_answer("the number of messages moved"),
         (
             Parameter(
                 "to",
@@ -76,7 +82,7 @@ ROUTES = (
             ),
             Parameter(
                 "limit",
-                _number,
+                _read_limit,
                 "maximum number of messages to move, from the front of the queue",
                 _NUMBER,
             ),
@@ -88,7 +94,7 @@ ROUTES = (
         "/cluster/members/{address}",
         add,
         "add the node at this address, which must be running with an empty data directory",
-        _line("a summary of the change; the node becomes a voter once it has caught up"),
+        _text_answer("a summary of the change; the node becomes a voter once it has caught up"),
         (Parameter("learner", str, "add the node as a permanent learner, which never votes"),),
     ),
     Route(
@@ -96,14 +102,14 @@ ROUTES = (
         "/cluster/members/{address}",
         remove,
         "remove a node permanently",
-        _line("a summary of the change"),
+        _text_answer("a summary of the change"),
     ),
     Route(
         "POST",
         "/cluster/leader",
         transfer,
         "transfer the leadership to another node",
-        _line("a summary of the change"),
+        _text_answer("a summary of the change"),
         (Parameter("to", read_address, "address of the voter that becomes the leader", _ADDRESS),),
     ),
     Route(
@@ -111,7 +117,7 @@ ROUTES = (
         "/cluster/snapshot",
         snapshot,
         "take a snapshot",
-        _line("the index of the last log entry in the snapshot"),
+        _text_answer("the index of the last log entry in the snapshot"),
         (nodes.NODE,),
     ),
 )

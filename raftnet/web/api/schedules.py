@@ -32,27 +32,29 @@ async def schedule(call: Call) -> Response:
         priority=given.get("priority", 0),
         ttl_s=given.get("ttl", 0.0),
     )
-    return Response(201 if has_changed else 204)
+    if has_changed:
+        return Response(201)
+    return Response(204)
 
 
 async def unschedule(call: Call) -> Response:
     """Remove a schedule."""
     if await call.queue.unschedule(call.name("name")):
         return Response(204)
-    raise _unknown(call)
+    raise _not_found(call)
 
 
 async def run_schedule(call: Call) -> Response:
     """Enqueue a schedule's message now."""
     message_id = await call.queue.run_schedule(call.name("name"))
     if message_id is None:
-        raise _unknown(call)
+        raise _not_found(call)
     if call.wants_json:
         return answers.document(enqueued_object([message_id], []), 201)
     return answers.line(str(message_id), 201)
 
 
-def _unknown(call: Call) -> Problem:
+def _not_found(call: Call) -> Problem:
     return Problem(
         404,
         f"this queue has no schedule {answers.name_text(call.names['name'])}: see GET /schedules",
@@ -61,18 +63,22 @@ def _unknown(call: Call) -> Problem:
 
 async def list_schedules(call: Call) -> Response:
     """List the schedules that the query selects."""
-    found = await call.client.schedules(call.given.get("queue"))
+    schedules = await call.client.schedules(call.given.get("queue"))
     if call.wants_json:
-        return await answers.objects(found, schedule_object)
-    return await answers.table(found, _cells)
+        return await answers.objects(schedules, schedule_object)
+    return await answers.table(schedules, _cells)
 
 
-def _cells(found: Schedule) -> list[str]:
-    """Return a row of the text listing. A rule and a zone may be any bytes, like the names."""
+def _cells(row: Schedule) -> list[str]:
+    """Return the columns of a schedule in the text listing. A rule and a zone may be any bytes,
+    like the names, so they are escaped too."""
     return [
-        *(answers.name_text(to_bytes(name)) for name in (found.queue, found.name)),
-        *(answers.name_text(to_bytes(text), " /+") for text in (found.rule, found.zone)),
-        *(str(time_s or "-") for time_s in (found.next, found.last)),
+        answers.name_text(to_bytes(row.queue)),
+        answers.name_text(to_bytes(row.name)),
+        answers.name_text(to_bytes(row.rule), safe=" /+"),
+        answers.name_text(to_bytes(row.zone), safe=" /+"),
+        str(row.next or "-"),
+        str(row.last or "-"),
     ]
 
 

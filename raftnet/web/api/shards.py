@@ -20,7 +20,7 @@ SHARD = Parameter(
     {"type": "integer", "minimum": 1, "maximum": SHARDS_MAX},
 )
 _ABOUT_A_CLUSTER = ("status", "metrics", "log", "cluster")  # first segments of paths
-_SHARD = {
+_SHARD_SCHEMA = {
     "type": "object",
     "required": ["number", "addresses", "leader", "slots", "moving"],
     "properties": {
@@ -34,7 +34,8 @@ _SHARD = {
 
 
 def with_shard(route: Route) -> Route:
-    """Add the parameter to a route that is about a cluster or one of its nodes."""
+    """Return the route with the parameter `shard` added, if it is about a cluster or one of its
+    nodes. Return any other route unchanged."""
     if route.words[0] in _ABOUT_A_CLUSTER or nodes.NODE in route.parameters:
         return route._replace(parameters=(*route.parameters, SHARD))
     return route
@@ -45,7 +46,8 @@ async def list_shards(call: Call) -> Response:
     rows = await shards.table(call.client)
     if call.wants_json:
         return answers.document({"shards": rows})
-    return answers.line("\n".join("\t".join(shards.cells(row)) for row in rows))
+    lines = ["\t".join(shards.cells(row)) for row in rows]
+    return answers.line("\n".join(lines))
 
 
 ROUTES = (
@@ -62,7 +64,7 @@ ROUTES = (
                     {
                         "type": "object",
                         "required": ["shards"],
-                        "properties": {"shards": {"type": "array", "items": _SHARD}},
+                        "properties": {"shards": {"type": "array", "items": _SHARD_SCHEMA}},
                     }
                 ),
             )

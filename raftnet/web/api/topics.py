@@ -12,7 +12,10 @@ from raftnet.web.http.messages import Problem, Response
 
 async def subscribe(call: Call) -> Response:
     """Subscribe the queue to the topic."""
-    return Response(201 if await call.queue.subscribe(call.name("topic")) else 204)
+    is_new = await call.queue.subscribe(call.name("topic"))
+    if is_new:
+        return Response(201)
+    return Response(204)
 
 
 async def unsubscribe(call: Call) -> Response:
@@ -28,14 +31,16 @@ async def unsubscribe(call: Call) -> Response:
 
 async def list_subscriptions(call: Call) -> Response:
     """List the subscriptions that the query selects."""
-    found = await call.client.subscriptions(call.given.get("topic"), call.given.get("queue"))
+    subscriptions = await call.client.subscriptions(
+        call.given.get("topic"), call.given.get("queue")
+    )
     if call.wants_json:
-        return await answers.objects(found, subscription_object)
-    return await answers.table(found, _cells)
+        return await answers.objects(subscriptions, subscription_object)
+    return await answers.table(subscriptions, _cells)
 
 
-def _cells(pair: tuple[str, str]) -> list[str]:
-    return [answers.name_text(to_bytes(name)) for name in pair]
+def _cells(topic_and_queue: tuple[str, str]) -> list[str]:
+    return [answers.name_text(to_bytes(name)) for name in topic_and_queue]
 
 
 ROUTES = (
