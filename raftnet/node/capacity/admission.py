@@ -1,18 +1,22 @@
 """Admission: the leader accepts a request that adds data only if it fits on every voter.
 
-A request fits if the last measurement, the estimates of all requests that were not applied then,
-and its own estimate (memorygrowth.py) stay below a line. If only the others are in its way, it
-waits until they are applied and measured. A new leader has applied all inherited entries before it
-serves, and measures then. Requests that add no data are counted too, but not refused: they turn the
-throttle on before they can fill the memory (allowances.py).
+A request fits if three amounts together stay below the *line*, a percentage of the memory limit:
+the last measurement, the *pending* bytes (the estimates of all requests that were not applied at
+that measurement), and the request's own estimate (memorygrowth.py). If only pending requests are in
+its way, it waits until they are applied and measured. A new leader has applied all inherited
+entries before it serves, and measures then. Requests that add no data are counted too, but not
+refused: they turn the throttle on before they can fill the memory (allowances.py).
 
-With plenty of room, the gateway counts a small request by its size alone, as the worst request of
-that size, and asks nobody (`Gateway.spare_bytes`).
+If there is plenty of room, Admission grants the gateway some *spare* memory
+(`Gateway.spare_bytes`). While that lasts, the gateway counts a small request by its size alone, as
+the worst request of that size, and does not call Admission.
 
-Only a scan of all names could tell the size of a parcel. So a PACK is never refused: the leader
-lowers its limit to what fits, and applying it compares the size with that.
+A *parcel* is the data that a PACK collects for a move to another shard. Only a scan of all names
+could tell its size. So a PACK is never refused: the leader lowers the PACK's size limit to what
+fits, and the machine compares the parcel with that limit when it applies the PACK.
 
-Zone data differs between machines, so a schedule's zone is checked here too, and not when applying.
+Time zone data differs between machines, so a schedule's zone is checked here too, and not when the
+command is applied.
 """
 
 from collections import deque
@@ -30,13 +34,13 @@ from raftnet.wire.operations import RELIEVING
 from raftnet.wire.requests import NO_SESSION, REQUEST, REQUEST_HEAD_BYTES
 from raftnet.wire.text.describevalues import describe_name
 
-_MEASURE_MS = 10  # between two measurements for requests
-_WAIT_MS_MAX = 2_000  # without progress; then BUSY
-_SPARE_DIVISOR = 4  # of the room, for requests that are counted by their size
-_CLIENTS_DIVISOR = 10  # of the limit, for sessions and waits, once it is reached
-_CLOSED_BYTES = 46
-_UNACKNOWLEDGED_MAX = 100  # replies of one session, once the limit is reached
-_OPERATION_AT = REQUEST_HEAD_BYTES + 4
+_MEASURE_MS = 10  # the shortest time between two measurements that requests cause
+_WAIT_MS_MAX = 2_000  # a request that waits this long without progress is refused with BUSY
+_SPARE_DIVISOR = 4  # the gateway's spare memory is this fraction of the free memory
+_CLIENTS_DIVISOR = 10  # at the memory limit, sessions and waits may use this fraction of it
+_CLOSED_SESSION_BYTES = 46
+_UNACKNOWLEDGED_MAX = 100  # at the memory limit, the most stored replies of one session
+_OPERATION_AT = REQUEST_HEAD_BYTES + 4  # the offset of a request's first command, after its length
 _SESSIONS_TEXT = (
     "memory is full, and sessions use much of it: reuse one client per program, "
     "close it on exit and acknowledge its replies; an idle session expires after 10 "
@@ -45,32 +49,37 @@ _SESSIONS_TEXT = (
 
 _Refusal = tuple[ErrorCode, str]
 _Request = tuple[object, int, bytes]  # client, request id, body
+# The request must wait. It gets this refusal only if it cannot wait any longer.
 _WAIT = (ErrorCode.BUSY, "earlier requests may need the memory that is left: retry later")
 
 
 class Admission:
-    """The account of one node while it is the leader."""
+    """Accounts for the memory that requests need, while this node is the leader."""
 
     def __init__(self, state: NodeState, gateway: Gateway, memory: Memory) -> None:
+        config = state.config.memory
         self._state = state
         self._gateway = gateway
         self._memory = memory
-        self._config = config = state.config.memory
+        self._config = config
         self._allowances = Allowances(state, gateway, memory)
         # A request may pass full_percent, but must leave the whole reserve.
         self._line_percent = config.reserve_end_percent_max - config.reserve_percent
-        self._lowest_percent = 0  # of this term's usage, but at least 100; 0: not known
-        self._granted_bytes = 0  # `gateway.spare_bytes`, were nothing pending
-        self._linking: list[tuple[Waiter, int]] = []  # requests in flight, with `Growth.links`
-        self._links = 0  # their sum
-        self._much_bytes = 0  # pending, from which a new measurement is useful
+        self._lowest_percent = 0  # the lowest usage in this term, but at least 100; 0: not known
+        self._granted_bytes = 0  # what `gateway.spare_bytes` would be if nothing were pending
+        # The requests in flight that add links (see Growth), each with the number that it adds.
+        self._linking: list[tuple[Waiter, int]] = []
+        self._links = 0  # the sum of those numbers
+        self._remeasure_bytes = 0  # if more than this is pending, a new measurement is useful
         self._measured_ms: int | None = None  # None: measure before the next request
-        # Requests that wait, by session, and when the first of each began to.
+        # The following dicts are keyed by `_order_key`, which is usually the session.
         self._waiting: dict[object, deque[_Request]] = {}
         self._waiting_bytes = 0
-        self._since_ms: dict[object, int] = {}
-        self._unfinished: dict[object, tuple[bytes, Growth]] = {}  # estimates that take turns
-        gateway.gate, gateway.spare_bytes = self, 0
+        self._waiting_since_ms: dict[object, int] = {}  # when the first request began to wait
+        # Requests whose estimate takes several loop turns: the body, and the estimate so far.
+        self._unfinished: dict[object, tuple[bytes, Growth]] = {}
+        gateway.gate = self
+        gateway.spare_bytes = 0
         memory.on_change = self._forget_measurement
 
     # --- the account
@@ -81,33 +90,43 @@ class Admission:
         return self._granted_bytes - self._gateway.spare_bytes
 
     def _grant(self, spare_bytes: int, pending_bytes: int) -> None:
-        self._granted_bytes, self._gateway.spare_bytes = spare_bytes, spare_bytes - pending_bytes
+        """Grant the gateway `spare_bytes`, of which `pending_bytes` are already spent."""
+        self._granted_bytes = spare_bytes
+        self._gateway.spare_bytes = spare_bytes - pending_bytes
 
     def _forget_measurement(self) -> None:
         self._measured_ms = None
         self._grant(0, self._pending_bytes)
 
     def _measure(self) -> None:
+        """Measure the memory, recount the requests in flight, and renew the gateway's grant."""
         memory = self._memory
         memory.measure()
         admitted = self._gateway.admitted()
         if self._linking:
             in_flight = set(admitted)
-            self._linking = [each for each in self._linking if each[0] in in_flight]
+            self._linking = [
+                (waiter, links) for waiter, links in self._linking if waiter in in_flight
+            ]
             self._links = sum([links for _, links in self._linking])
         self._measured_ms = self._state.now_ms
         percent = max(memory.percent, 100)
         self._lowest_percent = min(self._lowest_percent or percent, percent)
-        has_plenty = not (memory.refusal or self._waiting or self._state.memory_note)
-        room = memory.left_bytes(memory.full_percent) if has_plenty else 0
-        self._much_bytes = memory.left_bytes(self._line_percent) // (2 * _SPARE_DIVISOR)
-        self._grant(room // _SPARE_DIVISOR, sum([waiter.growth for waiter in admitted]))
 
-    def _estimate(self) -> Growth:
+        if memory.refusal or self._waiting or self._state.memory_note:
+            room = 0  # memory is short, so every request must be estimated here
+        else:
+            room = memory.left_bytes(memory.full_percent)
+        self._remeasure_bytes = memory.left_bytes(self._line_percent) // (2 * _SPARE_DIVISOR)
+        pending_bytes = sum([waiter.growth for waiter in admitted])
+        self._grant(room // _SPARE_DIVISOR, pending_bytes)
+
+    def _new_estimate(self) -> Growth:
         """Return an empty estimate, after a new measurement if much is pending."""
         state = self._state
         if self._measured_ms is None or (
-            self._granted_bytes - self._gateway.spare_bytes > self._much_bytes
+            # This is `_pending_bytes`, without the cost of the call.
+            self._granted_bytes - self._gateway.spare_bytes > self._remeasure_bytes
             and state.now_ms >= self._measured_ms + _MEASURE_MS
         ):
             self._measure()
@@ -116,83 +135,118 @@ class Admission:
     # --- for the gateway
 
     def admits(self, waiter: Waiter, body: bytes) -> int | None:
-        """Count the next request of a session, and return the memory for its reply and leases. Or
-        else refuse it or let it wait, and return None."""
+        """Decide whether to admit the next request of a session.
+
+        If it is admitted, count it and return the memory for its reply and leases, in bytes. Return
+        None if the request was refused, has to wait, or was replaced by a smaller PACK.
+        """
         if self._waiting and self.holds(waiter, body):
             return None
-        growth = self._estimate()
-        if self._unfinished and (begun := self._unfinished.pop(_key_of(waiter), None)):
-            growth = begun[1] if begun[0] is body else growth
-        if not growth.add_request(body):
-            self._unfinished[_key_of(waiter)] = body, growth
-            self._since_ms.setdefault(_key_of(waiter), self._state.now_ms)
+        growth = self._new_estimate()
+        if self._unfinished and _order_key(waiter) in self._unfinished:
+            begun_body, begun_growth = self._unfinished.pop(_order_key(waiter))
+            if begun_body is body:
+                growth = begun_growth
+        if not growth.add_request(body):  # the estimate continues in the next turn
+            self._unfinished[_order_key(waiter)] = body, growth
+            self._waiting_since_ms.setdefault(_order_key(waiter), self._state.now_ms)
             self._let_wait(waiter, body)
             return None
-        if growth.zones and (text := self._why_unknown_zone(growth.zones, body)):
-            self._gateway.refuse(waiter.client, waiter.request_id, ErrorCode.BAD_REQUEST, text)
-            return None
-        if growth.parcel_limit and (lowered := self._with_lower_limit(body)) != body:
-            self._gateway.request(waiter.client, waiter.request_id, lowered)
-            return None
+
+        if growth.zones:
+            text = self._why_unknown_zone(growth.zones, body)
+            if text:
+                self._gateway.refuse(waiter.client, waiter.request_id, ErrorCode.BAD_REQUEST, text)
+                return None
+        if growth.parcel_limit:
+            lowered = self._with_lower_limit(body)
+            if lowered != body:
+                self._gateway.request(waiter.client, waiter.request_id, lowered)
+                return None
+
         waiter.growth = growth.bytes + growth.others
         if waiter.growth >= self._gateway.spare_bytes and not self._has_room(waiter, body, growth):
             return None
         if growth.changes_links:
-            self._linking.append((waiter, max(growth.links - self._links, 1)))
-            self._links += self._linking[-1][1]
+            added_links = max(growth.links - self._links, 1)
+            self._linking.append((waiter, added_links))
+            self._links += added_links
         return growth.others
 
     def _why_unknown_zone(self, zones: list[bytes], body: bytes) -> str:
-        """Return the error for the first zone that this node lacks, or "". If another shard owns
-        the request, its leader decides."""
-        find, shards = self._state.calendar.zone, self._state.machine.shards
-        unknown = next((zone for zone in zones if not find(zone.decode(errors="replace"))), None)
-        if unknown is None or shards.number and shards.moved_reply(body):
+        """Return the error for the first time zone that this node lacks, or "" if it has them all.
+
+        Also return "" if another shard owns the request, because that shard's leader decides.
+        """
+        find_zone = self._state.calendar.zone
+        missing_zones = (zone for zone in zones if not find_zone(zone.decode(errors="replace")))
+        unknown = next(missing_zones, None)
+        if unknown is None or self._belongs_to_other_shard(body):
             return ""
-        return f"the leader does not know the time zone {describe_name(unknown)}: " + (
-            "use a name from the IANA database, such as America/New_York, or update tzdata on "
-            "every node"
-            if find("Europe/London")
-            else "it has no time zone data; install tzdata on every node, or use UTC"
-        )
+        problem = f"the leader does not know the time zone {describe_name(unknown)}: "
+        if find_zone("Europe/London"):  # any well-known zone shows that there is zone data
+            return problem + (
+                "use a name from the IANA database, such as America/New_York, or update tzdata on "
+                "every node"
+            )
+        return problem + "it has no time zone data; install tzdata on every node, or use UTC"
+
+    def _belongs_to_other_shard(self, body: bytes) -> bool:
+        shards = self._state.machine.shards
+        return bool(shards.number and shards.moved_reply(body))
 
     def _with_lower_limit(self, body: bytes) -> bytes:
-        """Return a request with a PACK whose parcel fits on every voter."""
+        """Return a PACK request with its limit lowered, so that the parcel fits on every voter."""
         if self._measured_ms != self._state.now_ms:
             self._measure()
-        return body[:REQUEST_HEAD_BYTES] + moves.limited(
-            body[REQUEST_HEAD_BYTES:], self._memory.parcel_bytes(self._pending_bytes)
-        )
+        parcel_bytes = self._memory.parcel_bytes(self._pending_bytes)
+        return body[:REQUEST_HEAD_BYTES] + moves.limited(body[REQUEST_HEAD_BYTES:], parcel_bytes)
 
     def _has_room(self, waiter: Waiter, body: bytes, growth: Growth) -> bool:
-        """Decide about a request that does not fit into the spare memory."""
-        state, memory, shards = self._state, self._memory, self._state.machine.shards
-        refusal = self._why_not(growth) if growth.brought else None
+        """Return whether to admit a request that does not fit into the spare memory.
+
+        If the result is False, the request has been refused or made to wait.
+        """
+        memory = self._memory
+        refusal = None
+        if growth.brought:
+            refusal = self._why_no_data(growth)
         if refusal is None and memory.percent >= 100:
             refusal = self._why_no_session(body)
-        if refusal is None or shards.number and shards.moved_reply(body):  # its owner may fit it
-            if growth.others > growth.bytes and (
-                self._pending_bytes + waiter.growth > memory.left_bytes(memory.full_percent)
-            ):
-                self._allowances.start(self._pending_bytes)
+
+        # A request for another shard is not refused, because it may fit there.
+        if refusal is None or self._belongs_to_other_shard(body):
+            if growth.others > growth.bytes:  # it needs memory mostly for leases and replies
+                needed_bytes = self._pending_bytes + waiter.growth
+                if needed_bytes > memory.left_bytes(memory.full_percent):
+                    self._allowances.start(self._pending_bytes)
             return True
-        if refusal is _WAIT and state.now_ms < _WAIT_MS_MAX + self._since_ms.setdefault(
-            _key_of(waiter), state.now_ms
-        ):
-            self._let_wait(waiter, body)
-        else:
-            self._gateway.refuse(waiter.client, waiter.request_id, *refusal)
+
+        if refusal is _WAIT:
+            now_ms = self._state.now_ms
+            since_ms = self._waiting_since_ms.setdefault(_order_key(waiter), now_ms)
+            if now_ms < since_ms + _WAIT_MS_MAX:
+                self._let_wait(waiter, body)
+                return False
+        self._gateway.refuse(waiter.client, waiter.request_id, *refusal)
         return False
 
     def _let_wait(self, waiter: Waiter, body: bytes) -> None:
-        self._waiting[_key_of(waiter)] = deque()
+        """Make a request the first one of its session that waits.
+
+        The gateway loses its spare memory, so that it passes all later requests to `admits`.
+        """
+        self._waiting[_order_key(waiter)] = deque()
         self._grant(0, self._pending_bytes)
         self._state.due_ms = 0
         self.holds(waiter, body)
 
     def holds(self, waiter: Waiter, body: bytes) -> bool:
-        """Let a request wait if an earlier one of its session does, and return whether it does."""
-        requests = self._waiting.get(_key_of(waiter))
+        """Queue a request if an earlier one of its session waits, and return whether one does.
+
+        If too many bytes are waiting, the request is refused instead of queued.
+        """
+        requests = self._waiting.get(_order_key(waiter))
         if requests is None:
             return False
         if self._waiting_bytes > self._state.config.gateway.waiting_bytes_max:
@@ -205,16 +259,25 @@ class Admission:
     def drop(self, clients: Collection[object]) -> None:
         """Forget the waiting requests of clients that have lost their rights."""
         for key, requests in self._waiting.items():
-            self._waiting_bytes -= sum([len(each[2]) for each in requests if each[0] in clients])
-            self._waiting[key] = deque(each for each in requests if each[0] not in clients)
+            kept: deque[_Request] = deque()
+            for client, request_id, body in requests:
+                if client in clients:
+                    self._waiting_bytes -= len(body)
+                else:
+                    kept.append((client, request_id, body))
+            self._waiting[key] = kept
 
-    def _why_not(self, growth: Growth) -> _Refusal | None:
-        """Return the refusal of a request that brings data, or None if it fits."""
-        memory, needed = self._memory, growth.bytes
+    def _why_no_data(self, growth: Growth) -> _Refusal | None:
+        """Return the refusal of a request that adds data, or None if the request fits.
+
+        The result is _WAIT if the request may fit once the pending requests are applied.
+        """
+        memory = self._memory
+        needed = growth.bytes
         if growth.is_exchange():
             needed = growth.net_bytes
             left = memory.left_bytes(self._lowest_percent + self._config.exchange_percent)
-        elif memory.refusal:
+        elif memory.refusal:  # memory or a disk is full
             if memory.reserve.admit(growth):
                 return None
             left = 0
@@ -222,92 +285,108 @@ class Admission:
             left = memory.left_bytes(self._line_percent)
         if needed <= max(left - self._pending_bytes, 0):
             return None
-        if needed <= left or self._links:  # the estimate is smaller once these are applied
+        if needed <= left or self._links:  # the estimate is smaller once the links are applied
             return _WAIT
         return memory.why_not_fitting(needed, self._line_percent)
 
     def _why_no_session(self, body: bytes) -> _Refusal | None:
-        """Stop the growth of sessions, if they have a part in reaching the limit."""
+        """Return the refusal of a request that would make the sessions grow, or None.
+
+        This is called at the memory limit. It refuses another reply for a session that has too many
+        unacknowledged ones, and a new session if sessions already use much of the memory.
+        """
         machine = self._state.machine
         sessions = machine.sessions
         session_id, _, acknowledged, _ = REQUEST.unpack_from(body)
         session = sessions.by_id.get(session_id)
-        if session_id == NO_SESSION or not RELIEVING.isdisjoint(
-            body[_OPERATION_AT : _OPERATION_AT + 1]
-        ):
+        first_operation = body[_OPERATION_AT : _OPERATION_AT + 1]  # empty if there is no command
+        if session_id == NO_SESSION or not RELIEVING.isdisjoint(first_operation):
             return None
         if session is not None:
+            # The request is allowed if it frees the oldest stored reply by acknowledging it.
             is_refused = len(session.firsts) >= _UNACKNOWLEDGED_MAX and (
                 acknowledged < session.firsts[0] or session.replies[0] is None
             )
         else:
-            is_refused = (
+            used_bytes = (
                 SESSION_BYTES * len(sessions.by_id)
-                + _CLOSED_BYTES * len(sessions.closed)
+                + _CLOSED_SESSION_BYTES * len(sessions.closed)
                 + WAIT_BYTES * len(machine.executor.waits.pending)
-                > self._memory.smallest_limit // _CLIENTS_DIVISOR
             )
-        return (ErrorCode.SESSION_LIMIT, _SESSIONS_TEXT) if is_refused else None
+            is_refused = used_bytes > self._memory.smallest_limit // _CLIENTS_DIVISOR
+        if is_refused:
+            return ErrorCode.SESSION_LIMIT, _SESSIONS_TEXT
+        return None
 
     # --- for the leader
 
     def admit_tick(self, command: bytes) -> int | None:
-        """Count a TICK with its length and return its estimate, or None if it does not fit."""
-        growth = self._estimate()
+        """Count a TICK and return its estimate in bytes, or None if it does not fit.
+
+        `command` begins with its length field.
+        """
+        growth = self._new_estimate()
         growth.add(command[_OPERATION_AT - REQUEST_HEAD_BYTES :])
-        if growth.brought and growth.bytes > (
-            self._memory.left_bytes(self._line_percent) - self._pending_bytes
-        ):
-            return None
+        if growth.brought:
+            left_bytes = self._memory.left_bytes(self._line_percent) - self._pending_bytes
+            if growth.bytes > left_bytes:
+                return None
         self._gateway.spare_bytes -= growth.bytes
         return growth.bytes
 
     @property
     def due_ms(self) -> int | None:
-        """When `tick` must be called for the requests that wait."""
+        """When `tick` must be called for the waiting requests, or None if none waits."""
         if not self._waiting:
             return None
-        return self._state.now_ms + (0 if self._unfinished else _MEASURE_MS)
+        if self._unfinished:
+            return self._state.now_ms
+        return self._state.now_ms + _MEASURE_MS
 
     @property
     def is_busy(self) -> bool:
         """Whether `tick` has anything to do."""
-        return bool(self._since_ms) or self._allowances.is_due
+        return bool(self._waiting_since_ms) or self._allowances.is_due
 
     def tick(self) -> None:
-        """Keep the throttle up to date, and try the waiting requests again. The node must be
-        serving, and the machine not lent."""
+        """Keep the throttle up to date, and try the waiting requests again.
+
+        The node must be serving, and the machine must not be lent to another thread.
+        """
         if self._allowances.is_due:
             if self._measured_ms is None:
                 self._measure()
-            self._allowances.update(
-                self._pending_bytes, max(0, self._memory.percent - self._lowest_percent)
-            )
+            excess_percent = max(0, self._memory.percent - self._lowest_percent)
+            self._allowances.update(self._pending_bytes, excess_percent)
         if self._waiting and self._state.now_ms >= (self._measured_ms or 0) + _MEASURE_MS:
             self._measure()
-            for key in sorted(self._waiting, key=self._since_ms.__getitem__):
+            longest_waiting_first = sorted(self._waiting, key=self._waiting_since_ms.__getitem__)
+            for key in longest_waiting_first:
                 self._try_again(key)
         else:
-            for key in [key for key in self._waiting if key in self._unfinished]:
+            # An unfinished estimate continues without waiting for a measurement.
+            unfinished_keys = [key for key in self._waiting if key in self._unfinished]
+            for key in unfinished_keys:
                 self._try_again(key)
         if not self._waiting:
-            self._since_ms.clear()
+            self._waiting_since_ms.clear()
             self._unfinished.clear()
 
     def _try_again(self, key: object) -> None:
+        """Resubmit the waiting requests of one session in order, until one has to wait again."""
         requests = self._waiting.pop(key)
         while requests:
             client, request_id, body = requests.popleft()
             self._waiting_bytes -= len(body)
             if not self._gateway.request(client, request_id, body):
                 self._gateway.refuse(client, request_id, *_WAIT)
-            if key in self._waiting:
+            if key in self._waiting:  # the request waits again, and the others stay behind it
                 self._waiting[key] += requests
                 return
-            self._since_ms.pop(key, None)
+            self._waiting_since_ms.pop(key, None)
 
     def close(self, leader: str) -> None:
-        """End the term: the requests that wait were not executed."""
+        """End the term. Refuse the waiting requests, which were not executed, and name `leader`."""
         for requests in self._waiting.values():
             for client, request_id, _ in requests:
                 self._gateway.refuse(
@@ -317,12 +396,19 @@ class Admission:
                     "this node is no longer the leader",
                     leader,
                 )
-        self._waiting, self._since_ms, self._unfinished, self._linking = {}, {}, {}, []
-        self._waiting_bytes = self._lowest_percent = self._links = 0
+        self._waiting = {}
+        self._waiting_since_ms = {}
+        self._unfinished = {}
+        self._linking = []
+        self._waiting_bytes = 0
+        self._lowest_percent = 0
+        self._links = 0
         self._allowances.close()
         self._forget_measurement()
 
 
-def _key_of(waiter: Waiter) -> object:
-    """Return the name of the requests that must keep their order."""
-    return waiter.client if waiter.session == NO_SESSION else waiter.session
+def _order_key(waiter: Waiter) -> object:
+    """Return the key shared by requests that must keep their order: the session, or the client."""
+    if waiter.session == NO_SESSION:
+        return waiter.client
+    return waiter.session

@@ -20,25 +20,21 @@ class Reserve:
         self._spent_bytes = 0  # admitted, and possibly not yet measured
 
     def measured(self) -> None:
-        """Forget half of the recent writes. The other half allows for nodes that lag."""
+        """Forget half of the recent writes, because a new measurement includes them.
+
+        The other half allows for nodes that lag.
+        """
         self._spent_bytes //= 2
 
     def admit(self, growth: Growth) -> bool:
         """Return whether a request may use the reserve, and if so, count it."""
-        must_stay = max(
-            [
-                queue.size_bytes
-                + queue.away_bytes
-                + PLAIN_BYTES * queue.held()
-                + self.keys_only_bytes
-                for queue in growth.targets.values()
-            ],
-            default=0,
-        )
-        if (
-            growth.largest > _SMALL_BYTES
-            or growth.bytes + must_stay > self.free_bytes - self._spent_bytes
-        ):
+        # Each queue that gets messages must be smaller than the rest of the reserve.
+        must_stay_free = 0
+        for queue in growth.targets.values():
+            queue_bytes = queue.size_bytes + queue.away_bytes + PLAIN_BYTES * queue.held()
+            must_stay_free = max(must_stay_free, queue_bytes + self.keys_only_bytes)
+        left_bytes = self.free_bytes - self._spent_bytes
+        if growth.largest > _SMALL_BYTES or growth.bytes + must_stay_free > left_bytes:
             return False
         self._spent_bytes += growth.bytes
         return True
