@@ -1,10 +1,10 @@
 """The memory and disk space that the nodes have left, and the refusal of growth.
 
-Each node measures its own. The leader also asks the voters, which hold the same queues and keys.
-If one of them is nearly full, a request that would make these grow is refused before it is
-proposed (admission.py); all others continue, so that consumers can make room. Requests are accepted
-again only when clearly less is in use, or the limit would come and go with every message. Meanwhile
-small writes can use a reserve (memoryreserve.py).
+Each node measures its own usage. The leader also asks the other voters for *reports* of theirs,
+because they hold the same queues and keys. If one voter is nearly full, a request that would make
+the state grow is refused before it is proposed (admission.py). All other requests continue, so that
+consumers can make room. Growth is accepted again only when clearly less is in use, or the refusal
+would come and go with every message. Meanwhile small writes can use a reserve (memoryreserve.py).
 
 A voter that is behind or unreachable must have memory for the leader's state, so that is compared
 with the limit that the voter last reported. A node that installs a snapshot holds two states for a
@@ -13,6 +13,8 @@ moment, and repeats its previous report. A leader never does, because it goes on
 A disk counts as full when it has just enough room for the next snapshot of each voter on it
 (snapshots/footprint.py). A voter that is unreachable, or cannot write at all, does not count: the
 cluster continues without it, and its operator must free space in any case.
+
+A *parcel* is the data that a move carries from one shard to another.
 """
 
 from collections.abc import Callable
@@ -48,22 +50,24 @@ from raftnet.wire.text.limits import (
 _MB = 1_000_000
 # While memory is full, the recent changes of keys and the cached log entries may each take this
 # fraction of the limit. A small entry needs several times the memory of its data.
-_CHANGES_DIVISOR, _ENTRIES_DIVISOR = 200, 800
-_DRAINED_ENTRIES_BYTES = 64 * 1024  # of log entries that stay cached after a drain
+_CHANGES_DIVISOR = 200
+_ENTRIES_DIVISOR = 800
+_DRAINED_ENTRIES_BYTES = 64 * 1024  # this much of the log stays cached after a drain
 _DISK_GROWTH = 4  # a byte of state uses disk space this many times faster than memory
 _PACK_FACTOR = 2  # PACK needs this many times the size of its parcel in memory
-_DISK_COPIES = 3  # of an installed parcel: in the log, in the snapshot and in pages
+_DISK_COPIES = 3  # an installed parcel is in the log, in the snapshot and in pages
 # A node without data uses this much, and an eighth of its limit for caches.
-_EMPTY_BYTES, _EMPTY_DIVISOR = 32 * MIB, 8
+_EMPTY_BYTES = 32 * MIB
+_EMPTY_DIVISOR = 8
 _ADVICE = "consume or delete messages or keys, or restart the nodes with a higher --memory"
 
-# Gives the bytes that this process has in use. Where these are at least so many as it is given, it
-# looks closely, and returns to the system what is free.
+# Returns the bytes that this process uses. If the usage is at least the argument, the function
+# measures precisely, and returns free memory to the system.
 Measure = Callable[[int], int]
 
 
 class _Level(IntEnum):
-    """How much is in use."""
+    """How close a resource is to its limit."""
 
     ROOM = 0
     SHORT = 1  # people are warned
@@ -71,11 +75,11 @@ class _Level(IntEnum):
 
 
 class _Use(NamedTuple):
-    """What a node uses of what it, or another one, may use."""
+    """A number of bytes in use, compared with the limit of the node at `address`."""
 
     used: int  # bytes
     limit: int  # bytes, above 0
-    address: str  # whose limit it is
+    address: str
 
     @property
     def percent(self) -> int:
@@ -93,9 +97,10 @@ class _Gauge:
         self._config = config
         self._reserve_end_percent = 0  # of the limit; set when the resource becomes full
         self.level = _Level.ROOM
-        self.reserve_bytes = self.keys_only_bytes = 0
-        self.left_bytes = 0  # until it is full
-        self.refusal = ""  # for clients, while it is full
+        self.reserve_bytes = 0  # the unused part of the reserve
+        self.keys_only_bytes = 0  # the last part of the reserve, which enqueues may not use
+        self.left_bytes = 0  # until the resource is full
+        self.refusal = ""  # the error text for clients while the resource is full
 
     def judge(self, uses: list[_Use], leads: bool) -> _Use:
         """Set the level by the use that is nearest to its limit, and return that use."""
@@ -116,11 +121,20 @@ class _Gauge:
         return worst
 
     def _level_at(self, percent: int) -> _Level:
-        """A level that was reached is left only clearly below where it begins."""
-        config, level = self._config, self.level
-        if percent >= config.full_percent - config.margin_percent * (level == _Level.FULL):
+        """Return the level for this usage.
+
+        A level that was reached ends only `margin_percent` below the usage at which it begins.
+        """
+        config = self._config
+        full_from = config.full_percent
+        if self.level == _Level.FULL:
+            full_from -= config.margin_percent
+        if percent >= full_from:
             return _Level.FULL
-        if percent >= config.warn_percent - config.margin_percent * (level != _Level.ROOM):
+        short_from = config.warn_percent
+        if self.level != _Level.ROOM:
+            short_from -= config.margin_percent
+        if percent >= short_from:
             return _Level.SHORT
         return _Level.ROOM
 
@@ -136,52 +150,67 @@ class Memory:
         self._snapshots = snapshots
         self._config = state.config.memory
         self._measure = measure if self._config.limit_bytes else None
-        self._used = 0  # bytes, as seen last
-        self._told: dict[str, MemoryUse] = {}  # by other voters; by the address asked
-        self._used_then: dict[str, int] = {}  # by this node, when each of them told
-        self._disks: dict[str, DiskUse] = {}  # by the address asked
-        self._older: set[str] = set()  # those that do not know the question
-        self._asked_term = 0  # in which the voters were last asked
-        self._memory, self._disk = _Gauge(self._config), _Gauge(self._config)
-        self.refusal = ""  # for clients; "": nothing is refused
+        self._used = 0  # this node's bytes in use, as last measured
+
+        # The other voters, by the address at which they were asked.
+        self._reports: dict[str, MemoryUse] = {}
+        self._own_used_at_report: dict[str, int] = {}  # `_used` when each report arrived
+        self._disks: dict[str, DiskUse] = {}
+        self._too_old: set[str] = set()  # nodes whose release does not know the MEMORY frame
+        self._asked_term = 0  # the term in which the voters were last asked
+
+        self._memory = _Gauge(self._config)
+        self._disk = _Gauge(self._config)
+        self.refusal = ""  # the error text for clients; "": nothing is refused
         self.reserve = Reserve()
-        self.on_change: Callable[[], None] = lambda: None  # after each new judgement
-        self.percent = 0  # of its limit, that the fullest voter uses
+        self.on_change: Callable[[], None] = lambda: None  # called after each `_judge`
+        self.percent = 0  # the usage of the fullest voter, in percent of its limit
         self.full_percent = self._config.full_percent
-        self._uses: list[_Use] = []  # of the voters; empty if they are not known
-        self._most_bytes = 0  # of the state, since memory was last returned
-        self._has_shrunk = False  # since the last compaction of the log
-        self._snapshot_index = 0  # as of the last look without a compaction
+        self._uses: list[_Use] = []  # the voters' memory usage; empty if it is not known
+
+        self._peak_state_bytes = 0  # since free memory was last returned to the system
+        self._has_shrunk = False  # whether the state has shrunk since the log was last compacted
+        self._snapshot_index = 0  # as of the last `look` during which no snapshot was in progress
+
         # Moves stop a little before the warning, because measurements vary and caches still grow.
         self._move_percent = self._config.warn_percent - self._config.reserve_percent
-        self._disk_room = UNLIMITED_BYTES  # the largest parcel that stays below that
-        self._moves = 0, True  # the last install, and whether no parcel waits
+        self._disk_room = UNLIMITED_BYTES  # the largest parcel that keeps all disks below that
+        # The index of the last entry that added slots, and whether this shard holds no parcel.
+        self._move_progress = 0, True
         self.disk_tables: list[Table] = []  # for STATISTICS, while a disk is nearly full
 
-    # --- looking
+    # --- measuring
 
     @property
     def is_new_leader(self) -> bool:
-        """Whether `look` is due at once, because a follower may be full."""
+        """Whether this node leads a term in which it has not asked the voters yet.
+
+        `look` is then due at once, because a follower may be full.
+        """
         return self._state.serving_term not in (0, self._asked_term) and self._is_measured
 
     @property
     def _is_measured(self) -> bool:
+        """Whether this node knows its memory usage or its free disk space."""
         return self._measure is not None or self._state.disk_free_bytes is not None
 
     def look(self) -> int:
-        """See what is in use, and ask the voters; the next look is to follow in so many ms."""
-        state, look_ms = self._state, self._config.look_ms
+        """Measure the usage, and update the refusal. A leader also asks the voters for reports.
+
+        Return the time until the next call is due, in ms.
+        """
+        state = self._state
+        look_ms = self._config.look_ms
         if not self._is_measured:
             return look_ms
         if state.serving_term:
-            self._ask()
+            self._ask_voters()
         else:
-            self._told.clear()
+            self._reports.clear()
             self._disks.clear()
         if self._memory.level == _Level.FULL:
             self._trim_caches()
-        self._see(self._has_freed_much())
+        self._measure_own(returns_memory=self._has_freed_much())
         self.reserve.measured()
         self._judge()
         if self._measure is not None:
@@ -192,24 +221,34 @@ class Memory:
         return look_ms
 
     def _time_to_fill_ms(self, left_bytes: int) -> int:
+        """Return how soon fast growth could use up `left_bytes`, or the usual interval between two
+        measurements if nothing is left."""
         config = self._config
         if left_bytes <= 0:
             return config.look_ms
         return max(left_bytes // config.growth_bytes_per_ms, config.look_ms_min)
 
     def _has_freed_much(self) -> bool:
-        """Return whether to give free memory back now. During a drain this happens in steps, so
-        each is short. The following compaction also empties the cache of log entries, because they
-        lie scattered over the memory that the messages had."""
-        state, size = self._state, self._snapshots.footprint.state_bytes
-        before = self._snapshot_index
+        """Return whether free memory should be returned to the system now.
+
+        While a backlog is drained, this is true whenever the state has shrunk by `return_bytes`, so
+        that each step is short. It is true once more after the next compaction of the log. The
+        cache of log entries is emptied then, because they lie scattered over the memory that the
+        messages had.
+        """
+        state = self._state
+        state_bytes = self._snapshots.footprint.state_bytes
+        previous_index = self._snapshot_index
         if self._snapshots.is_idle:
             self._snapshot_index = self._snapshots.index
-        self._most_bytes = max(self._most_bytes, size)
-        if self._most_bytes - size >= self._config.return_bytes:
-            self._most_bytes, self._has_shrunk = size, True
+        self._peak_state_bytes = max(self._peak_state_bytes, state_bytes)
+        if self._peak_state_bytes - state_bytes >= self._config.return_bytes:
+            self._peak_state_bytes = state_bytes
+            self._has_shrunk = True
             return True
-        if not self._has_shrunk or before == self._snapshot_index or state.raft is None:
+
+        has_compacted = self._snapshot_index != previous_index
+        if not self._has_shrunk or not has_compacted or state.raft is None:
             return False
         self._has_shrunk = False
         state.raft.log.trim_memory(_DRAINED_ENTRIES_BYTES)
@@ -218,7 +257,7 @@ class Memory:
     @property
     def smallest_limit(self) -> int:
         """The lowest memory limit of any voter, in bytes."""
-        return min([self._config.limit_bytes, *(use.limit for use in self._told.values())])
+        return min([self._config.limit_bytes, *(use.limit for use in self._reports.values())])
 
     def _trim_caches(self) -> None:
         """Shrink the caches that grow with every request, or they would use up the reserve."""
@@ -226,59 +265,76 @@ class Memory:
         if self._state.raft is not None:
             self._state.raft.log.trim_memory(self.smallest_limit // _ENTRIES_DIVISOR)
 
-    def _see(self, returns_memory: bool = False) -> None:
-        if self._measure is None or (
-            self._used and self._snapshots.is_busy and not self._state.serving_term
-        ):
+    def _measure_own(self, returns_memory: bool = False) -> None:
+        """Measure this node's memory. `returns_memory` first returns free memory to the system."""
+        if self._measure is None:
             return
-        near_bytes = self.smallest_limit * self._config.warn_percent // 100
-        shards, before = self._state.machine.shards, self._moves
-        self._moves = shards.received_index, shards.parcel is None  # each step frees much
-        self._used = self._measure(0 if returns_memory or self._moves != before else near_bytes)
+        if self._used and self._snapshots.is_busy and not self._state.serving_term:
+            return  # a follower may hold two states now, so it keeps its previous figure
 
-    def _ask(self) -> None:
-        """Ask the reachable voters, or all at the start of a term. The last answers of the others
-        still count."""
+        precise_from_bytes = self.smallest_limit * self._config.warn_percent // 100
+        shards = self._state.machine.shards
+        previous_progress = self._move_progress
+        self._move_progress = shards.received_index, shards.parcel is None
+        if returns_memory or self._move_progress != previous_progress:
+            precise_from_bytes = 0  # each step of a move frees much memory too
+        self._used = self._measure(precise_from_bytes)
+
+    def _ask_voters(self) -> None:
+        """Ask the reachable voters for reports, or all voters at the start of a term.
+
+        The last memory reports of unreachable voters still count.
+        """
         state = self._state
         raft = state.raft
         assert raft is not None, "it leads"
-        others = dict.fromkeys(
+        other_voters = dict.fromkeys(
             state.address_of(node_id)
             for node_id in raft.membership.voters
             if node_id != state.node_id
         )
         # A node that lost its data shares its address with its former, silent self.
-        heard = {
+        reachable = {
             state.address_of(node_id)
             for node_id, progress in raft.progress.items()
             if progress.heard_within(raft.timeout_of(node_id), raft.now_ms)
         }
-        for address in [each for each in self._told if each not in others]:
-            del self._told[address], self._used_then[address]
-        self._disks = {address: use for address, use in self._disks.items() if address in others}
-        for address in others:
-            is_heard = address in heard
-            if not is_heard or address in self._older:
+
+        # Forget the nodes that are no longer voters.
+        for address in list(self._reports):
+            if address not in other_voters:
+                del self._reports[address]
+                del self._own_used_at_report[address]
+        self._disks = {
+            address: use for address, use in self._disks.items() if address in other_voters
+        }
+
+        for address in other_voters:
+            is_reachable = address in reachable
+            if not is_reachable or address in self._too_old:
                 self._disks.pop(address, None)
-            if address not in self._older and (is_heard or self.is_new_leader):
+            if address not in self._too_old and (is_reachable or self.is_new_leader):
                 state.links.send_frame(address, Kind.MEMORY, b"")
         self._asked_term = state.serving_term
 
     # --- questions and answers
 
     def asked(self, client: object, request_id: int, body: bytes) -> None:
-        """A MEMORY, of the leader or of a client."""
+        """Answer a MEMORY frame, which comes from the leader or from a client."""
         state = self._state
         try:
             decode_memory(body)
         except MalformedError as error:
             state.refuse(client, request_id, ErrorCode.BAD_REQUEST, str(error))
             return
-        self._see()
-        disk = None if state.disk_full else self._own_disk()
+        self._measure_own()
+        disk = None
+        if not state.disk_full:
+            disk = self._own_disk()
         state.answer(client, request_id, Kind.MEMORY_REPLY, encode_memory_reply(self.use, disk))
 
     def _own_disk(self) -> DiskUse | None:
+        """Return the report about this node's disk, or None if its free space is unknown."""
         footprint = self._snapshots.footprint
         if footprint.free_bytes is None:
             return None
@@ -286,8 +342,10 @@ class Memory:
 
     @property
     def use(self) -> MemoryUse:
-        """What this node says of itself, as it saw it last."""
-        limit = self._config.limit_bytes if self._measure is not None else 0
+        """This node's memory report, as last measured. Its limit is 0 if nothing is measured."""
+        limit = 0
+        if self._measure is not None:
+            limit = self._config.limit_bytes
         is_full = bool(self._state.serving_term) and self._memory.level == _Level.FULL
         return MemoryUse(self._used, limit, is_full)
 
@@ -302,12 +360,14 @@ class Memory:
         return bool(self._state.serving_term) and self._disk.level == _Level.FULL
 
     def told(self, address: str, body: bytes) -> None:
-        """The answer of a voter. Raises MalformedError."""
-        use, disk = decode_memory_reply(body), decode_disk_use(body)
+        """Record the report in a voter's MEMORY_REPLY. Raises MalformedError."""
+        use = decode_memory_reply(body)
+        disk = decode_disk_use(body)
         if not self._state.serving_term:
             return
         if use.limit:
-            self._told[address], self._used_then[address] = use, self._used
+            self._reports[address] = use
+            self._own_used_at_report[address] = self._used
         if disk is None:
             self._disks.pop(address, None)
         else:
@@ -315,18 +375,18 @@ class Memory:
         self._judge()
 
     def not_known(self, address: str) -> None:
-        """The program there is older than the question."""
-        self._older.add(address)
+        """Stop asking the node at `address`, because its release does not know the MEMORY frame."""
+        self._too_old.add(address)
 
     def connected(self, address: str) -> None:
-        """Another program may run there now."""
-        self._older.discard(address)
+        """Ask the node at `address` again after a reconnect, because it may have been upgraded."""
+        self._too_old.discard(address)
 
     # --- for the admission of requests
 
     def measure(self) -> None:
-        """See what this node uses now."""
-        self._see()
+        """Measure this node's memory now, and update the refusal."""
+        self._measure_own()
         self._judge()
 
     @property
@@ -335,56 +395,62 @@ class Memory:
         return self._memory.level == _Level.FULL
 
     def left_bytes(self, percent: int) -> int:
-        """Return by how much the state can grow until a voter uses that part of its limit."""
+        """Return by how much the state can grow until a voter uses `percent` of its limit."""
         return min(
             [use.limit * percent // 100 - use.used for use in self._uses], default=UNLIMITED_BYTES
         )
 
     def why_not_fitting(self, needed_bytes: int, percent: int) -> tuple[ErrorCode, str]:
-        """Return the refusal of a request that needs more than is left below that part of a limit.
-        It is final if the request would not fit into empty nodes either."""
+        """Return the refusal of a request that needs more than is left below `percent` of a limit.
+
+        The code is TOO_LARGE, which is final, if the request would not fit into empty nodes either.
+        Otherwise it is FULL.
+        """
         if not self._uses:
             return ErrorCode.FULL, self.refusal
         worst = min(self._uses, key=lambda use: use.limit * percent // 100 - use.used)
         limit = self.smallest_limit
         empty_bytes = min(_EMPTY_BYTES + limit // _EMPTY_DIVISOR, limit * 3 // 4)
-        text = f"the request needs about {-(-needed_bytes // _MB)} MB of memory"
-        if needed_bytes > max(limit * percent // 100 - empty_bytes, self.left_bytes(percent)):
+        room_if_empty = limit * percent // 100 - empty_bytes
+        needed_mb = -(-needed_bytes // _MB)  # rounded up
+        text = f"the request needs about {needed_mb} MB of memory"
+        if needed_bytes > max(room_if_empty, self.left_bytes(percent)):
             return ErrorCode.TOO_LARGE, (
                 f"{text}, which a node with a limit of {limit // _MB} MB never has free: send "
                 "fewer messages at once or to fewer subscribers, or restart the nodes with a "
                 "higher --memory"
             )
-        return ErrorCode.FULL, self.refusal or (
+        if self.refusal:
+            return ErrorCode.FULL, self.refusal
+        return ErrorCode.FULL, (
             f"memory is full for this size ({worst.text}): {text}; send less at once, {_ADVICE}"
         )
 
     # --- for moves
 
     def parcel_bytes(self, pending_bytes: int = 0) -> int:
-        """Return the size of the largest parcel that the voters can make. A full node can use as
-        much as its reserve, because it has that memory back when the parcel is delivered."""
-        return (
-            max(
-                self.left_bytes(self.full_percent) - pending_bytes,
-                self.smallest_limit * self._config.reserve_percent // 100,
-            )
-            // _PACK_FACTOR
-        )
+        """Return the size of the largest parcel that the voters can make.
+
+        A full node can use as much as its reserve, because it has that memory back when the parcel
+        is delivered.
+        """
+        left_bytes = self.left_bytes(self.full_percent) - pending_bytes
+        reserve_bytes = self.smallest_limit * self._config.reserve_percent // 100
+        return max(left_bytes, reserve_bytes) // _PACK_FACTOR
 
     def room(self) -> Room:
         """Measure, and return the room that every voter has for moves."""
         self.measure()
         return Room(
-            self.parcel_bytes(),
-            max(self.left_bytes(self._move_percent), 0),
-            max(self._disk_room, 0),
+            parcel=self.parcel_bytes(),
+            memory=max(self.left_bytes(self._move_percent), 0),
+            disk=max(self._disk_room, 0),
         )
 
-    # --- what follows
+    # --- judging the measurements
 
     def _judge(self) -> None:
-        """Refuse requests that grow the state, or accept them again."""
+        """Update the levels of memory and disks, and from them the refusal and the reserve."""
         self._judge_memory()
         self._judge_disks()
         full = [gauge for gauge in (self._memory, self._disk) if gauge.level == _Level.FULL]
@@ -396,26 +462,27 @@ class Memory:
         self.on_change()
 
     def _judge_memory(self) -> None:
-        state, config, gauge = self._state, self._config, self._memory
+        """Set the memory level and its texts by the fullest voter, and log a change of level."""
         if self._measure is None:
             return
-        uses = [_Use(self._used, config.limit_bytes, state.address)]
-        uses += [
-            _Use(max(use.used, self._used), use.limit, address)
-            for address, use in self._told.items()
-        ]
-        before = gauge.level
-        worst = gauge.judge(uses, bool(state.serving_term))
+        state = self._state
+        config = self._config
+        gauge = self._memory
+
+        own_use = _Use(self._used, config.limit_bytes, state.address)
+        reported_uses = [own_use]
+        expected_uses = [own_use]
+        for address, report in self._reports.items():
+            used = max(report.used, self._used)  # a voter that is behind will need as much
+            reported_uses.append(_Use(used, report.limit, address))
+            # A voter will grow as much as this node has grown since the voter's report.
+            grown_bytes = self._used - self._own_used_at_report[address]
+            expected_uses.append(_Use(max(used, report.used + grown_bytes), report.limit, address))
+
+        previous_level = gauge.level
+        worst = gauge.judge(reported_uses, leads=bool(state.serving_term))
         self.percent = worst.percent
-        self._uses = (
-            uses[:1]
-            + [  # a voter will grow as much as this node has since it told
-                use._replace(
-                    used=max(use.used, told.used + self._used - self._used_then[use.address])
-                )
-                for use, told in zip(uses[1:], self._told.values(), strict=True)
-            ]
-        )
+        self._uses = expected_uses
         again_percent = config.full_percent - config.margin_percent
         gauge.refusal = (
             f"memory is full ({worst.text}), and usage must fall below {again_percent} %: {_ADVICE}"
@@ -428,71 +495,88 @@ class Memory:
             _Level.FULL: f"memory is full ({worst.text}), so enqueues and puts are refused, and "
             f"queues whose jobs fail are slowed down: {_ADVICE}",
         }[gauge.level]
-        if gauge.level != before:
+        if gauge.level != previous_level:
             state.actions.say(
                 "memory",
                 "%s",
                 state.memory_note or f"memory usage is back to normal ({worst.text})",
-                level=WARNING if gauge.level > before else INFO,
+                level=_log_level(previous_level, gauge.level),
             )
 
     def _judge_disks(self) -> None:
-        state, gauge = self._state, self._disk
-        known = self._shared_disks()
-        disks = known or {state.address: (0, 0, 1)}  # unknown: nothing is needed
+        """Set the disk level and its texts by the fullest disk, and log a change of level."""
+        state = self._state
+        gauge = self._disk
+        known_disks = self._shared_disks()
+        disks = known_disks or {state.address: (0, 0, 1)}  # if none is known, nothing is needed
         # The limit is chosen so that full_percent is reached when `needed` equals `free`.
         uses = [
             _Use(needed, (needed + free) * 50 // self._config.full_percent + 1, address)
             for address, (free, needed, _) in disks.items()
         ]
-        # Each copy of a parcel takes free space, and as much again is needed for a snapshot.
-        self._disk_room = (
-            0
-            if state.disk_full
-            else min(
-                [
-                    (use.limit * self._move_percent // 100 - use.used)
-                    // (_DISK_COPIES * known[use.address][2])
-                    for use in uses
-                    if known
-                ],
-                default=UNLIMITED_BYTES,
-            )
-        )
-        before = gauge.level
-        address = gauge.judge(uses, bool(state.serving_term)).address
+
+        if state.disk_full:
+            self._disk_room = 0
+        elif not known_disks:
+            self._disk_room = UNLIMITED_BYTES
+        else:
+            # Each copy of a parcel takes free space, and as much again is needed for a snapshot.
+            parcel_sizes = []
+            for use in uses:
+                _, _, nodes = disks[use.address]
+                left_bytes = use.limit * self._move_percent // 100 - use.used
+                parcel_sizes.append(left_bytes // (_DISK_COPIES * nodes))
+            self._disk_room = min(parcel_sizes)
+
+        previous_level = gauge.level
+        address = gauge.judge(uses, leads=bool(state.serving_term)).address
         text = short_disk_text(address, *disks[address])
         gauge.refusal = f"{text}: {SHORT_DISK_ADVICE}"
-        state.disk_note, self.disk_tables = "", []
+        state.disk_note = ""
+        self.disk_tables = []
         if gauge.level != _Level.ROOM:
             when = "are" if gauge.level == _Level.FULL else "will soon be"
             state.disk_note = f"{text}, so enqueues and puts {when} refused: {SHORT_DISK_ADVICE}"
             self.disk_tables = [
                 Table(SHORT_DISK, SHORT_DISK_COLUMNS, [(address.encode(), disks[address])])
             ]
-        if gauge.level != before:
+        if gauge.level != previous_level:
             state.actions.say(
                 "disk space",
                 "%s",
                 state.disk_note or "there is enough disk space again",
-                level=WARNING if gauge.level > before else INFO,
+                level=_log_level(previous_level, gauge.level),
             )
 
     def _shared_disks(self) -> dict[str, tuple[int, int, int]]:
-        """Return (free bytes, needed bytes, nodes) of each disk, by the address of a node on it."""
-        state, footprint = self._state, self._snapshots.footprint
-        own, least = self._own_disk(), footprint.needed_bytes
-        uses = ([] if own is None else [(state.address, own)]) + sorted(self._disks.items())
-        first: dict[int, str] = {}
+        """Return (free bytes, needed bytes, nodes) of each disk, by the address of a node on it.
+
+        Several nodes may share a disk. Their needs are added up.
+        """
+        own_disk = self._own_disk()
+        own_needed = self._snapshots.footprint.needed_bytes
+        reports = sorted(self._disks.items())
+        if own_disk is not None:
+            reports.insert(0, (self._state.address, own_disk))
+
+        first_address_by_disk_id: dict[int, str] = {}
         disks: dict[str, tuple[int, int, int]] = {}
-        for address, use in uses:
-            name = first.setdefault(use.disk_id, address) if use.disk_id else address
-            free, needed, nodes = disks.get(name, (0, 0, 0))
-            # The highest `free` is that of a node that knows about its running snapshot. A voter
-            # that is behind will need as much as the leader.
-            disks[name] = (
-                max(free, use.free),
-                min(needed + max(use.needed, least), NOT_KNOWN - 1),
-                nodes + 1,
-            )
+        for address, report in reports:
+            if report.disk_id:
+                first_address = first_address_by_disk_id.setdefault(report.disk_id, address)
+            else:  # an unknown disk counts as a separate one
+                first_address = address
+            free, needed, nodes = disks.get(first_address, (0, 0, 0))
+            # The highest `free` is that of a node that knows about its running snapshot.
+            free = max(free, report.free)
+            # A voter that is behind will need as much as the leader.
+            needed += max(report.needed, own_needed)
+            disks[first_address] = (free, min(needed, NOT_KNOWN - 1), nodes + 1)
         return disks
+
+
+def _log_level(previous: _Level, current: _Level) -> int:
+    """Return the severity of the log line for a change of level."""
+    if current > previous:
+        return WARNING
+    return INFO
