@@ -7,6 +7,10 @@ twice, because the log holds them too. A malformed command counts little, becaus
 A request that removes as much data as it brings is an *exchange*: an ACK and an ENQUEUE in one
 transaction, a new value for a key, a redrive. Exchanges continue while memory is full, so that
 workers can move messages on and locks are renewed.
+
+A *special* message needs more memory than a *plain* one, because it has attributes such as a delay,
+a time to live or a group. A *link* is a subscription or a configuration that is admitted but not
+applied yet, and that can make later enqueues more expensive.
 """
 
 from collections.abc import Callable
@@ -47,44 +51,50 @@ from raftnet.wire.operations import LISTS, ROWS, Memory, Operation, select
 from raftnet.wire.requests import REQUEST, REQUEST_HEAD_BYTES
 
 _RECORD_FACTOR = 8  # a record needs this many times its encoded size; so does a chunk
-_ITEM_BYTES = 16  # of a command, for a message or a key, beside their own bytes
+_ITEM_BYTES = 16  # the bytes that a command needs for a message or a key, besides their own
 _SPARE_BYTES = 256  # an exchange may bring so much more: a name, a longer number
-_SLICE_COMMANDS = 2_000  # take about 5 ms
+_SLICE_COMMANDS = 2_000  # the commands counted in one turn of the loop, which takes about 5 ms
 _RECEIPT_BYTES = 16
-_LENGTH_BYTES = 4
+_LENGTH_BYTES = 4  # each command of a request is preceded by its length
 _u32 = Struct(">I").unpack_from
 _options = Struct(">BQQI").unpack_from  # priority, delay, time to live, count
 _ENQUEUE, _SEND, _PUT = map(int, (Operation.ENQUEUE, Operation.SEND, Operation.KV_PUT))
-_CONDITION_AT = 10  # in a put, not counting its key
+_CONDITION_AT = 10  # the offset of the condition in a put, not counting its key
 _ENQUEUES = select(lambda row: row.memory is Memory.ADDS)
 _EMPTY = Queue()
-_Head = tuple[bytes, int, int, int, bool, int]
+_Head = tuple[bytes, int, int, int, bool, int]  # see _decode_head
 
 
 class Growth:
-    """The estimate for some commands. `links` allows for commands that are admitted but not applied
-    yet: any queue may get a time to live, and so many more subscribers."""
+    """The estimate for some commands.
+
+    `links` is the number of links in flight. If there are any, the estimate assumes that any queue
+    may get a time to live, and that many more subscribers.
+    """
 
     def __init__(self, executor: Executor, links: int = 0) -> None:
         self._executor = executor
-        self._offset, self._counted = REQUEST_HEAD_BYTES, 0  # of the next command; in this turn
-        self._made: set[object] = set()  # the queues and containers that are counted already
-        self._acks: list[bytes] = []  # decoded only if somebody asks what is removed
-        self._puts: list[bytes] = []  # likewise
+        self._offset = REQUEST_HEAD_BYTES  # of the next command that `add_request` will count
+        self._commands_in_turn = 0
+        self._counted_once: set[object] = set()  # see _if_new
+        # ACKs and puts that are decoded only if `is_exchange` needs to know what they remove.
+        self._acks: list[bytes] = []
+        self._puts: list[bytes] = []
         self._takes: dict[bytes, int] = {}  # the estimate of each dequeue or lease, by command
-        # Messages, their size and their extra memory, by topic, priority and being special.
+        # Messages for topics: (topic, priority, is special) -> (count, size, extra memory).
         self._published: dict[tuple[bytes, int, bool], tuple[int, int, int]] = {}
         self.links = links
         self.changes_links = False
-        self.bytes = self._freed = 0  # of memory, for the data
-        # The part of the memory that is for the bodies of messages, which may be paged or shared.
+        self.bytes = self._freed = 0  # the memory that the data needs, and that the commands free
+        # The memory for the bodies of acknowledged and of new plain messages. Bodies may be paged
+        # or shared, so these are kept apart (see net_bytes).
         self._acknowledged = self._forwarded = 0
-        self.others = 0  # of memory, for leases, histories, replies and sessions
-        self.brought = self.taken = 0  # bytes of users' data
-        self.largest = 0  # the size of the largest command that brings any
-        self.parcel_limit = 0  # of a PACK
+        self.others = 0  # the memory for leases, histories, replies and sessions
+        self.brought = self.taken = 0  # the bytes of users' data that the commands add, and remove
+        self.largest = 0  # the size of the largest command that adds data
+        self.parcel_limit = 0  # the size limit of a PACK; 0: there is no PACK
         self.targets: dict[bytes, Queue] = {}  # the queues that get messages
-        self.zones: list[bytes] = []  # of the cron schedules that are set
+        self.zones: list[bytes] = []  # the time zones of the cron schedules that are set
 
     def is_exchange(self) -> bool:
         """Return whether the commands remove about as much data as they bring."""
@@ -93,24 +103,36 @@ class Growth:
                 for _, delivery in queuecommands.decode_ack(self._acks.pop()):
                     self._end_lease(delivery)
         while self._puts:
+            command = self._puts.pop()
             with suppress(MalformedError):
-                key, _, _, value = kvcommands.decode_kv_put(command := self._puts.pop())
+                key, _, _, value = kvcommands.decode_kv_put(command)
                 self._replace(key, value, kvcommands.NO_CONDITION, len(command))
-        return self.brought <= self.taken + (_SPARE_BYTES if self.taken else 0)
+        if not self.taken:
+            return self.brought <= 0
+        return self.brought <= self.taken + _SPARE_BYTES
 
     @property
     def net_bytes(self) -> int:
-        """The memory for an exchange, without what is certain to be freed. An acknowledged body
-        makes room only for a plain message, because that is paged if the other was."""
+        """The memory that an exchange needs, minus the memory that it is certain to free.
+
+        An acknowledged body makes room only for a new plain message, because the new body is paged
+        if the acknowledged one was.
+        """
         return self.bytes - self._freed - min(self._acknowledged, self._forwarded)
 
     def add_request(self, body: bytes) -> bool:
-        """Count the commands of a REQUEST, and its session. False: there are too many for one turn
-        of the loop, so call this again with the same body."""
-        offset, end = self._offset, len(body)
-        if offset == REQUEST_HEAD_BYTES:
-            _, first, acknowledged, count = REQUEST.unpack_from(body)
-            self.others += SESSION_BYTES if first == 1 else EVENT_BYTES * (acknowledged + 1 < first)
+        """Count the commands of a REQUEST, and its session. Return whether all were counted.
+
+        If there are too many for one turn of the loop, call this again with the same body.
+        """
+        offset = self._offset
+        end = len(body)
+        if offset == REQUEST_HEAD_BYTES:  # this is the first call
+            _, first_sequence, acknowledged, count = REQUEST.unpack_from(body)
+            if first_sequence == 1:  # a new session
+                self.others += SESSION_BYTES
+            elif acknowledged + 1 < first_sequence:  # the session keeps one more reply
+                self.others += EVENT_BYTES
             try:
                 if count > 1 and (
                     self._add_alike(body)
@@ -120,335 +142,412 @@ class Growth:
                     return True
             except (MalformedError, LookupError, error):
                 pass  # the other commands may still be valid
-        self._counted = 0
+
+        self._commands_in_turn = 0
         while offset + _LENGTH_BYTES < end:
-            if self._counted >= _SLICE_COMMANDS:
+            if self._commands_in_turn >= _SLICE_COMMANDS:
                 self._offset = offset
                 return False
             start = offset + _LENGTH_BYTES
             offset = start + _u32(body, offset)[0]
             self.add(body[start:offset])
-        for (name, priority, _), (count, size, extra) in self._published.items():
-            self._deliver(name, count, size, priority, -(-extra // max(count, 1)))
+        for (topic, priority, _), (count, size, extra_bytes) in self._published.items():
+            extra_per_message = -(-extra_bytes // max(count, 1))  # rounded up
+            self._deliver(topic, count, size, priority, extra_per_message)
         return True
 
     def add(self, command: bytes) -> None:
-        """Count a command without its length. A list inside a list is never executed."""
-        before, acks = (self.brought, self.taken), len(self._acks)
-        self._counted += 1
+        """Count one command, given without its length field.
+
+        A transaction counts as its operations. One that is nested in another is never executed.
+        """
+        data_before = self.brought, self.taken
+        acks_before = len(self._acks)
+        self._commands_in_turn += 1
         try:
-            pieces = transactions.decode_list(command)[1] if command[0] in LISTS else [command]
-            if len(pieces) <= self._executor.config.execute_operations_max:
-                self._counted += len(pieces) - 1
-                for piece in pieces:
-                    _BY_OPERATION[piece[0]](self, piece)
+            if command[0] in LISTS:
+                operations = transactions.decode_list(command)[1]
+            else:
+                operations = [command]
+            if len(operations) <= self._executor.config.execute_operations_max:
+                self._commands_in_turn += len(operations) - 1
+                for operation in operations:
+                    _BY_OPERATION[operation[0]](self, operation)
         except (MalformedError, LookupError, error):
-            self.brought, self.taken = before
-            del self._acks[acks:]
+            # The command will be refused, so it neither adds nor removes data.
+            self.brought, self.taken = data_before
+            del self._acks[acks_before:]
 
     def _add_alike(self, body: bytes) -> bool:
-        """Count a stream's request at once: enqueues that differ only in their messages."""
+        """Count a request in one step if it has several enqueues that differ only in their
+        messages, as a stream sends them. Return whether it has."""
         start = REQUEST_HEAD_BYTES + _LENGTH_BYTES
         if body[start] not in _ENQUEUES:
             return False
-        size = len(body) - REQUEST_HEAD_BYTES
-        each = _LENGTH_BYTES + _u32(body, REQUEST_HEAD_BYTES)[0]
-        command = body[start : REQUEST_HEAD_BYTES + each]
-        decoded = _decode_head(command)
-        times, fixed = size // each, _LENGTH_BYTES + decoded[-1]
-        if (
-            size % each
-            or len({*iter_unpack(f"{fixed}s{each - fixed}x", body[REQUEST_HEAD_BYTES:])}) > 1
-        ):
-            starts = [
-                start,
-                *[end + _LENGTH_BYTES for end in commands.ends_of(body, REQUEST_HEAD_BYTES)[:-1]],
-            ]
-            if not all(map(body.startswith, repeat(command[: decoded[-1]]), starts)):
+        total_size = len(body) - REQUEST_HEAD_BYTES
+        first_size = _LENGTH_BYTES + _u32(body, REQUEST_HEAD_BYTES)[0]
+        first_command = body[start : REQUEST_HEAD_BYTES + first_size]
+        head = _decode_head(first_command)
+        head_size = head[-1]
+
+        # The quick case: all commands have the size of the first, and begin with the same length
+        # field and head. The struct format reads that prefix of each command, and skips the rest.
+        times = total_size // first_size
+        prefix_size = _LENGTH_BYTES + head_size
+        is_uniform = False
+        if total_size % first_size == 0:
+            layout = f"{prefix_size}s{first_size - prefix_size}x"
+            is_uniform = len({*iter_unpack(layout, body[REQUEST_HEAD_BYTES:])}) <= 1
+        if not is_uniform:  # find each command, and compare its head with that of the first
+            ends = commands.ends_of(body, REQUEST_HEAD_BYTES)
+            starts = [start] + [end + _LENGTH_BYTES for end in ends[:-1]]
+            if not all(map(body.startswith, repeat(first_command[:head_size]), starts)):
                 return False
             times = len(starts)
-        if times > 1:
-            self._enqueue_alike(decoded, times, size - _LENGTH_BYTES * times)
-        return times > 1
+
+        if times <= 1:
+            return False
+        self._enqueue_alike(head, times, total_size - _LENGTH_BYTES * times)
+        return True
 
     def _add_puts(self, body: bytes, count: int) -> bool:
-        """Count a request at once if it has only puts."""
+        """Count a request of `count` commands in one step if all are puts. Return whether so."""
         if body[REQUEST_HEAD_BYTES + _LENGTH_BYTES] != _PUT or count > _SLICE_COMMANDS:
             return False
         puts = commands.split_commands(body, REQUEST_HEAD_BYTES)
         if len(puts) != count or set(map(itemgetter(0), puts)) != {_PUT}:
             return False
-        compared = {put[2 : 2 + put[1]] for put in puts if put[_CONDITION_AT + put[1]]}
-        self.others += sum(
-            [
-                len(item.value)  # a conflict returns it
-                for item in map(self._executor.kv.by_key.get, compared)
-                if item
-            ]
-        )
+        # For speed, the puts are not decoded: put[1] is the length of the key, which follows it.
+        conditional_keys = {put[2 : 2 + put[1]] for put in puts if put[_CONDITION_AT + put[1]]}
+        # If a condition fails, the reply has the key's current value.
+        current_items = map(self._executor.kv.by_key.get, conditional_keys)
+        self.others += sum([len(item.value) for item in current_items if item])
+
         size = len(body) - REQUEST_HEAD_BYTES - _LENGTH_BYTES * count
         self.brought += size
         self.bytes += 2 * size + KEY_BYTES * count
         self.largest = max(map(len, puts))
-        self._puts = puts[::-1]
+        self._puts = puts[::-1]  # `is_exchange` pops them from the end
         return True
 
     def _add_takes(self, body: bytes, count: int) -> bool:
-        """Count a request at once if it repeats one dequeue or lease."""
+        """Count a request in one step if it repeats one dequeue or lease `count` times. Return
+        whether it does."""
         start = REQUEST_HEAD_BYTES + _LENGTH_BYTES
-        first = body[REQUEST_HEAD_BYTES : start + _u32(body, REQUEST_HEAD_BYTES)[0]]
+        first_with_length = body[REQUEST_HEAD_BYTES : start + _u32(body, REQUEST_HEAD_BYTES)[0]]
         if (
             _BY_OPERATION[body[start]] is not Growth._take
-            or len(first) * count != len(body) - REQUEST_HEAD_BYTES
-            or not body.endswith(first * count)
+            or len(first_with_length) * count != len(body) - REQUEST_HEAD_BYTES
+            or not body.endswith(first_with_length * count)
         ):
             return False
-        self._take(command := first[_LENGTH_BYTES:])
+        command = first_with_length[_LENGTH_BYTES:]
+        self._take(command)
         self.others += (count - 1) * self._takes[command]
         return True
 
-    def _bring(self, command: bytes, size: int, memory: int) -> None:
+    def _add_data(self, command: bytes, size: int, memory: int) -> None:
+        """Count a command that adds `size` bytes of users' data, which need `memory` bytes."""
         self.brought += size
         self.bytes += memory
         if size:
             self.largest = max(self.largest, len(command))
 
-    def _once(self, what: object, memory: int) -> int:
-        if what in self._made:
+    def _if_new(self, key: object, memory: int) -> int:
+        """Return `memory` at the first call with this key, and 0 at later calls.
+
+        This counts a queue or an index only once, however many commands would create it.
+        """
+        if key in self._counted_once:
             return 0
-        self._made.add(what)
+        self._counted_once.add(key)
         return memory
 
-    def _queue(self, name: bytes) -> Queue:
-        """Return a queue that a command writes to, and count it if it is new."""
+    def _count_queue(self, name: bytes) -> Queue:
+        """Return a queue that a command writes to. If it is new, count it and return _EMPTY."""
         queue = self._executor.queues.by_name.get(name)
         if queue is None:
-            self.bytes += self._once(name, QUEUE_BYTES + len(name))
+            self.bytes += self._if_new(name, QUEUE_BYTES + len(name))
         return queue or _EMPTY
 
-    # --- by the column `memory`
+    # --- the estimates for each kind of operation (see _BY_KIND)
 
     def _nothing(self, command: bytes) -> None:
         """Count a command that stores at most its reply."""
         self.others += len(command)
 
     def _enqueue(self, command: bytes) -> None:
-        self._enqueue_alike(_decode_head(command), 1, len(command))
+        self._enqueue_alike(_decode_head(command), times=1, size=len(command))
 
     def _enqueue_alike(self, head: _Head, times: int, size: int) -> None:
-        name, count, priority, each, has_ids, _ = head
+        """Count `times` enqueues with the same head, which have `size` bytes in all."""
+        name, count, priority, extra_per_message, has_dedup_ids, _ = head
         count *= times
         if count > size // _LENGTH_BYTES:
             raise MalformedError("the count does not fit")
         if times == 1 and self._executor.queues.by_name.get(name, _EMPTY).subscribers:
-            # Summed up first, so that the work is not that of all commands for all subscribers.
-            key = name, min(priority, self._executor.config.priorities), each > 0
-            before = self._published.get(key, (0, 0, 0))
-            self._published[key] = before[0] + count, before[1] + size, before[2] + count * each
+            # A topic's messages are summed up first, and `add_request` counts the sums. Otherwise
+            # the work would be the number of commands times the number of subscribers.
+            key = name, min(priority, self._executor.config.priorities), extra_per_message > 0
+            count_sum, size_sum, extra_sum = self._published.get(key, (0, 0, 0))
+            extra_sum += count * extra_per_message
+            self._published[key] = count_sum + count, size_sum + size, extra_sum
         else:
-            self._deliver(name, count, size, priority, each)
-        if has_ids:
-            self.bytes += count * KEY_BYTES + self._once((name, "ids"), INDEX_BYTES)
+            self._deliver(name, count, size, priority, extra_per_message)
+        if has_dedup_ids:
+            self.bytes += count * KEY_BYTES + self._if_new((name, "ids"), INDEX_BYTES)
         if size > self.largest * times:
             self.largest = size // times
 
-    def _deliver(self, name: bytes, count: int, size: int, priority: int, each: int) -> None:
-        """Count messages of `size` bytes in all, which need `each` bytes more than plain ones."""
+    def _deliver(
+        self, name: bytes, count: int, size: int, priority: int, extra_per_message: int
+    ) -> None:
+        """Count `count` messages for a queue, or for each subscriber of a topic.
+
+        The messages have `size` bytes in all. Each needs `extra_per_message` bytes more than a
+        plain message.
+        """
         config = self._executor.config
-        queue = self._executor.queues.by_name.get(name) or self._queue(name)
-        names, links = queue.subscribers, self.links and min(self.links, config.subscribers_max)
-        own = size + count * PLAIN_BYTES  # a subscriber has its own copy of a small body
-        if names or links:
-            own = min(size, count * SHARED_BYTES_MIN) + count * PLAIN_BYTES
+        queue = self._executor.queues.by_name.get(name) or self._count_queue(name)
+        subscribers = queue.subscribers
+        links = self.links
+        if links:
+            links = min(links, config.subscribers_max)
+
+        bytes_per_queue = size + count * PLAIN_BYTES
+        if subscribers or links:
+            # Subscribers share a large body, but each has its own copy of a small one.
+            bytes_per_queue = min(size, count * SHARED_BYTES_MIN) + count * PLAIN_BYTES
             self.bytes += size
-        elif not each:
+        elif not extra_per_message:
             self._forwarded += 2 * size
-        self.bytes += size + links * (
-            own + count * (each or SPECIAL_BYTES) + QUEUE_BYTES + INDEX_BYTES
-        )
-        for target in names or (name,):
-            queue = self._queue(target) if names else queue
-            settings, more = queue.settings, each
-            if not more and (links or settings is not None and settings.ttl_ms):
-                more = SPECIAL_BYTES
+        self.bytes += size  # the copy in the log
+        if links:  # each link may be one more subscriber, with a new queue
+            extra_bytes = count * (extra_per_message or SPECIAL_BYTES)
+            self.bytes += links * (bytes_per_queue + extra_bytes + QUEUE_BYTES + INDEX_BYTES)
+
+        for target in subscribers or (name,):
+            if subscribers:
+                queue = self._count_queue(target)
+            settings = queue.settings
+            extra = extra_per_message
+            if not extra and (links or (settings is not None and settings.ttl_ms)):
+                extra = SPECIAL_BYTES  # the queue's time to live makes the messages special
             self.brought += size
-            self.bytes += own + count * more
-            if more and queue.by_id is None:
-                self.bytes += self._once((target, "index"), INDEX_BYTES)
+            self.bytes += bytes_per_queue + count * extra
+            if extra and queue.by_id is None:
+                self.bytes += self._if_new((target, "index"), INDEX_BYTES)
             if priority and priority not in (queue.levels or ()):
-                self.bytes += self._once((target, priority), INDEX_BYTES)
-            if settings is not None and settings.overflow:
+                self.bytes += self._if_new((target, priority), INDEX_BYTES)
+            if settings is not None and settings.overflow:  # old messages may become dead letters
                 evicted = count + size // config.overflow_extra_bytes + config.overflow_extra_max
                 evicted = min(evicted, queue.ready() + queue.behind() + count)
                 self.bytes += evicted * (SPECIAL_BYTES + EVENT_BYTES)
-                self._queue(self._executor.deliveries.dead_letters_of(target, queue))
-            if queue.waiters:
-                served = len(queue.waiters) * queue.first_waiter().count
-                self.bytes += size * bool(names)  # each subscriber's reply has its own copy
-                self.others += size + min(count, served) * LEASE_BYTES
+                self._count_queue(self._executor.deliveries.dead_letters_of(target, queue))
+            if queue.waiters:  # waiting consumers get the messages at once
+                awaited = len(queue.waiters) * queue.first_waiter().count
+                if subscribers:
+                    self.bytes += size  # each subscriber's reply has its own copy
+                self.others += size + min(count, awaited) * LEASE_BYTES
             self.targets[target] = queue
 
     def _tick(self, command: bytes) -> None:
+        """Count the message that a schedule enqueues."""
         tick = schedules.decode_tick(command)
         schedule = self._executor.schedules.by_key[tick.queue, tick.name]
         if tick.next_s:
-            self._deliver(
-                tick.queue,
-                1,
-                2 * len(schedule.message) + _ITEM_BYTES,
-                schedule.priority,
-                SPECIAL_BYTES + GROUP_BYTES + len(schedule.group),
-            )
+            size = 2 * len(schedule.message) + _ITEM_BYTES
+            extra_bytes = SPECIAL_BYTES + GROUP_BYTES + len(schedule.group)
+            self._deliver(tick.queue, 1, size, schedule.priority, extra_bytes)
 
     def _take(self, command: bytes) -> None:
-        """Count a reply with messages, their leases, and the wait."""
-        if (known := self._takes.get(command)) is not None:
-            self.others += known
+        """Count a dequeue or lease: the messages in its reply, their leases, and its wait."""
+        earlier_estimate = self._takes.get(command)
+        if earlier_estimate is not None:
+            self.others += earlier_estimate
             return
-        before = self.others
+        others_before = self.others
         name, offset = take_name(command)
-        queue, row = self._executor.queues.by_name.get(name, _EMPTY), Operation(command[0]).row
+        queue = self._executor.queues.by_name.get(name, _EMPTY)
+        row = Operation(command[0]).row
         held = queue.held()
-        count = min(_u32(command, offset)[0], held, self._executor.config.dequeue_count_max)
+        (requested,) = _u32(command, offset)
+        count = min(requested, held, self._executor.config.dequeue_count_max)
         if count:
-            each = (queue.size_bytes + queue.away_bytes) // held + 3 * _ITEM_BYTES
-            self.others += min(count * each, self._executor.result_bytes_max)
+            bytes_per_message = (queue.size_bytes + queue.away_bytes) // held + 3 * _ITEM_BYTES
+            self.others += min(count * bytes_per_message, self._executor.result_bytes_max)
         if row.leases:
-            self.others += count * LEASE_BYTES + (INDEX_BYTES if queue.leased is None else 0)
+            self.others += count * LEASE_BYTES
+            if queue.leased is None:  # the queue's first lease creates an index
+                self.others += INDEX_BYTES
         if row.waits and not queue.ready():
             self.others += WAIT_BYTES
-        self._takes[command] = self.others - before
+        self._takes[command] = self.others - others_before
 
     def _read(self, command: bytes) -> None:
-        """Count a reply that may be as large as any."""
-        self.others += self._once("reply", self._executor.result_bytes_max)
+        """Count a read, whose reply may have the maximum size."""
+        self.others += self._if_new("reply", self._executor.result_bytes_max)
 
     def _pack(self, command: bytes) -> None:
-        self.parcel_limit = moves.decode_pack(command)[3]
+        _, _, _, self.parcel_limit = moves.decode_pack(command)
         self._read(command)
 
     def _give_back(self, command: bytes) -> None:
         """Count an event for each receipt, and a new dead-letter queue."""
-        self.others += len(command) // _RECEIPT_BYTES * EVENT_BYTES + self._once(
-            "dead letters", QUEUE_BYTES + 2 * INDEX_BYTES
-        )
+        receipts = len(command) // _RECEIPT_BYTES
+        self.others += receipts * EVENT_BYTES
+        self.others += self._if_new("dead letters", QUEUE_BYTES + 2 * INDEX_BYTES)
 
     def _resume(self, command: bytes) -> None:
+        """Count the same as `_give_back`, and a new lease for each receipt."""
         self._give_back(command)
-        self.others += len(command) // _RECEIPT_BYTES * LEASE_BYTES + INDEX_BYTES
+        receipts = len(command) // _RECEIPT_BYTES
+        self.others += receipts * LEASE_BYTES + INDEX_BYTES
 
     def _redrive(self, command: bytes) -> None:
+        """Count the messages that a redrive moves. They count as both removed and added, one byte
+        each, so a redrive is an exchange."""
         name, offset = take_name(command)
         queue = self._executor.queues.by_name.get(name, _EMPTY)
-        count = min(
-            _u32(command, take_text(command, offset)[1])[0],
-            queue.ready(),
-            self._executor.config.redrive_count_max,
-        )
+        _, offset = take_text(command, offset)  # skip the name of the other queue
+        (requested,) = _u32(command, offset)
+        count = min(requested, queue.ready(), self._executor.config.redrive_count_max)
         self.taken += count
-        self._bring(
-            b"",
-            count,
-            count * (SPECIAL_BYTES + EVENT_BYTES + KEY_BYTES) + QUEUE_BYTES + INDEX_BYTES,
-        )
+        memory = count * (SPECIAL_BYTES + EVENT_BYTES + KEY_BYTES) + QUEUE_BYTES + INDEX_BYTES
+        self._add_data(b"", size=count, memory=memory)
 
     def _promote(self, command: bytes) -> None:
-        self.others += len(command) // 8 * EVENT_BYTES + INDEX_BYTES
+        message_ids = len(command) // 8  # an id has 8 bytes
+        self.others += message_ids * EVENT_BYTES + INDEX_BYTES
 
     def _acknowledge(self, command: bytes) -> None:
         self._acks.append(command)
 
     def _end_lease(self, delivery: int) -> bool:
-        """Count the memory that a message had before its lease, and return whether it is a job."""
+        """Count an acknowledged message as freed, with the memory that it had before its lease.
+
+        Return whether the message is a job whose result is stored. Return False if the lease is
+        unknown or already counted.
+        """
         lease = self._executor.leases.by_delivery.get(delivery)
-        if lease is None or not self._once(delivery, 1):
+        if lease is None or not self._if_new(delivery, 1):
             return False
         message = lease.message
         self.taken += len(message.body) + _ITEM_BYTES
         self._acknowledged += 2 * (len(message.body) + len(lease.queue) + _ITEM_BYTES)
-        self._freed += PLAIN_BYTES + (SPECIAL_BYTES if message.tags or message.events else 0)
+        self._freed += PLAIN_BYTES
+        if message.tags or message.events:
+            self._freed += SPECIAL_BYTES
         return bool(message.keep_ms)
 
     def _store(self, command: bytes) -> None:
+        """Count an acknowledgement that stores the result of a job."""
         (_, delivery), result, _ = jobs.decode_ack_with(command)
         if self._end_lease(delivery):
-            self._bring(command, len(result), 2 * len(result) + EVENT_BYTES)
+            self._add_data(command, len(result), 2 * len(result) + EVENT_BYTES)
 
     def _get(self, command: bytes) -> None:
         item = self._executor.kv.by_key.get(kvcommands.decode_kv_get(command))
-        self.others += 0 if item is None else len(item.value)
+        if item is not None:
+            self.others += len(item.value)
 
     def _put(self, command: bytes) -> None:
         key, _, condition, value = kvcommands.decode_kv_put(command)
-        self._bring(command, len(command), 2 * len(command) + KEY_BYTES)
+        self._add_data(command, len(command), 2 * len(command) + KEY_BYTES)
         self._replace(key, value, condition, len(command))
 
     def _replace(
         self, key: bytes, value: bytes, condition: kvcommands.Condition, size: int
     ) -> None:
-        """Count what a put of `size` bytes frees."""
-        if (before := self._remove(key, condition)) is not None:
-            self._freed += 2 * size + KEY_BYTES - 2 * max(0, len(value) - before)
+        """Count the memory that a put of `size` bytes frees if its key exists.
+
+        The put's whole estimate is taken back, except for the growth of the value.
+        """
+        old_size = self._remove(key, condition)
+        if old_size is not None:
+            self._freed += 2 * size + KEY_BYTES - 2 * max(0, len(value) - old_size)
 
     def _delete(self, command: bytes) -> None:
         self._remove(*kvcommands.decode_kv_delete(command))
 
     def _remove(self, key: bytes, condition: kvcommands.Condition) -> int | None:
-        """Count the old value of a key, and return its size if there is one."""
+        """Count the current value of a key as removed, and return its size.
+
+        Return None if the key does not exist or is already counted.
+        """
         item = self._executor.kv.by_key.get(key)
-        if item is None or not self._once((key, "key"), 1):
+        if item is None or not self._if_new((key, "key"), 1):
             return None
         self.taken += len(key) + len(item.value) + _ITEM_BYTES
-        self.others += len(item.value) if condition[0] else 0  # a conflict returns it
+        if condition.kind:  # if the condition fails, the reply has the value
+            self.others += len(item.value)
         return len(item.value)
 
     def _plan(self, command: bytes) -> None:
-        wanted = schedules.decode_schedule(command)
-        before = self._executor.schedules.by_key.get((wanted.queue, wanted.name))
-        if wanted.rule:
-            self._bring(command, len(wanted.message) + _ITEM_BYTES, 2 * len(command) + RECORD_BYTES)
-            if not wanted.rule.startswith(b"every "):
-                self.zones.append(wanted.zone)
-        if before is not None:
-            self.taken += len(before.message) + _ITEM_BYTES
-            self._freed += 2 * len(before.message) + RECORD_BYTES
+        """Count a command that sets a schedule, or deletes it if the rule is empty."""
+        new = schedules.decode_schedule(command)
+        old = self._executor.schedules.by_key.get((new.queue, new.name))
+        if new.rule:
+            self._add_data(command, len(new.message) + _ITEM_BYTES, 2 * len(command) + RECORD_BYTES)
+            if not new.rule.startswith(b"every "):
+                self.zones.append(new.zone)
+        if old is not None:
+            self.taken += len(old.message) + _ITEM_BYTES
+            self._freed += 2 * len(old.message) + RECORD_BYTES
 
     def _link(self, command: bytes) -> None:
+        """Count a new subscription. Unsubscribing needs no memory."""
         name, topic, subscribed = topics.decode_subscribe(command)
-        if subscribed and name not in self._queue(topic).subscribers:
-            self._bring(command, len(command), 2 * len(command) + KEY_BYTES)
-        self.links += subscribed
-        self.changes_links |= subscribed
+        if not subscribed:
+            return
+        if name not in self._count_queue(topic).subscribers:
+            self._add_data(command, len(command), 2 * len(command) + KEY_BYTES)
+        self.links += 1
+        self.changes_links = True
 
     def _configure(self, command: bytes) -> None:
-        is_new = self._queue(take_name(command)[0]) is _EMPTY
-        self._bring(command, len(command) * is_new, 2 * len(command) + KEY_BYTES)
-        self.links, self.changes_links = self.links or 1, True
+        """Count a queue's new settings. They count as added data only if they create the queue."""
+        name, _ = take_name(command)
+        data_size = 0
+        if self._count_queue(name) is _EMPTY:
+            data_size = len(command)
+        self._add_data(command, data_size, 2 * len(command) + KEY_BYTES)
+        self.links = self.links or 1  # the queue may get a time to live
+        self.changes_links = True
 
     def _record(self, command: bytes) -> None:
         self.others += _RECORD_FACTOR * len(command) + RECORD_BYTES
 
 
 def _decode_head(command: bytes) -> _Head:
-    """Return an enqueue's queue, count and priority, the extra memory of each message, whether any
-    has a deduplication id, and the size of the fields that say all that."""
-    offset = 2 + command[1]
+    """Decode the *head* of an enqueue: the fields before its messages.
+
+    Return the queue, the number of messages, their priority, the extra memory of each message,
+    whether any has a deduplication id, and the size of the head.
+    """
+    offset = 2 + command[1]  # after the operation, the length of the name, and the name
     name = command[2:offset]
-    if command[0] == _ENQUEUE:
+    if command[0] == _ENQUEUE:  # it has no options
         return name, _u32(command, offset)[0], 0, 0, False, offset + _LENGTH_BYTES
-    each = 0
+
+    extra_per_message = 0
     if command[0] == _SEND:
         group, offset = take_text(command, offset)
+        if group:
+            extra_per_message = GROUP_BYTES + 2 * len(group)
+        if any(command[offset : offset + 8]):  # keep_ms is not 0, so each job gets a key
+            extra_per_message += KEY_BYTES + len(name)
         offset += 8
-        each = (GROUP_BYTES + 2 * len(group) if group else 0) + (
-            KEY_BYTES + len(name) if any(command[offset - 8 : offset]) else 0
-        )
     priority, delay_ms, ttl_ms, count = _options(command, offset)
-    offset += 21
-    if each or delay_ms or ttl_ms:
-        each += SPECIAL_BYTES
-    has_ids = command.count(0, offset, offset + count) != count
-    return name, count, priority, each, has_ids, offset + (0 if has_ids else count)
+    offset += 21  # the size of the options
+    if extra_per_message or delay_ms or ttl_ms:
+        extra_per_message += SPECIAL_BYTES
+
+    # Without deduplication ids, one zero byte per message follows, and counts as part of the head.
+    has_dedup_ids = command.count(0, offset, offset + count) != count
+    if not has_dedup_ids:
+        offset += count
+    return name, count, priority, extra_per_message, has_dedup_ids, offset
 
 
 # A kind that is missing here fails the import.
