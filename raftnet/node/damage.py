@@ -8,9 +8,9 @@ from raftnet.storage.snapshot import SnapshotFile
 
 @dataclass(slots=True)
 class Damage:
-    """Part of the NodeState."""
+    """The part of the NodeState that describes damage."""
 
-    pages: dict[Place, str] = field(default_factory=dict)  # with their errors, until repaired
+    pages: dict[Place, str] = field(default_factory=dict)  # the error of each unrepaired page
     found: int = 0  # damaged pages since the process started
     files_found: int = 0  # other damaged files since the process started
     is_suspected: bool = False  # a child process has failed to read a page

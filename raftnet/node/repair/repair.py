@@ -24,32 +24,38 @@ from raftnet.storage.pagefiles import RESTART_ADVICE, PageFiles
 from raftnet.storage.pagetable import Place
 from raftnet.wire.bodies import WANTED_MAX, Bodies, Wanted
 
-_VERIFY_PAGES = 64  # in one step
-_WALK_MESSAGES = 20_000  # in one step
-_QUEUE_WEIGHT = 20  # a queue counts as so many messages
-# A snapshot is faster than single bodies above so many damaged pages, and one part in so many.
-_MANY_PAGES, _MANY_PARTS = 128, 8
-_STUCK_ROUNDS = 3  # of asking all members
-_PAUSE_MS, _PAUSE_MS_MAX = 200, 5_000  # between two rounds; it doubles
+_VERIFY_PAGES = 64  # the pages that one step verifies
+_WALK_MESSAGES = 20_000  # the messages that one step searches for damaged bodies
+_QUEUE_WEIGHT = 20  # in that search, a queue counts as this many messages
+# Fetching a snapshot is faster than fetching single bodies if the damaged pages are more than this
+# number, and more than this fraction of all pages.
+_MANY_PAGES = 128
+_MANY_PAGES_DIVISOR = 8
+_STUCK_ROUNDS = 3  # after this many rounds of asking all members, the repair may count as stuck
+_PAUSE_MS = 200  # between two rounds; it doubles up to _PAUSE_MS_MAX
+_PAUSE_MS_MAX = 5_000
 
-_Batch = dict[tuple[bytes, int], PagedBody]  # by queue and id
+_Batch = dict[tuple[bytes, int], PagedBody]  # by queue name and message id
 
 
 class Repair:
-    """The repairs of one node."""
+    """Repairs the damaged pages of one node. The steps are generators, as in fetcher.py."""
 
     def __init__(self, state: NodeState, snapshots: Snapshots) -> None:
         self._state = state
         self._snapshots = snapshots
         self.donor = Donor(state)
         self.fetcher = Fetcher(state)
-        self._steps: Steps[None] | None = None
-        self._machine: object = None  # that the steps work on
-        self._is_verified = bool(state.store.damaged_pages)  # the start has read all pages
-        self._members: dict[str, Bodies] = {}  # their last answers
-        self._hand_over_ms = 0
-        self._read_again: set[Place] = set()  # in vain; a failing disk takes long for each try
-        self._has_copies = False  # that no snapshot contains yet
+        self._steps: Steps[None] | None = None  # the running repair
+        self._machine: object = None  # the machine that `_steps` works on
+        # Whether this repair has read all pages. A start that found damage has already done so.
+        self._is_verified = bool(state.store.damaged_pages)
+        self._member_states: dict[str, Bodies] = {}  # the members' last answers, by address
+        self._hand_over_ms = 0  # when a stalled leader next tries to transfer its leadership
+        # Pages that were read again in vain. They are skipped, because a failing disk takes long
+        # for each try.
+        self._unreadable: set[Place] = set()
+        self._has_unsaved_copies = False  # whether bodies were copied that no snapshot contains yet
 
     @property
     def _raft(self) -> Raft:
@@ -69,12 +75,17 @@ class Repair:
         ):
             self._note_failures()
             if self._steps is None or self._machine is not state.machine:
+                # Start the repair, or restart it because a snapshot has replaced the machine.
                 if self._steps is not None:
                     self._steps.close()
-                self._steps, self._machine = self._run(), state.machine
+                self._steps = self._run()
+                self._machine = state.machine
+            # The steps of a stall use the machine, so they pause while another thread has it.
             if not (state.is_stalled and state.machine.is_lent):
-                if (due_ms := next(self._steps, None)) is None:
-                    self._steps = self._machine = None
+                due_ms = next(self._steps, None)
+                if due_ms is None:  # the repair has finished
+                    self._steps = None
+                    self._machine = None
                 else:
                     state.due_ms = min(state.due_ms, due_ms)
             if state.is_stalled and state.leads and state.now_ms >= self._hand_over_ms:
@@ -83,34 +94,49 @@ class Repair:
             self.donor.answer()
 
     def _note_failures(self) -> None:
-        damage, failures = self._state.damage, self._pages.failures
+        """Record the pages whose reads have failed as damaged, and log the first one."""
+        damage = self._state.damage
+        failures = self._pages.failures
         while failures:
             place, text = failures.popleft()
             if not damage.pages:
                 self._state.actions.say("damage", "%s; starting a repair", text, level=ERROR)
-            damage.found += place not in damage.pages
-            damage.pages.setdefault(place, text)
+            if place not in damage.pages:
+                damage.found += 1
+                damage.pages[place] = text
 
     def _run(self) -> Steps[None]:
-        state, damage = self._state, self._state.damage
+        """Run a whole repair: replace the damaged bodies, verify all pages, and wait for a snapshot
+        that refers to no damaged page."""
+        state = self._state
+        damage = state.damage
         while True:
-            count, snapshot = len(damage.pages), state.store.snapshot
-            is_hit = snapshot is not None and not damage.pages.keys().isdisjoint(snapshot.pages)
-            damage.snapshot, damage.wants_snapshot = snapshot if is_hit else None, False
+            damaged_count = len(damage.pages)
+            snapshot = state.store.snapshot
+            is_snapshot_damaged = False
+            if snapshot is not None:
+                is_snapshot_damaged = not damage.pages.keys().isdisjoint(snapshot.pages)
+            damage.snapshot = snapshot if is_snapshot_damaged else None
+            damage.wants_snapshot = False
+
             if self._pages.any_alive(damage.pages):
                 yield from self._stall()
             if not self._is_verified:
                 yield from self._verify()
-            # A snapshot that is being written may refer to the damaged pages too.
-            while (count, snapshot) == (len(damage.pages), state.store.snapshot):
-                if not is_hit and self._snapshots.is_idle:
+
+            # Start over if more damage is found, or if there is a new snapshot.
+            while len(damage.pages) == damaged_count and state.store.snapshot == snapshot:
+                # A snapshot that is being written may refer to the damaged pages too.
+                if not is_snapshot_damaged and self._snapshots.is_idle:
                     self._finish()
                     return
-                damage.wants_snapshot = is_hit
+                damage.wants_snapshot = is_snapshot_damaged
                 yield state.now_ms + 5 * POLL_MS
 
     def _finish(self) -> None:
-        state, damage = self._state, self._state.damage
+        """Log the end of the repair, and forget the damage."""
+        state = self._state
+        damage = state.damage
         self._pages.clear_suspicion()
         if damage.pages:
             state.actions.say(
@@ -120,13 +146,20 @@ class Repair:
                 level=WARNING,
             )
         damage.pages.clear()
-        damage.is_suspected = damage.wants_snapshot = self._is_verified = False
+        damage.is_suspected = False
+        damage.wants_snapshot = False
+        self._is_verified = False
 
     def _verify(self) -> Steps[None]:
-        """Read all pages. Damage seldom hits only one, and the next snapshot cuts the log that
-        protects the newest ones."""
-        state, places = self._state, self._pages.held()
+        """Read all pages, and record the damaged ones.
+
+        Damage seldom hits only one page, and the next snapshot cuts the log that protects the
+        newest ones.
+        """
+        state = self._state
+        places = self._pages.held()
         for first in range(0, len(places), _VERIFY_PAGES):
+            # The page files run these two tasks in order, so the second signals the first's end.
             done: list[bool] = []
             self._pages.run(partial(self._pages.verify, places[first : first + _VERIFY_PAGES]))
             self._pages.run(partial(done.append, True))
@@ -136,71 +169,101 @@ class Repair:
         self._is_verified = True
 
     def _stall(self) -> Steps[None]:
-        """Apply nothing until no queue holds a damaged body."""
-        state, rounds, pause_ms = self._state, 0, _PAUSE_MS
-        state.is_stalled = self._raft.log.is_stalled = True
+        """Stop applying entries, and look for good copies until no queue holds a damaged body."""
+        state = self._state
+        rounds = 0
+        pause_ms = _PAUSE_MS
+        state.is_stalled = True
+        self._raft.log.is_stalled = True
         self._hand_over_ms = state.now_ms + self._raft.election_timeout_ms
         try:
-            yield 0  # until the machine is no longer lent
+            yield 0  # `tick` continues only once no other thread uses the machine
             state.machine.compactor.sweep = None
-            while missing := (yield from self._copy_bodies("")):
-                self._read_again |= missing
-                if (yield from self._ask_members(missing)):
+            while True:
+                missing = yield from self._copy_bodies(address="")  # try this node's disk first
+                if not missing:
+                    break
+                self._unreadable |= missing
+                has_found_all = yield from self._ask_members(missing)
+                if has_found_all:
                     break
                 rounds += 1
-                if rounds >= _STUCK_ROUNDS and not self._sources():
+                if rounds >= _STUCK_ROUNDS and not self._snapshot_sources():
                     yield from self._report_stuck()
-                end_ms, pause_ms = state.now_ms + pause_ms, min(2 * pause_ms, _PAUSE_MS_MAX)
+                end_ms = state.now_ms + pause_ms
+                pause_ms = min(2 * pause_ms, _PAUSE_MS_MAX)
                 while state.now_ms < end_ms:
                     yield end_ms
         finally:
-            state.is_stalled = self._raft.log.is_stalled = state.damage.is_stuck = False
-            self._members, self._read_again, self._has_copies = {}, set(), False
+            state.is_stalled = False
+            self._raft.log.is_stalled = False
+            state.damage.is_stuck = False
+            self._member_states = {}
+            self._unreadable = set()
+            self._has_unsaved_copies = False
             self.donor.forget()
 
     def _report_stuck(self) -> Steps[None]:
-        """Save the bodies that were found, so that a restore from this node loses only the rest."""
-        state, damage = self._state, self._state.damage
-        if self._has_copies or state.store.damaged_files:
+        """Report that no member supplies some bodies.
+
+        The bodies that were found are saved in a snapshot first, so that a restore from this node
+        loses only the rest.
+        """
+        state = self._state
+        damage = state.damage
+        if self._has_unsaved_copies or state.store.damaged_files:
             self.donor.forget()
-            damage.snapshot, damage.wants_snapshot = state.store.snapshot, True
+            damage.snapshot = state.store.snapshot
+            damage.wants_snapshot = True
             yield 0
             damage.wants_snapshot = False
             while not self._snapshots.is_idle:
                 yield state.now_ms + POLL_MS
-            self._has_copies = damage.snapshot is state.store.snapshot
+            # If the snapshot is still the same one, nothing was saved.
+            self._has_unsaved_copies = damage.snapshot is state.store.snapshot
             damage.snapshot = state.store.snapshot
-        if not (damage.is_stuck or self._has_copies):
+        if not damage.is_stuck and not self._has_unsaved_copies:
             damage.is_stuck = True
             state.actions.say("repair stuck", "%s", damage.note, level=ERROR)
 
     def _ask_members(self, missing: set[Place]) -> Steps[bool]:
-        """Ask each member once, and return whether all bodies were found."""
-        state, log = self._state, self._raft.log
-        others = dict.fromkeys(
+        """Ask each member once for the bodies in the `missing` pages, or else for its snapshot.
+
+        Return whether all bodies were found. Raises DamagedError if only a restart can help.
+        """
+        state = self._state
+        log = self._raft.log
+        addresses = dict.fromkeys(
             state.address_of(member.node_id)
             for member in log.membership.members
             if member.node_id != state.node_id
         )
-        if not others or not state.start.heals:
+        if not addresses or not state.start.heals:
             raise self._stop_error(missing)
-        self._members = members = yield from self.fetcher.bodies(others, [])
-        if len(missing) > max(_MANY_PAGES, len(self._pages.held()) // _MANY_PARTS):
+        member_states = yield from self.fetcher.bodies(addresses, wanted=[])
+        self._member_states = member_states
+
+        if len(missing) > max(_MANY_PAGES, len(self._pages.held()) // _MANY_PAGES_DIVISOR):
             yield from self._fetch_snapshot()
-        for address, reply in members.items():
-            if reply is not OLDER and not (missing := (yield from self._copy_bodies(address))):
-                return True
+        for address, reply in member_states.items():
+            if reply is not OLDER:
+                missing = yield from self._copy_bodies(address)
+                if not missing:
+                    return True
+
         if not self._snapshots.is_idle:
             return False
         if state.store.snapshot is None or not missing.issubset(state.store.snapshot.pages):
-            raise self._stop_error(missing)  # the log has the bodies of newer pages
+            # A page is newer than the snapshot, so a restart gets its bodies from the log.
+            raise self._stop_error(missing)
         yield from self._fetch_snapshot()
-        # Once the stalled member that is furthest ahead is repaired, its snapshot repairs the rest.
-        index = min(
-            log.commit_index,
-            log.stable_index,
-            max((reply.applied_index for reply in members.values() if reply.is_stalled), default=0),
-        )
+
+        # Prepare to supply bodies to the stalled member that is furthest ahead. Once that member is
+        # repaired, its snapshot repairs the rest.
+        stalled_indexes = [
+            reply.applied_index for reply in member_states.values() if reply.is_stalled
+        ]
+        index = min(log.commit_index, log.stable_index, max(stalled_indexes, default=0))
         if index > state.machine.applied_index and not self._snapshots.receiver.pinned_index:
             try:
                 yield from self.donor.look_ahead(index)
@@ -209,88 +272,106 @@ class Repair:
         return False
 
     def _fetch_snapshot(self) -> Steps[None]:
-        """Returns only if no member supplies one: `tick` starts again with a new machine."""
-        for address in self._sources() if self._snapshots.is_idle else ():
+        """Try to install a member's snapshot, unless a snapshot is in progress here.
+
+        This returns only if no member supplies one. Otherwise the snapshot replaces the machine,
+        and `tick` closes this generator and starts again.
+        """
+        if not self._snapshots.is_idle:
+            return
+        for address in self._snapshot_sources():
             self._state.damage.is_stuck = False
             self.donor.forget()
             yield from self.fetcher.snapshot(address)
 
-    def _sources(self) -> list[str]:
-        """Return the members whose snapshot would repair this node."""
+    def _snapshot_sources(self) -> list[str]:
+        """Return the addresses of the members whose snapshot would repair this node."""
         return [
             address
-            for address, reply in self._members.items()
+            for address, reply in self._member_states.items()
             if not reply.is_stalled and reply.applied_index >= self._state.machine.applied_index
         ]
 
     def _stop_error(self, missing: set[Place]) -> DamagedError:
+        """Return the error that stops the node, with the failure of the first missing page."""
         return DamagedError(f"{self._state.damage.pages[min(missing)]}; {RESTART_ADVICE}")
 
     def _copy_bodies(self, address: str) -> Steps[set[Place]]:
-        """Copy the damaged bodies from a member. Without an address, read them here again: a page
-        may be cached, or the error may have passed. Returns pages that are still needed."""
-        state, missing = self._state, set()
+        """Replace the damaged bodies with copies from a member, and return pages that still lack
+        some. The result is empty if all bodies were replaced.
+
+        If `address` is "", read the bodies on this node again: a page may be cached, or the error
+        may have passed.
+        """
+        state = self._state
         executor = state.machine.executor
+        missing = set()
         for batch in self._damaged_bodies():
             # Copies of one message can share a PagedBody, which an earlier batch has replaced.
-            if not (batch := {key: body for key, body in batch.items() if self._is_damaged(body)}):
+            batch = {key: body for key, body in batch.items() if self._is_damaged(body)}
+            if not batch:
                 yield 0
                 continue
             places = [body.page.extent.place for body in batch.values()]
             if address:
                 messages = find(executor.queues.by_name, batch)
-                reply = (
-                    yield from self.fetcher.bodies(
-                        [address],
-                        [
-                            Wanted(*key, messages[key].sent_ms, len(body))
-                            for key, body in batch.items()
-                        ],
-                    )
-                ).get(address)
+                wanted = [
+                    Wanted(*key, messages[key].sent_ms, len(body)) for key, body in batch.items()
+                ]
+                replies = yield from self.fetcher.bodies([address], wanted)
+                reply = replies.get(address)
                 if reply is None or len(reply.bodies) != len(batch):
                     return set(places)
                 copies = reply.bodies
             else:
-                copies = read_intact(batch.values(), self._read_again)
-            for ((name, _), body), place, data in zip(batch.items(), places, copies, strict=True):
-                if len(data) == len(body):
-                    executor.pager.replace(name, body, data)
-                    self._has_copies = True
+                copies = read_intact(batch.values(), self._unreadable)
+
+            for ((queue, _), body), place, copy in zip(batch.items(), places, copies, strict=True):
+                if len(copy) == len(body):
+                    executor.pager.replace(queue, body, copy)
+                    self._has_unsaved_copies = True
                 else:
                     missing.add(place)
             yield 0
+            # Wait while pages cannot be written, or the copies would fill the memory.
             while executor.pager.store is not None and executor.pager.store.failure is not None:
-                yield state.now_ms + 5 * POLL_MS  # else the copies would fill the memory
+                yield state.now_ms + 5 * POLL_MS
         return missing
 
     def _is_damaged(self, body: PagedBody) -> bool:
         return body.page.extent is not None and body.page.extent.place in self._state.damage.pages
 
     def _damaged_bodies(self) -> Iterator[_Batch]:
-        """Yield the bodies in damaged pages, and an empty batch when the loop needs a turn."""
+        """Yield the bodies in damaged pages, in batches that fit into one request.
+
+        An empty batch means that the search has run long enough, and the main loop needs a turn.
+        """
         batch: _Batch = {}
-        size = visited = 0
-        for name, ids, bodies in walk(self._state.machine.executor.queues.by_name):
+        batch_bytes = 0
+        visited = 0
+        for queue, ids, bodies in walk(self._state.machine.executor.queues.by_name):
             for message_id, body in zip(ids, bodies, strict=True):
                 if type(body) is PagedBody and self._is_damaged(body):
-                    batch[name, message_id] = body
-                    size += len(body)
-                    if size >= PART_BYTES or len(batch) == WANTED_MAX:
+                    batch[queue, message_id] = body
+                    batch_bytes += len(body)
+                    if batch_bytes >= PART_BYTES or len(batch) == WANTED_MAX:
                         yield batch
-                        batch, size = {}, 0
-            if (visited := visited + len(ids) + _QUEUE_WEIGHT) >= _WALK_MESSAGES:
+                        batch = {}
+                        batch_bytes = 0
+            visited += len(ids) + _QUEUE_WEIGHT
+            if visited >= _WALK_MESSAGES:
                 visited = 0
                 yield {}
         yield batch
 
     def _hand_over(self) -> None:
-        """Let a voter lead that can serve clients."""
-        state, raft = self._state, self._raft
+        """Transfer leadership to a voter that is up to date and not stalled, if there is one."""
+        state = self._state
+        raft = self._raft
         for node_id, progress in raft.progress.items():
-            reply = self._members.get(state.address_of(node_id))
+            reply = self._member_states.get(state.address_of(node_id))
             if reply and not reply.is_stalled and progress.match_index >= raft.log.commit_index:
-                with suppress(ChangeRefusedError):  # a learner, or unreachable
+                with suppress(ChangeRefusedError):  # the member is a learner, or unreachable
                     raft.transfer(node_id)
                     state.actions.say(
                         "transfer",
