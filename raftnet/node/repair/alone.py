@@ -1,8 +1,9 @@
 """The start of a node with damaged pages that is the only member of its cluster.
 
-Nobody can supply the bodies, but the log may show that their messages are gone. The node replays it
-with placeholders. If none survives, the result becomes the snapshot. The log is cut there, because
-a member that replayed it later would get another digest.
+Nobody can supply the bodies, but the log may show that their messages are gone. So the node replays
+the log with *placeholders* for the damaged bodies. If no placeholder is left in the state, the
+result becomes the snapshot. The log is cut there, because a member that replayed it later would get
+another digest.
 """
 
 from collections import deque
@@ -24,26 +25,33 @@ from raftnet.storage.store import Store
 
 def is_alone(store: Store) -> bool:
     """Return whether this node is the only member, so that its whole log will be committed."""
-    members = () if store.membership is None else store.membership.members
-    return [member.node_id for member in members] == [store.node_id]
+    if store.membership is None:
+        return False
+    return [member.node_id for member in store.membership.members] == [store.node_id]
 
 
 def repair_alone(
     store: Store, config: Config, pages: PageFiles, mark: bytes, report: Report
 ) -> None:
-    """Replace the snapshot, and close the store. `mark` is random. Raises StorageError if messages
-    are lost; the data is then unchanged."""
-    disk, error = store.disk, next(iter(store.damaged_pages.values()))
+    """Replace the snapshot with one that needs no damaged page, and close the store.
+
+    `mark` is a random string by which placeholders are recognized. Raises StorageError if messages
+    are lost; the data is then unchanged.
+    """
+    disk = store.disk
+    error = next(iter(store.damaged_pages.values()))  # that of the first damaged page
     assert store.cluster_id is not None
     pages.skip_existing()
     pager = Pager(config.paging, pages, must_write=True)
-    pager.losses = losses = Losses(mark)
+    losses = Losses(mark)
+    pager.losses = losses
     try:
         rebuilt = rebuild(
             disk, config, whole=True, pager=pager, pages=pages, lost=store.damaged_pages
         )
         machine = rebuilt.machine
-        if lost := losses.remove(machine):
+        lost = losses.remove(machine)
+        if lost:
             raise StorageError(
                 f"{error}; no other node has this data. To give up {lost} and save the rest, start "
                 f"with a new data directory and --restore {disk.directory} --accept-loss"
@@ -60,14 +68,16 @@ def repair_alone(
             rebuilt.membership_index,
             rebuilt.membership,
             encode_state(machine, extents=extents),
-            (each.place for each in extents),
+            (extent.place for extent in extents),
         ).write(disk)
     finally:
         pages.stop()  # before the machine goes, or its pages would be freed
+
+    # Install the new snapshot like one that was received from a leader.
     store.perform([Job(0, None, [], install=SnapshotFile.open(disk, RECEIVED_NAME).meta)])
     pages.clear_suspicion()
     store.close()
-    deque(dismantle(machine, config.snapshot.slice_messages), maxlen=0)
+    deque(dismantle(machine, config.snapshot.slice_messages), maxlen=0)  # run all steps
     report(
         f"{error}; repaired {len(store.damaged_pages)} damaged page(s), and nothing was lost; "
         "check the disk"

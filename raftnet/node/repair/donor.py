@@ -1,8 +1,8 @@
 """Donor: gives verified message bodies to a member that repairs its pages.
 
-A stalled node cannot apply its log, but the log may hold the only good copy of a body. So it can
-replay the log into a second machine, with placeholders for its own damaged pages. That machine is
-used only to look up bodies.
+A *stalled* node cannot apply its log, because it needs a body in a damaged page. But its log may
+hold the only good copy of a body that another member needs. So it can replay the log into a second
+machine, with placeholders for its own damaged pages. That machine is used only to look up bodies.
 """
 
 from collections import deque
@@ -21,20 +21,21 @@ from raftnet.storage.pagetable import Place
 from raftnet.wire.bodies import Bodies, Wanted, decode_bodies, encode_bodies_reply
 from raftnet.wire.frames import Kind
 
-_WAITING_MAX = 64  # requests while the machine is lent; an asker retries
+_WAITING_MAX = 64  # requests that wait while another thread uses the machine; askers retry
 
 
 class Donor:
-    """The answers of one node to BODIES frames."""
+    """Answers the BODIES frames that this node receives."""
 
     def __init__(self, state: NodeState) -> None:
         self._state = state
+        # The unanswered requests: client, request id, tag, and the wanted messages.
         self.waiting: list[tuple[object, int, int, list[Wanted]]] = []
-        self._ahead: Machine | None = None
-        self._built_for = (0, 0)  # the index, and the number of damaged pages then
+        self._second_machine: Machine | None = None
+        self._built_for = (0, 0)  # the index and the number of damaged pages at the last build
 
     def asked(self, client: object, request_id: int, body: bytes) -> None:
-        """Handle a BODIES frame."""
+        """Queue a BODIES request for `answer`, or refuse it."""
         state = self._state
         try:
             tag, cluster_id, wanted = decode_bodies(body)
@@ -59,15 +60,15 @@ class Donor:
             self.waiting.append((client, request_id, tag, wanted))
 
     def answer(self) -> None:
-        """Answer the oldest request, unless the machine is lent."""
+        """Answer the oldest request, unless another thread is using the machine."""
         state = self._state
         if state.machine.is_lent:
             return
         client, request_id, tag, wanted = self.waiting.pop(0)
         bodies = _look_up(state.machine, wanted, state.damage.pages)
-        if self._ahead is not None:
-            ahead = _look_up(self._ahead, wanted, state.damage.pages)
-            bodies = [now or later for now, later in zip(bodies, ahead, strict=True)]
+        if self._second_machine is not None:
+            fallbacks = _look_up(self._second_machine, wanted, state.damage.pages)
+            bodies = [body or fallback for body, fallback in zip(bodies, fallbacks, strict=True)]
         state.answer(
             client,
             request_id,
@@ -77,22 +78,28 @@ class Donor:
         state.due_ms = 0
 
     def look_ahead(self, index: int) -> Iterator[int]:
-        """Build the second machine up to this committed and durable entry, in slices. The snapshot
-        must not be replaced until `forget` is called."""
+        """Build the second machine: load the snapshot, and replay the log up to entry `index`.
+
+        That entry must be committed and durable. This yields 0 after each slice of work. The
+        snapshot must not be replaced until `forget` is called.
+        """
         state = self._state
-        snapshot, damaged = state.store.snapshot, state.damage.pages
+        snapshot = state.store.snapshot
+        damaged = state.damage.pages
         if snapshot is None or self._built_for == (index, len(damaged)):
             return
         self.forget()
         self._built_for = index, len(damaged)
         pager = state.new_pager()
-        pager.losses = losses = Losses(b"placeholder")
+        losses = Losses(b"placeholder")
+        pager.losses = losses
         loader = StateLoader(state.config.machine, state.config.wire, pager)
         machine = loader.loaded
         try:
             for piece in snapshot.pieces():
                 loader.feed(piece)
                 yield 0
+            # None marks a damaged page, whose bodies become placeholders.
             loader.adopt(
                 [None if place in damaged else borrowed(place) for place in snapshot.pages]
             )
@@ -103,49 +110,52 @@ class Donor:
                     try:
                         machine.apply(entry)
                     except DamagedError:
-                        return  # another page; the next round starts again
+                        return  # another page is damaged; the next round starts again
                     if losses.packed and machine.shards.parcel is None:
                         return  # an incomplete parcel came back, so the queues are wrong
                 yield 0
-            self._ahead = machine
+            self._second_machine = machine
         finally:
-            if self._ahead is not machine:
+            if self._second_machine is not machine:
                 self._free(machine)
 
     def forget(self) -> None:
         """Free the second machine."""
-        if self._ahead is not None:
-            self._free(self._ahead)
-        self._ahead, self._built_for = None, (0, 0)
+        if self._second_machine is not None:
+            self._free(self._second_machine)
+        self._second_machine = None
+        self._built_for = (0, 0)
 
     def _free(self, machine: Machine) -> None:
+        """Take a machine apart in the background."""
         steps = dismantle(machine, self._state.config.snapshot.slice_messages)
         self._state.background.run(lambda: deque(steps, maxlen=0))
 
 
 def _look_up(machine: Machine, wanted: list[Wanted], damaged: Container[Place]) -> list[bytes]:
-    found = find(machine.executor.queues.by_name, (each[:2] for each in wanted))
-    return read_intact(
-        (
-            message.body
-            if (message := found.get(each[:2])) is not None
-            and (message.sent_ms, len(message.body)) == each[2:]
-            else b""
-            for each in wanted
-        ),
-        damaged,
-    )
+    """Return the body of each wanted message, or b"" if the machine has no good copy of it."""
+    messages = find(machine.executor.queues.by_name, ((item.queue, item.id) for item in wanted))
+
+    def body_of(item: Wanted) -> Body:
+        message = messages.get((item.queue, item.id))
+        if message is None or message.sent_ms != item.sent_ms or len(message.body) != item.size:
+            return b""
+        return message.body
+
+    return read_intact(map(body_of, wanted), damaged)
 
 
 def read_intact(bodies: Iterable[Body], damaged: Container[Place]) -> list[bytes]:
-    """Return the verified bytes of each body, or b"" if its page is `damaged` or fails now."""
+    """Return the verified bytes of each body, or b"" if its page is `damaged` or unreadable."""
     failed: set[Page] = set()
 
     def read(body: Body) -> bytes:
         if not isinstance(body, PagedBody):
             return body
         page = body.page
-        if page.is_lost or page in failed or page.extent and page.extent.place in damaged:
+        if page.is_lost or page in failed:
+            return b""
+        if page.extent and page.extent.place in damaged:
             return b""
         try:
             return bytes(body)

@@ -1,7 +1,8 @@
 """Fetcher: asks the other members for message bodies or for a snapshot.
 
 It needs no leader. A snapshot is downloaded like a backup, so a member that runs an older release
-can supply one. The methods are generators, which yield the time at which they want to continue.
+can supply one. The methods that wait are generators (`Steps`). They yield the time in ms at which
+they want to continue, and may be resumed earlier. A yielded 0 means the next turn of the loop.
 """
 
 from collections.abc import Callable, Generator, Iterable
@@ -20,8 +21,11 @@ Steps = Generator[int, None, T]
 
 PART_BYTES = 256 * 1024
 POLL_MS = 20
-OLDER = Bodies(0, 1 << 64, False, [])  # the answer of a release that does not know BODIES
-_SURVEY_TIMEOUTS, _DATA_TIMEOUTS = 2, 10  # election timeouts until a request counts as lost
+# Stands for the answer of a member whose release does not know BODIES.
+OLDER = Bodies(tag=0, applied_index=1 << 64, is_stalled=False, bodies=[])
+# The number of election timeouts after which a request counts as lost.
+_SURVEY_TIMEOUTS = 2  # for a request that asks only for the member's state
+_DATA_TIMEOUTS = 10
 _PART_TRIES = 3
 _DECODERS: dict[int, Callable[[bytes], Any]] = {
     Kind.BODIES_REPLY: decode_bodies_reply,
@@ -32,19 +36,22 @@ _REFUSALS = (ErrorCode.NOT_READY, ErrorCode.NO_SNAPSHOT, ErrorCode.BUSY, ErrorCo
 
 
 class Fetcher:
-    """Has at most one request open, to one or several members."""
+    """Sends the requests of a repair. At most one is in flight, to one or several members."""
 
     def __init__(self, state: NodeState) -> None:
         self._state = state
-        self._tag = state.process
-        self._frame = (0, b"")
-        self._waiting: list[str] = []
-        self._arrived: list[tuple[str, Any]] = []  # decoded replies; None for a refusal
-        self._take_timeouts = _DATA_TIMEOUTS
+        self._tag = state.process  # identifies the last BODIES request in its replies
+        self._request = (0, b"")  # the kind and body of the frame in flight
+        self._waiting: list[str] = []  # the addresses that have not answered it yet
+        self._arrived: list[tuple[str, Any]] = []  # (address, decoded reply); None for a refusal
+        self._take_timeouts = _DATA_TIMEOUTS  # how long a member may need to take a snapshot
 
     def answered(self, address: str, kind: int, body: bytes) -> bool:
-        """Look at a frame from a member, and return whether it concerns nobody else. Raises
-        MalformedError."""
+        """Record a frame from a member if it may answer the request in flight.
+
+        Return True if the frame is meant only for the fetcher. A refusal returns False, because it
+        may belong to another request. Raises MalformedError.
+        """
         reply = None
         if kind in _DECODERS:
             reply = _DECODERS[kind](body)
@@ -61,9 +68,9 @@ class Fetcher:
         return reply is not None
 
     def connected(self, address: str) -> None:
-        """Repeat the open request on a new connection."""
+        """Repeat the request in flight on a new connection."""
         if address in self._waiting:
-            self._state.links.send_frame(address, *self._frame)
+            self._state.links.send_frame(address, *self._request)
 
     def _ask(
         self,
@@ -73,68 +80,88 @@ class Fetcher:
         timeouts: int,
         fits: Callable[[Any], bool],
     ) -> Steps[dict[str, Any]]:
-        """Return the replies that arrive in time, by address; None for a refusal."""
-        state, replies = self._state, {}
+        """Send a request to each address, and return the replies that arrive in time, by address.
+
+        A refusal is returned as None. `timeouts` is the time limit, in election timeouts. `fits`
+        says whether a reply belongs to this request; other replies are ignored.
+        """
+        state = self._state
+        replies = {}
         assert state.raft is not None
-        self._frame, self._waiting = (kind, body), list(addresses)
+        self._request = (kind, body)
+        self._waiting = list(addresses)
         for address in self._waiting:
             state.links.send_frame(address, kind, body)
-        end_ms = state.now_ms + timeouts * max(
-            map(state.raft.timeout_of, state.raft.membership.voters)
-        )
+        longest_timeout_ms = max(map(state.raft.timeout_of, state.raft.membership.voters))
+        end_ms = state.now_ms + timeouts * longest_timeout_ms
         try:
+            # Stop early once every member has answered or is known to be down.
             while state.now_ms < end_ms and not state.gone.issuperset(self._waiting):
                 yield end_ms
-                arrived, self._arrived = self._arrived, []
+                arrived = self._arrived
+                self._arrived = []
                 for address, reply in arrived:
                     if address in self._waiting and (reply is None or fits(reply)):
                         self._waiting.remove(address)
                         replies[address] = reply
         finally:
-            self._waiting, self._arrived = [], []
+            self._waiting = []
+            self._arrived = []
         return replies
 
     def bodies(self, addresses: Iterable[str], wanted: list[Wanted]) -> Steps[dict[str, Bodies]]:
-        """Return the members' replies. Without `wanted`, this only asks for their state."""
-        tag = self._tag = (self._tag + 1) % (1 << 64)
+        """Ask members for message bodies, and return their replies by address, without refusals.
+
+        If `wanted` is empty, this only asks how far each member has applied, and if it is stalled.
+        """
+        self._tag = (self._tag + 1) % (1 << 64)
+        tag = self._tag
+        timeouts = _DATA_TIMEOUTS if wanted else _SURVEY_TIMEOUTS
         replies = yield from self._ask(
             addresses,
             Kind.BODIES,
             encode_bodies(tag, self._state.cluster_id, wanted),
-            _DATA_TIMEOUTS if wanted else _SURVEY_TIMEOUTS,
-            lambda reply: reply is OLDER or isinstance(reply, Bodies) and reply.tag == tag,
+            timeouts,
+            fits=lambda reply: reply is OLDER or (isinstance(reply, Bodies) and reply.tag == tag),
         )
         return {address: reply for address, reply in replies.items() if reply is not None}
 
     def snapshot(self, address: str) -> Steps[None]:
         """Download the member's snapshot. If that succeeds, it replaces this node's machine."""
-        state, raft = self._state, self._state.raft
+        state = self._state
+        raft = state.raft
         assert raft is not None
         replies = yield from self._ask(
             [address],
             Kind.TAKE_SNAPSHOT,
-            snapshots.encode_take_snapshot(True),
+            snapshots.encode_take_snapshot(local=True),
             self._take_timeouts,
-            lambda reply: isinstance(reply, snapshots.Taken),
+            fits=lambda reply: isinstance(reply, snapshots.Taken),
         )
         if not replies and address not in state.gone:
             self._take_timeouts += _DATA_TIMEOUTS  # a large state takes longer
-        if (taken := replies.get(address)) is None or taken.index < state.machine.applied_index:
+        taken = replies.get(address)
+        if taken is None or taken.index < state.machine.applied_index:
             return
+
+        # Give this node's log some time to commit the snapshot's last entry.
         end_ms = state.now_ms + _DATA_TIMEOUTS * raft.election_timeout_ms
         while raft.log.commit_index < taken.index and state.now_ms < end_ms:
             yield state.now_ms + POLL_MS
-        if (incoming := install.begin_fetch(raft, SnapshotId(*taken[:4]))) is None:
+        snapshot_id = SnapshotId(taken.index, taken.term, taken.size, taken.checksum)
+        incoming = install.begin_fetch(raft, snapshot_id)
+        if incoming is None:
             return
         state.actions.say(
             "fetch", "copying the snapshot up to entry %d from %s", taken.index, address
         )
         try:
-            while raft.incoming is incoming:
-                if incoming.pieces or incoming.writing_job or incoming.next_offset == taken.size:
+            while raft.incoming is incoming:  # until it is installed, or Raft abandons it
+                is_writing = bool(incoming.pieces or incoming.writing_job)
+                if is_writing or incoming.next_offset == taken.size:
                     yield state.now_ms + POLL_MS
                     continue
-                data = yield from self._part(address, taken, incoming.next_offset)
+                data = yield from self._download_part(address, taken, incoming.next_offset)
                 if not data or raft.incoming is not incoming:
                     return
                 install.add_fetched(raft, data)
@@ -142,19 +169,22 @@ class Fetcher:
             if raft.incoming is incoming:
                 raft.incoming = None
 
-    def _part(self, address: str, taken: snapshots.Taken, offset: int) -> Steps[bytes]:
+    def _download_part(self, address: str, taken: snapshots.Taken, offset: int) -> Steps[bytes]:
+        """Return the part of the snapshot that starts at `offset`, or b"" if the download fails."""
         for _ in range(_PART_TRIES):
             replies = yield from self._ask(
                 [address],
                 Kind.READ_SNAPSHOT,
                 snapshots.encode_read_snapshot(taken.index, offset, PART_BYTES),
                 _DATA_TIMEOUTS,
-                lambda reply: (
+                fits=lambda reply: (
                     isinstance(reply, snapshots.Part)
                     and (reply.index, reply.offset) == (taken.index, offset)
                 ),
             )
             if replies:
                 part = replies[address]
-                return part.data[: taken.size - offset] if part and part.size == taken.size else b""
+                if not part or part.size != taken.size:  # refused, or a different file
+                    return b""
+                return part.data[: taken.size - offset]
         return b""

@@ -1,8 +1,8 @@
 """FileRepair: follows a running node's damaged log or snapshot until it is replaced from memory.
 
-Whoever finds damage marks the file in the Store. Snapshots then takes a snapshot, and begins a new
-log after it. The node keeps its identity and serves meanwhile. It must stop only if a damaged entry
-is neither applied nor in memory, which can happen soon after a start.
+The code that finds damage marks the file in the Store. `Snapshots` then takes a snapshot, and
+begins a new log after it. The node keeps its identity and serves meanwhile. It must stop only if a
+damaged entry is neither applied nor in memory, which can happen soon after a start.
 """
 
 from contextlib import suppress
@@ -51,8 +51,10 @@ class FileRepair:
                 state.due_ms = min(state.due_ms, due_ms)
 
     def read_for_follower(self, first: int) -> list[Entry]:
-        """Return entries from the log file, or none if they are damaged. The follower gets the new
-        snapshot then."""
+        """Return entries from the log file for a follower, starting at index `first`.
+
+        Return an empty list if they are damaged. The follower gets the new snapshot then.
+        """
         state = self._state
         last = self._log.stable_index
         if state.store.is_log_damaged:
@@ -62,6 +64,7 @@ class FileRepair:
         return []
 
     def _run(self) -> Steps[None]:
+        """Wait until the damaged files are replaced, checking meanwhile that no entry is lost."""
         state = self._state
         recheck_ms = 0
         while state.store.damaged_files:
@@ -77,8 +80,10 @@ class FileRepair:
         self._snapshots.scrub.start()  # damage seldom hits only one file
 
     def _read_unapplied(self) -> Steps[None]:
-        """Read the entries that only the file has. If one is lost, the error ends the node, which
-        must not lead or vote as if it had the entry."""
+        """Read the log entries that are neither applied nor in memory, to verify them.
+
+        If one is lost, the error ends the node, which must not lead or vote as if it had the entry.
+        """
         state = self._state
         index = 0
         while True:
