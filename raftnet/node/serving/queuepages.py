@@ -1,14 +1,18 @@
-"""QueuePage: the queues that a client wants to see, with all their numbers, in the order that it
-wants.
+"""QueuePage: one page of the list of queues, with their statistics, filtered and sorted as asked.
 
-Rules: each queue is looked at once, some at a time, so that no turn takes long, and nobody else
-waits for the machine. Queues may come and go meanwhile. In the end the chosen ones are counted
-anew: what is told of them is of one moment. Queues that vanished lately are told too: one that is
-emptied again and again would seldom be seen else, and its events never. So are queues that
-have only a schedule or a subscription, although the machine stores no Queue for them.
-Ties of `ready` are broken by `_dullness`, so that vanished queues do not displace living ones.
-The dashboard's pages (`fold_dead`) omit deleted queues, and most of Celery's own (`_hides`).
-The first page of an unfiltered scan also has the results of queuenotes.py and largestqueues.py.
+A scan visits each queue once, a few in each step, so that no turn of the loop takes long and no
+other client waits for the machine. Queues may come and go meanwhile. At the end the chosen queues
+are counted again, so that their rows describe a single moment.
+
+A queue *vanishes* when it becomes empty: the machine then keeps only its event counts. Queues that
+vanished recently are listed too. Otherwise a queue that is emptied again and again would seldom be
+seen, and its events never. So are queues that have only a schedule or a subscription, although the
+machine stores no Queue for them. In the order `ready`, ties are broken by `_tie_rank`, so that
+vanished queues do not displace existing ones.
+
+The dashboard's pages (`fold_dead`) list NAME in place of its dead-letter queue NAME.dead. They omit
+deleted queues, and most of Celery's own (`_hides`). The first page of an unfiltered scan also has
+the results of queuenotes.py and largestqueues.py.
 """
 
 from collections.abc import Sequence
@@ -38,36 +42,46 @@ from raftnet.wire.statistics import (
     Table,
 )
 
-QUEUES_A_STEP = 250  # some 0.4 ms
-_COUNTED = 6  # of QUEUE_COLUMNS the first: those that make sense as sums
+QUEUES_A_STEP = 250  # a step takes about 0.4 ms
+_SUMMABLE = 6  # this many of QUEUE_COLUMNS, from the first, can be summed over queues
 _ALL_COLUMNS = (
     "queues",
-    *QUEUE_COLUMNS[:_COUNTED],
+    *QUEUE_COLUMNS[:_SUMMABLE],
     *EVENT_COLUMNS,
     BEHIND,
     DEAD_READY,
     PAUSED,
     OTHER_DEAD_READY,
 )
-_NOTHING_HAPPENED = (0, 0, 0)  # the arguments of eventcounts.numbers in `counts_of`
+_NO_EVENT_COUNTS = (0, 0, 0)  # replaces the arguments of eventcounts.numbers in `counts_of`
 _EMPTY = Queue()  # never changed
 RECENT_MS = 15 * 60_000  # long, so that a queue keeps its row between bursts
-_Key = tuple[int, int, bytes]  # minus the number in the order's column, dullness, name
+# A queue's sort key: the negated value of the sort column, the tie rank, and the name. The queue
+# with the lowest key is listed first.
+_Key = tuple[int, int, bytes]
 
 
 def counts_of(queue: Queue) -> tuple[int, ...]:
-    """Return the first of QUEUE_COLUMNS, the arguments of eventcounts.numbers, and `behind`."""
-    leased = 0 if queue.leased is None else queue.leased.size
-    delayed = 0 if queue.delayed is None else queue.delayed.size
-    behind = 0 if queue.groups is None else queue.groups.behind.size
-    ready, waiters = queue.ready(), queue.waiters
+    """Return a queue's counts: the first _SUMMABLE of QUEUE_COLUMNS, then the first three arguments
+    of eventcounts.numbers, and last the messages that wait for their turn in a group."""
+    leased = delayed = behind = waiters = 0
+    if queue.leased is not None:
+        leased = queue.leased.size
+    if queue.delayed is not None:
+        delayed = queue.delayed.size
+    if queue.groups is not None:
+        behind = queue.groups.behind.size
+    if queue.waiters is not None:
+        waiters = len(queue.waiters)
+    ready = queue.ready()
     return (
         ready,
-        queue.size_bytes,
+        queue.size_bytes,  # of the ready messages
         leased,
         delayed,
-        0 if waiters is None else len(waiters),
-        queue.size_bytes + queue.away_bytes,
+        waiters,
+        queue.size_bytes + queue.away_bytes,  # of all messages
+        # The growth of the held and of the leased messages since counting began.
         ready + leased + delayed + behind - queue.held_before,
         leased - queue.leased_before,
         queue.done,
@@ -80,15 +94,17 @@ def _measure(name: bytes, queue: Queue) -> tuple[tuple[int, ...], list[int] | No
     a health check leaves nothing in the totals."""
     counts = counts_of(queue)
     if is_celery_replies(name):
-        return (*counts[:_COUNTED], *_NOTHING_HAPPENED, counts[-1]), None
+        return (*counts[:_SUMMABLE], *_NO_EVENT_COUNTS, counts[-1]), None
     return counts, queue.events
 
 
 def dead_letters_of(name: bytes, queue: Queue, machine: Machine) -> int:
-    """How many messages are in the queue for its dead letters."""
+    """Return the number of messages in this queue's dead-letter queue."""
     executor = machine.executor
     dead = executor.queues.by_name.get(executor.deliveries.dead_letters_of(name, queue))
-    return 0 if dead is None else dead.held()
+    if dead is None:
+        return 0
+    return dead.held()
 
 
 def _owner(name: bytes, machine: Machine) -> bytes:
@@ -98,7 +114,9 @@ def _owner(name: bytes, machine: Machine) -> bytes:
         return name
     executor = machine.executor
     queue = executor.queues.by_name.get(owner, _EMPTY)
-    return owner if executor.deliveries.dead_letters_of(owner, queue) == name else name
+    if executor.deliveries.dead_letters_of(owner, queue) == name:
+        return owner
+    return name
 
 
 def _is_active(queue: Queue, now_ms: int) -> bool:
@@ -106,80 +124,103 @@ def _is_active(queue: Queue, now_ms: int) -> bool:
     got a message do not count."""
     if queue.leased:
         return True
-    last_ms = max(queue.sent[-1], queue.used_ms if queue.done or queue.events else 0)
+    consumed_ms = 0
+    if queue.done or queue.events:
+        consumed_ms = queue.used_ms
+    last_ms = max(queue.sent[-1], consumed_ms)
     if last_ms > 0 and now_ms - last_ms <= RECENT_MS:
         return True
-    # `sent` has only plain messages of priority 0.
+    # `sent` has only the times of plain messages of priority 0, so check the other messages too.
     return not queue.ordinary and queue.ready() > 0 and oldest_ready_ms(queue, now_ms) <= RECENT_MS
 
 
-def _vacant(name: bytes, machine: Machine, hides_deleted: bool) -> Queue | None:
-    """Return an empty queue for a name that has event counts, a subscription or a schedule."""
+def _stand_in(name: bytes, machine: Machine, hides_deleted: bool) -> Queue | None:
+    """Return an empty queue to list for a name that has event counts, a subscription or a schedule.
+
+    Return None if the name has none of these.
+    """
     executor = machine.executor
     gone = executor.queues.gone.get(name)
     if gone is not None and not (hides_deleted and name in executor.queues.deleted):
         return gone
     for pairs in (executor.topics.by_queue, executor.schedules.keys):
-        first = pairs.first_after((name,))
-        if first is not None and first[0] == name:
+        pair = pairs.first_after((name,))  # each pair begins with the name of a queue
+        if pair is not None and pair[0] == name:
             return _EMPTY
     return None
 
 
-def _rank(number: int) -> int:
-    """What is not known comes last."""
-    return 0 if number == NOT_KNOWN else number
+def _sort_value(number: int) -> int:
+    """Return the value by which a number is sorted. An unknown number comes last."""
+    if number == NOT_KNOWN:
+        return 0
+    return number
 
 
 class QueuePage:
-    """One answer that is being put together. `limit`: of queues; `now_ms`: replicated time."""
+    """The scan for one page. Call `go_on` until it returns False, and then `tables`.
+
+    `limit` is the most queues on the page, and `now_ms` is the replicated time.
+    """
 
     def __init__(self, page: Page, limit: int, now_ms: int):
         self._page = page
         self._limit = limit
         self._now_ms = now_ms
-        self._column = QUEUE_COLUMNS.index(page.order) if page.order else None
-        self._names: list[bytes] | None = None  # of all queues, when this began
-        self._place = 0  # of the next one to be looked at
+        self._column: int | None = None  # the index of the sort column; None: sort by name
+        if page.order:
+            self._column = QUEUE_COLUMNS.index(page.order)
         self._breaks_ties = page.order == "ready"
-        # The best so far, and some more that came since they were put in order. Those behind
-        # `_worst` are not wanted.
+        self._names: list[bytes] | None = None  # of all queues when the scan began
+        self._next_position = 0  # in `_names`
+
+        # The candidates for the page: the best at the last `_keep_best`, and those found since.
         self._best: list[_Key] = []
-        self._worst: _Key | None = None
-        self._after: _Key | None = None
-        self._count = 0  # of those that were asked for
+        self._worst: _Key | None = None  # a queue that sorts after this cannot be on the page
+        self._after: _Key | None = None  # the last queue of the previous page
+
+        # The totals of all queues that match the filters.
+        self._count = 0
         self._sums: Sequence[int] = counts_of(_EMPTY)
-        self._events: Sequence[int] = NO_EVENTS  # sums as well
-        self._dead_ready = self._paused = 0
-        self._configured_dead: set[bytes] = set()  # the queues' own dead-letter queues
-        self._seen: set[bytes] = set()  # names so far, with `fold_dead`
+        self._events: Sequence[int] = NO_EVENTS
+        self._dead_ready = 0
+        self._paused = 0
+        self._configured_dead: set[bytes] = set()  # the dead-letter queues that settings name
+
+        self._seen: set[bytes] = set()  # the names visited so far; used only with `fold_dead`
+        # Whether this is the first page of an unfiltered scan.
         self.is_whole = not (
             page.prefix or page.part or page.has_ready or page.after or page.fold_dead
         )
-        self._finder = NoteFinder(now_ms) if self.is_whole else None
+        self._finder: NoteFinder | None = None
+        if self.is_whole:
+            self._finder = NoteFinder(now_ms)
         self._largest = LargestQueues()
 
     def go_on(self, machine: Machine) -> bool:
-        """Look at some more queues; False: all have been."""
+        """Visit the next queues, and return whether any are left."""
         if self._names is None:
             self._names = self._begin(machine)
-        names = self._matching(self._names[self._place : self._place + QUEUES_A_STEP])
-        self._place += QUEUES_A_STEP
+        start = self._next_position
+        self._next_position += QUEUES_A_STEP
+        names = self._matching(self._names[start : self._next_position])
         if self._page.fold_dead:
             # NAME.dead matches whenever NAME does, so the first filter has lost no row.
-            owners = dict.fromkeys(
-                [
-                    _owner(name, machine) if name.endswith(DEAD_LETTER_ENDING) else name
-                    for name in names
-                ]
-            )
+            owners: dict[bytes, None] = {}  # an ordered set
+            for name in names:
+                if name.endswith(DEAD_LETTER_ENDING):
+                    owners[_owner(name, machine)] = None
+                else:
+                    owners[name] = None
             names = self._matching([name for name in owners if name not in self._seen])
             self._seen.update(names)
-        self._look_at(names, machine)
-        return self._place < len(self._names)
+        self._visit(names, machine)
+        return self._next_position < len(self._names)
 
     def _matching(self, names: list[bytes]) -> list[bytes]:
-        prefix, part = self._page.prefix, self._page.part
+        """Return the names that pass the page's name filters."""
+        prefix = self._page.prefix
+        part = self._page.part
         if prefix:
             names = [name for name in names if name.startswith(prefix)]
         if part:
@@ -187,49 +228,77 @@ class QueuePage:
         return names
 
     def _begin(self, machine: Machine) -> list[bytes]:
-        """Return the names of all queues that may be wanted."""
-        page, executor, queues = self._page, machine.executor, machine.executor.queues
+        """Start the scan, and return the names of all queues that may be listed."""
+        page = self._page
+        executor = machine.executor
+        queues = executor.queues
         if page.after:
-            number = page.after_number if page.order else 0
-            last = queues.by_name.get(page.after)
-            if page.order == OLDEST_READY_MS and last is not None:
-                # All have become older since.
-                number = max(number, _rank(oldest_ready_ms(last, self._now_ms)))
-            last = last or self._absent(page.after, machine) or _EMPTY
-            self._after = -number, self._dullness(page.after, last, machine), page.after
+            self._after = self._previous_page_end(machine)
         if page.has_ready:
             return list(queues.by_name)
         if not (page.prefix or page.part):
-            self._add([counts_of(queues.forgotten)], [queues.forgotten.events])
-        fed = {name for name, _ in chain(executor.topics.by_queue, executor.schedules.keys)}
-        return [*queues.gone, *queues.by_name, *fed.difference(queues.by_name, queues.gone)]
+            # The totals include the events of queues that vanished long ago.
+            self._add_to_sums([counts_of(queues.forgotten)], [queues.forgotten.events])
+        subscribed_or_scheduled = {
+            name for name, _ in chain(executor.topics.by_queue, executor.schedules.keys)
+        }
+        without_queue = subscribed_or_scheduled.difference(queues.by_name, queues.gone)
+        return [*queues.gone, *queues.by_name, *without_queue]
 
-    def _absent(self, name: bytes, machine: Machine) -> Queue | None:
-        """Return an empty queue for a name that is listed although it does not exist."""
-        queue = _vacant(name, machine, self._page.fold_dead)
+    def _previous_page_end(self, machine: Machine) -> _Key:
+        """Return the sort key of the queue `page.after`, which ended the previous page."""
+        page = self._page
+        number = page.after_number if page.order else 0
+        queue = machine.executor.queues.by_name.get(page.after)
+        if page.order == OLDEST_READY_MS and queue is not None:
+            # All messages have become older since the previous page, so use the current age.
+            number = max(number, _sort_value(oldest_ready_ms(queue, self._now_ms)))
+        queue = queue or self._absent_queue(page.after, machine) or _EMPTY
+        return -number, self._tie_rank(page.after, queue, machine), page.after
+
+    def _absent_queue(self, name: bytes, machine: Machine) -> Queue | None:
+        """Return an empty queue for a name that is listed although no such queue exists.
+
+        Return None if the name is not listed.
+        """
+        queue = _stand_in(name, machine, hides_deleted=self._page.fold_dead)
         if (
             queue is None
             and self._page.fold_dead
             and name + DEAD_LETTER_ENDING in machine.executor.queues.by_name
         ):
-            return _EMPTY
+            return _EMPTY  # the row stands for its dead-letter queue
         return queue
 
-    def _dullness(self, name: bytes, queue: Queue, machine: Machine) -> int:
-        """Return a queue's rank among equal ones, the lowest first."""
+    def _tie_rank(self, name: bytes, queue: Queue, machine: Machine) -> int:
+        """Return a queue's rank among queues with equally many ready messages. 0 comes first.
+
+        The dashboard lists active, then idle, then vanished queues: first those with dead letters,
+        and then those without. Other pages list existing queues, Celery's own, vanished queues that
+        are active, and then the other vanished ones.
+        """
         if not self._breaks_ties:
             return 0
         has_vanished = name in machine.executor.queues.gone
         if self._page.fold_dead:
             # A queue whose consumers keep up vanishes after each message, and must keep its place.
-            rank = 0 if _is_active(queue, self._now_ms) else 1 + has_vanished
-            return rank if dead_letters_of(name, queue, machine) else 3 + rank
-        if has_vanished:
-            return 2 if _is_active(queue, self._now_ms) else 3
-        return int(is_celery_internal(name))
+            if _is_active(queue, self._now_ms):
+                rank = 0
+            elif not has_vanished:
+                rank = 1
+            else:
+                rank = 2
+            if not dead_letters_of(name, queue, machine):
+                rank += 3
+            return rank
+        if not has_vanished:
+            return 1 if is_celery_internal(name) else 0
+        if _is_active(queue, self._now_ms):
+            return 2
+        return 3
 
     def _hides(self, name: bytes, queue: Queue, machine: Machine) -> bool:
-        """Return whether one of Celery's own queues has no row."""
+        """Return whether to leave this queue, which is one of Celery's own, out of the list."""
         if self._page.fold_dead:
             has_backlog = oldest_ready_ms(queue, self._now_ms) >= BACKLOG_MS
             return not has_backlog and not dead_letters_of(name, queue, machine)
@@ -238,80 +307,93 @@ class QueuePage:
         # A queue of commands or events also vanishes for a moment between two messages.
         return is_celery_replies(name) or not _is_active(queue, self._now_ms)
 
-    def _look_at(self, names: list[bytes], machine: Machine) -> None:
-        queues, column, has_ready = machine.executor.queues, self._column, self._page.has_ready
-        counted, events, checked, breaks_ties = [], [], [], self._breaks_ties
+    def _visit(self, names: list[bytes], machine: Machine) -> None:
+        """Add these queues to the totals and the notes, and keep those that may be on the page."""
+        queues = machine.executor.queues
+        column = self._column
+        only_ready = self._page.has_ready
+        breaks_ties = self._breaks_ties
+        all_counts = []
+        all_events = []
+        listed_queues = []
         for name in names:
-            queue = queues.by_name.get(name) or self._absent(name, machine)
+            queue = queues.by_name.get(name) or self._absent_queue(name, machine)
             if queue is None:
                 continue
-            counts, its_events = counts_of(queue), queue.events
-            if has_ready and not counts[0]:
+            counts = counts_of(queue)
+            events = queue.events
+            ready = counts[0]
+            if only_ready and not ready:
                 continue
+
+            # A hidden queue counts only for the sums.
             is_hidden = False
             if is_celery_internal(name):
-                counts, its_events = _measure(name, queue)
+                counts, events = _measure(name, queue)
                 is_hidden = self._hides(name, queue, machine)
-            counted.append(counts)
-            events.append(its_events)
+            all_counts.append(counts)
+            all_events.append(events)
             if is_hidden:
                 continue
+
             self._count += 1
             if self._finder is not None:
-                self._finder.check(name, queue, counts[0], machine)
-                checked.append((name, queue))
+                self._finder.check(name, queue, ready, machine)
+                listed_queues.append((name, queue))
             if name.endswith(DEAD_LETTER_ENDING) and _owner(name, machine) != name:
-                self._dead_ready += counts[0]
+                self._dead_ready += ready
             if queue.settings is not None:
-                self._paused += queue.settings.paused
+                self._paused += queue.settings.paused  # the setting is 0 or 1
                 self._configured_dead.add(queue.settings.dead_letter)
-            number = (
-                0
-                if column is None
-                else counts[column]
-                if column < _COUNTED
-                else (_rank(self._row(name, queue, machine)[column]))
-            )
+
+            if column is None:
+                number = 0
+            elif column < _SUMMABLE:
+                number = counts[column]
+            else:
+                number = _sort_value(self._row(name, queue, machine)[column])
+            # The tie rank is slow to compute, so first check that the best rank would suffice.
             key = -number, 0, name
             if breaks_ties and (self._worst is None or key < self._worst):
-                key = -number, self._dullness(name, queue, machine), name
-            if (self._worst is None or key < self._worst) and (
-                self._after is None or key > self._after
-            ):
+                key = -number, self._tie_rank(name, queue, machine), name
+            if self._worst is not None and key >= self._worst:
+                continue
+            if self._after is None or key > self._after:
                 self._best.append(key)
-        self._add(counted, events)
-        self._largest.add(checked)
+
+        self._add_to_sums(all_counts, all_events)
+        self._largest.add(listed_queues)
         if len(self._best) > 2 * self._limit:
-            self._choose()
+            self._keep_best()
 
-    def _add(self, counted: list[tuple[int, ...]], events: list[list[int] | None]) -> None:
-        """To the sums."""
-        self._sums = [sum(column) for column in zip(self._sums, *counted, strict=True)]
-        self._events = [
-            sum(column) for column in zip(self._events, *filter(None, events), strict=True)
-        ]
+    def _add_to_sums(self, counts: list[tuple[int, ...]], events: list[list[int] | None]) -> None:
+        """Add some queues' counts and events to the totals, column by column."""
+        self._sums = [sum(column) for column in zip(self._sums, *counts, strict=True)]
+        recorded_events = filter(None, events)  # None is a queue without events
+        self._events = [sum(column) for column in zip(self._events, *recorded_events, strict=True)]
 
-    def _choose(self) -> None:
-        """Forget all but the best."""
+    def _keep_best(self) -> None:
+        """Sort the candidates, and drop those that do not fit on the page."""
         self._best.sort()
         if len(self._best) >= self._limit:
             del self._best[self._limit :]
             self._worst = self._best[-1]
 
     def _row(self, name: bytes, queue: Queue, machine: Machine) -> tuple[int, ...]:
-        """In the order of QUEUE_COLUMNS."""
+        """Return a queue's statistics, in the order of QUEUE_COLUMNS."""
         counts, events = _measure(name, queue)
         return (
-            *counts[:_COUNTED],
+            *counts[:_SUMMABLE],
             dead_letters_of(name, queue, machine),
             oldest_ready_ms(queue, self._now_ms),
-            *_happened(counts, events or NO_EVENTS, machine),
-            counts[-1],
+            *_event_columns(counts, events or NO_EVENTS, machine),
+            counts[-1],  # BEHIND
             int(is_paused(queue)),
         )
 
     def _other_dead_ready(self, machine: Machine) -> int:
-        """Return the ready messages of the dead-letter queues that DEAD_READY leaves out."""
+        """Return the number of ready messages in the dead-letter queues that DEAD_READY leaves out,
+        which are those not named NAME.dead after their queue."""
         by_name = machine.executor.queues.by_name
         return sum(
             by_name[name].ready()
@@ -320,49 +402,50 @@ class QueuePage:
         )
 
     def tables(self, machine: Machine) -> list[Table]:
-        """Once all were looked at."""
-        self._choose()
+        """Return the tables of the reply, once `go_on` has visited all queues."""
+        self._keep_best()
         queues = machine.executor.queues
         rows = []
         for _, _, name in self._best:
-            queue = queues.by_name.get(name) or self._absent(name, machine)
+            queue = queues.by_name.get(name) or self._absent_queue(name, machine)
             if queue is not None:
                 rows.append((name, self._row(name, queue, machine)))
+
+        # The numbers may have changed since the queues were visited, so sort the rows again.
         column = self._column
         if column is not None:
-            dullness = {name: each for _, each, name in self._best}
-            rows.sort(key=lambda row: (-_rank(row[1][column]), dullness[row[0]], row[0]))
-        return [
+            tie_ranks = {name: rank for _, rank, name in self._best}
+
+            def sort_key(row: tuple[bytes, tuple[int, ...]]) -> _Key:
+                name, values = row
+                return -_sort_value(values[column]), tie_ranks[name], name
+
+            rows.sort(key=sort_key)
+
+        totals = (
+            self._count,
+            *self._sums[:_SUMMABLE],
+            *_event_columns(self._sums, self._events, machine),
+            self._sums[-1],  # BEHIND
+            self._dead_ready,
+            self._paused,
+            self._other_dead_ready(machine),
+        )
+        tables = [
             Table(QUEUES, QUEUE_COLUMNS, rows),
-            Table(
-                ALL_QUEUES,
-                _ALL_COLUMNS,
-                [
-                    (
-                        b"",
-                        (
-                            self._count,
-                            *self._sums[:_COUNTED],
-                            *_happened(self._sums, self._events, machine),
-                            self._sums[-1],
-                            self._dead_ready,
-                            self._paused,
-                            self._other_dead_ready(machine),
-                        ),
-                    )
-                ],
-            ),
-            *(
-                []
-                if self._finder is None
-                else [*note_tables(self._finder.notes()), self._largest.table()]
-            ),
+            Table(ALL_QUEUES, _ALL_COLUMNS, [(b"", totals)]),
         ]
+        if self._finder is not None:
+            tables += note_tables(self._finder.notes())
+            tables.append(self._largest.table())
+        return tables
 
 
-def _happened(counts: Sequence[int], events: Sequence[int], machine: Machine) -> tuple[int, ...]:
-    """In the order of EVENT_COLUMNS."""
+def _event_columns(
+    counts: Sequence[int], events: Sequence[int], machine: Machine
+) -> tuple[int, ...]:
+    """Return the values of EVENT_COLUMNS. `counts` is a result of `counts_of`, or a sum of them."""
     if not machine.executor.queues.is_counting:
         return (0,) * len(EVENT_COLUMNS)
-    held, leased, done = counts[_COUNTED:-1]
+    held, leased, done = counts[_SUMMABLE:-1]
     return numbers(held, leased, done, events)
