@@ -23,21 +23,31 @@ from raftnet.wire.largest import (
 from raftnet.wire.statistics import Table
 
 SAMPLE_MAX = 20_000
-_SLICE = 250
+_SLICE = 250  # samples between two yields
 _FRESH_MS = 10_000  # a table is reused for so long, unless a tenth of the keys has changed
-_KEY_BYTES, _EXPIRY_BYTES = 270, 110
-_OF_JOB = re.compile(
+_KEY_BYTES = 270  # the memory of a key, besides its name and value
+_EXPIRY_BYTES = 110  # more for a key that expires
+# Matches a job's key up to the job's id. Group 1 is set unless it is a workflow's step or event.
+_JOB_KEY = re.compile(
     rb".+?/(?:(jobs|django|progress)/(?=\d+\Z)|(?:steps|events)/(?=\d))", re.DOTALL
 )
+# Matches any other key up to its first / or :, or else up to its first digit.
 _PREFIX = re.compile(rb".[^/:]*[/:]|.\D*", re.DOTALL)
 
 
 def _group_of(key: bytes, value: bytes) -> tuple[str, bytes]:
-    if found := _OF_JOB.match(key):
-        return (
-            STEP_KEYS if not found[1] else PENDING_KEYS if value == PENDING else RESULT_KEYS
-        ), found[0]
-    return OTHER_KEYS, found[0] if (found := _PREFIX.match(key)) else key
+    """Return the kind of a key, and the prefix under which it is counted."""
+    match = _JOB_KEY.match(key)
+    if match:
+        if not match[1]:
+            return STEP_KEYS, match[0]
+        if value == PENDING:
+            return PENDING_KEYS, match[0]
+        return RESULT_KEYS, match[0]
+    match = _PREFIX.match(key)
+    if match:
+        return OTHER_KEYS, match[0]
+    return OTHER_KEYS, key
 
 
 class LargestKeys:
@@ -45,44 +55,56 @@ class LargestKeys:
 
     def __init__(self) -> None:
         self.tables: list[Table] = []
-        self._version = self._count = self._at_ms = 0
+        # The version and the number of the keys that `tables` describes, and when it was made.
+        self._version = 0
+        self._count = 0
+        self._refreshed_ms = 0
 
     def refresh(self, kv: KeyValue, now_ms: int) -> Iterator[bool]:
         """Update `tables` if they are outdated. The keys may change whenever this yields."""
-        version, count = kv.version, len(kv.by_key)
+        version = kv.version
+        count = len(kv.by_key)
         changes = max(abs(version - self._version), abs(count - self._count))
-        if changes <= (count // 10 if now_ms < self._at_ms + _FRESH_MS else 0):
+        tolerated_changes = 0
+        if now_ms < self._refreshed_ms + _FRESH_MS:
+            tolerated_changes = count // 10
+        if changes <= tolerated_changes:
             return
+
+        # The bytes and the number of keys, by kind and prefix. The prefix b"" has a kind's total.
         sizes = {kind: Counter[bytes]() for kind in KEY_TABLES}
         counts = {kind: Counter[bytes]() for kind in KEY_TABLES}
-        for at, (kind, prefix, size, keys) in enumerate(_samples(kv), 1):
-            for row in b"", prefix:
-                sizes[kind][row] += size
-                counts[kind][row] += keys
-            if not at % _SLICE:
+        for sampled, (kind, prefix, size, keys) in enumerate(_samples(kv), 1):
+            for row_name in (b"", prefix):
+                sizes[kind][row_name] += size
+                counts[kind][row_name] += keys
+            if sampled % _SLICE == 0:
                 yield True
-        self.tables = [
-            Table(
-                kind,
-                KEY_COLUMNS,
-                [
-                    (row, (size, counts[kind][row]))
-                    for row, size in rows.most_common(LARGEST_NAMED + 1)
-                ],
-            )
-            for kind, rows in sizes.items()
-            if rows
-        ]
-        self._version, self._count, self._at_ms = version, count, now_ms
+
+        tables = []
+        for kind, size_by_prefix in sizes.items():
+            if size_by_prefix:
+                largest = size_by_prefix.most_common(LARGEST_NAMED + 1)  # one more for the total
+                rows = [(prefix, (size, counts[kind][prefix])) for prefix, size in largest]
+                tables.append(Table(kind, KEY_COLUMNS, rows))
+        self.tables = tables
+        self._version = version
+        self._count = count
+        self._refreshed_ms = now_ms
 
 
 def _samples(kv: KeyValue) -> Iterator[tuple[str, bytes, int, int]]:
     """Yield the kind and prefix of each sample, and the bytes and keys that it represents."""
     step = kv.plain.size // SAMPLE_MAX + 1
     for key in kv.plain_names.every(step):
-        if item := kv.plain.get(key):
-            size = len(key) + len(item.value) + _KEY_BYTES + _EXPIRY_BYTES * bool(item.expires_ms)
-            yield *_group_of(key, item.value), step * size, step
-    step = 10 * kv.packed.blocks.size // SAMPLE_MAX + 1  # blocks differ less in size
+        item = kv.plain.get(key)
+        if item:
+            size = len(key) + len(item.value) + _KEY_BYTES
+            if item.expires_ms:
+                size += _EXPIRY_BYTES
+            kind, prefix = _group_of(key, item.value)
+            yield kind, prefix, step * size, step
+    # Blocks of packed results differ less in size, so a tenth of the samples suffices.
+    step = 10 * kv.packed.blocks.size // SAMPLE_MAX + 1
     for _, block in kv.packed.blocks.every(step):
         yield RESULT_KEYS, block.stem, step * block.memory_bytes, step * len(block.sizes)

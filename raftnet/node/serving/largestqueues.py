@@ -19,26 +19,32 @@ from raftnet.wire.largest import (
 )
 from raftnet.wire.statistics import Table
 
-# Bytes for any message, more for one that is not plain, and for a deduplication id.
-_MEMORY_PLAIN, _MEMORY_SPECIAL, _MEMORY_ID = MESSAGE_BYTES, 350, DEDUP_ID_BYTES
-_DISK_PLAIN, _DISK_SPECIAL, _DISK_ID = 12, 90, 40
-_PAGED_FROM = PagingConfig().body_bytes_min
-_RANKED = 3  # the first of LARGEST_COLUMNS
+# The bytes in memory and on disk for any message, more for one that is not plain, and for a
+# deduplication id.
+_MEMORY_PLAIN = MESSAGE_BYTES
+_MEMORY_SPECIAL = 350
+_MEMORY_ID = DEDUP_ID_BYTES
+_DISK_PLAIN = 12
+_DISK_SPECIAL = 90
+_DISK_ID = 40
+_PAGED_FROM = PagingConfig().body_bytes_min  # bodies of this size are moved to page files
+_RANKED = 3  # queues are ranked by each of the first three LARGEST_COLUMNS
 
 
 def _row(name: bytes, queue: Queue) -> tuple[int, int, int, int, bytes]:
-    """Return the values of LARGEST_COLUMNS, and the name."""
-    messages, size = queue.held(), queue.size_bytes + queue.away_bytes
-    special = 0 if queue.by_id is None else queue.by_id.size
-    ids = 0 if queue.dedup is None else len(queue.dedup)
-    in_memory = size if size < _PAGED_FROM * messages else 0
-    return (
-        in_memory + _MEMORY_PLAIN * messages + _MEMORY_SPECIAL * special + _MEMORY_ID * ids,
-        size + _DISK_PLAIN * messages + _DISK_SPECIAL * special + _DISK_ID * ids,
-        ids,
-        messages,
-        name,
-    )
+    """Return a queue's memory bytes, disk bytes, deduplication ids, messages and name."""
+    messages = queue.held()
+    body_bytes = queue.size_bytes + queue.away_bytes
+    special = ids = 0
+    if queue.by_id is not None:
+        special = queue.by_id.size
+    if queue.dedup is not None:
+        ids = len(queue.dedup)
+    memory = _MEMORY_PLAIN * messages + _MEMORY_SPECIAL * special + _MEMORY_ID * ids
+    if body_bytes < _PAGED_FROM * messages:  # the average body is too small to be paged
+        memory += body_bytes
+    disk = body_bytes + _DISK_PLAIN * messages + _DISK_SPECIAL * special + _DISK_ID * ids
+    return memory, disk, ids, messages, name
 
 
 class LargestQueues:
@@ -48,16 +54,13 @@ class LargestQueues:
         self._rows: list[tuple[int, int, int, int, bytes]] = []
 
     def add(self, queues: list[tuple[bytes, Queue]]) -> None:
-        """Compare these queues with the largest so far."""
+        """Compare these queues with the largest so far, and keep the largest by each column."""
         rows = self._rows + [_row(name, queue) for name, queue in queues]
-        self._rows = list(
-            dict.fromkeys(
-                row
-                for column in range(_RANKED)
-                for row in nlargest(LARGEST_NAMED, rows, key=itemgetter(column))
-                if row[column]
-            )
-        )
+        self._rows = []
+        for column in range(_RANKED):
+            for row in nlargest(LARGEST_NAMED, rows, key=itemgetter(column)):
+                if row[column] and row not in self._rows:
+                    self._rows.append(row)
 
     def table(self) -> Table:
         """Return the table for the reply, after all queues were added."""

@@ -1,5 +1,8 @@
 """Finds the queues that need attention, during the scan of all queues for a STATISTICS request.
 
+A *note* reports one problem of a queue: it is losing messages by expiry, has new dead letters, has
+no consumer, has a job that runs very long, or is paused.
+
 A note depends only on the queue's current state, its record of losses and the cluster time, so
 nothing is stored between scans and nothing is written to the log. The work per queue does not grow
 with its messages.
@@ -37,41 +40,54 @@ _EMPTY = Queue()  # never changed
 
 
 def oldest_ready_ms(queue: Queue, now_ms: int) -> int:
-    """Return the age, without delays, of the oldest message that may be next: of each priority the
-    first plain one, and the first of the others. 0: nothing is ready; or NOT_KNOWN."""
-    if queue.ordinary and queue.ids:
+    """Return the age of the oldest message that may be delivered next, not counting its delay.
+
+    The candidates are, for each priority, the first plain message and the first special one. Return
+    0 if no message is ready, and NOT_KNOWN if the oldest one has no recorded time.
+    """
+    if queue.ordinary and queue.ids:  # all ready messages are plain, and have priority 0
         oldest = queue.sent_ms(queue.ids[0], 0)
-        return max(0, now_ms - oldest) if oldest else NOT_KNOWN
-    sent = []
-    for priority, level in ((0, queue), *(queue.levels or {}).items()):
-        if level.ids:
-            sent.append(queue.sent_ms(level.ids[0], priority))
-        if level.special is not None:
-            first: Any = level.special.first()
-            sent.append(first[1].ready_ms or first[1].sent_ms)
-    if not sent:
-        return 0
-    oldest = min(sent)
-    return max(0, now_ms - oldest) if oldest else NOT_KNOWN
+    else:
+        ready_times = []
+        # The queue itself is the level of priority 0.
+        for priority, level in ((0, queue), *(queue.levels or {}).items()):
+            if level.ids:
+                ready_times.append(queue.sent_ms(level.ids[0], priority))
+            if level.special is not None:
+                first: Any = level.special.first()
+                message = first[1]
+                ready_times.append(message.ready_ms or message.sent_ms)
+        if not ready_times:
+            return 0
+        oldest = min(ready_times)
+    if not oldest:
+        return NOT_KNOWN
+    return max(0, now_ms - oldest)
 
 
 def _newest_dead_letter(queue: Queue) -> Message | None:
     """Return the newest ready message that is not plain, if it is a dead letter."""
-    newest: list[Any] = [
+    last_of_each_level: list[Any] = [
         level.special.last()
         for level in (queue, *(queue.levels or {}).values())
         if level.special is not None
     ]
-    message = max(newest)[1] if newest else None
-    return message if message is not None and message.origin and message.history else None
+    if not last_of_each_level:
+        return None
+    message: Message | None = max(last_of_each_level)[1]
+    if message is not None and message.origin and message.history:
+        return message
+    return None
 
 
 def _keeps_losing(queue: Queue, losses: ExpirySeries, now_ms: int) -> bool:
     """Return whether a series of expiries is long enough for a note, and is likely to continue."""
-    if is_served(queue, now_ms) and not losses.was_served:  # somebody has just repaired it
+    if is_served(queue, now_ms) and not losses.was_served:  # a consumer has just returned
         return False
-    lasts_ms_min = NO_PROGRESS_MS if losses.was_served else NO_CONSUMER_MS
-    if losses.count < LOSSES_MIN or losses.last_ms - losses.first_ms < lasts_ms_min:
+    duration_ms_min = NO_CONSUMER_MS
+    if losses.was_served:
+        duration_ms_min = NO_PROGRESS_MS
+    if losses.count < LOSSES_MIN or losses.last_ms - losses.first_ms < duration_ms_min:
         return False
     overdue_ms = min(max(2 * losses.longest_gap_ms, LOSSES_END_MS_MIN), LOSSES_END_MS_MAX)
     return now_ms - losses.last_ms <= overdue_ms
@@ -86,17 +102,23 @@ def _loss_cause(queue: Queue, now_ms: int) -> LossCause:
 
 
 class _Worst:
-    """The queues with one kind of note. The largest size is the worst, then the first name."""
+    """The queues with one kind of note, and the worst of those notes.
+
+    A note's *size* is a number of messages or an age. The largest size is the worst, and ties are
+    broken by name.
+    """
 
     def __init__(self) -> None:
         self.names: set[bytes] = set()
-        self._kept: list[tuple[int, QueueNote]] = []  # the negative size, and the note
+        self._kept: list[tuple[int, QueueNote]] = []  # (negated size, note), the worst first
 
     def count(self, name: bytes, size: int) -> bool:
         """Count a queue, and return whether its note is among the worst so far."""
         self.names.add(name)
-        kept = self._kept
-        return len(kept) < _KEPT or (-size, name) < (kept[-1][0], kept[-1][1].queue)
+        if len(self._kept) < _KEPT:
+            return True
+        last_negated_size, last_note = self._kept[-1]
+        return (-size, name) < (last_negated_size, last_note.queue)
 
     def add(self, size: int, note: QueueNote) -> None:
         """Keep a note that is among the worst."""
@@ -104,7 +126,7 @@ class _Worst:
         del self._kept[_KEPT:]
 
     def notes(self) -> list[QueueNote]:
-        """Return the worst notes."""
+        """Return the worst notes, each with the number of queues that have this kind of note."""
         return [
             note._replace(queues=len(self.names))
             for _, note in self._kept
@@ -117,112 +139,115 @@ class NoteFinder:
 
     def __init__(self, now_ms: int) -> None:
         self._now_ms = now_ms
-        self._dead, self._idle, self._long, self._paused = _Worst(), _Worst(), _Worst(), _Worst()
+        self._new_dead_letters = _Worst()
+        self._no_consumer = _Worst()
+        self._long_job = _Worst()
+        self._paused = _Worst()
         self._losing = _Worst()
-        self._configured_dead: set[bytes] = set()
+        self._configured_dead: set[bytes] = set()  # the dead-letter queues that settings name
 
     def check(self, name: bytes, queue: Queue, ready: int, machine: Machine) -> None:
         """Record the notes of a queue that has `ready` ready messages."""
-        if queue.settings is not None and (dead := queue.settings.dead_letter):
-            self._configured_dead.add(dead)
-            self._idle.names.discard(dead)
-        is_paused = queue.settings is not None and queue.settings.paused
+        settings = queue.settings
+        if settings is not None and settings.dead_letter:
+            # A dead-letter queue needs no consumer. The scan may have visited it already.
+            self._configured_dead.add(settings.dead_letter)
+            self._no_consumer.names.discard(settings.dead_letter)
+        is_paused = settings is not None and settings.paused
         if is_paused and self._paused.count(name, ready):
             age_ms = oldest_ready_ms(queue, self._now_ms)
-            self._paused.add(
-                ready,
-                QueueNote(
-                    name, b"", b"", NoteKind.PAUSED, ready, 0 if age_ms == NOT_KNOWN else age_ms
-                ),
-            )
+            if age_ms == NOT_KNOWN:
+                age_ms = 0
+            self._paused.add(ready, QueueNote(name, b"", b"", NoteKind.PAUSED, ready, age_ms))
         if queue.leased:
             self._check_leases(name, queue, machine)
         if queue.losses is not None:
             self._check_losses(name, queue)
         if not ready:
             return
-        if not queue.ordinary and (letter := _newest_dead_letter(queue)) is not None:
-            self._check_dead_letter(name, letter, ready, machine)
-        elif not (
+
+        if not queue.ordinary:
+            letter = _newest_dead_letter(queue)
+            if letter is not None:
+                self._check_dead_letter(name, letter, ready, machine)
+                return
+        if (
             has_consumer(queue, self._now_ms)
             or is_paused
             or name.endswith(DEAD_LETTER_ENDING)
             or name in self._configured_dead
-            or is_celery_internal(name)
-        ):  # its owner has died, and its messages expire
-            age_ms = oldest_ready_ms(queue, self._now_ms)
-            if NO_CONSUMER_MS < age_ms != NOT_KNOWN and self._idle.count(name, age_ms):
-                self._idle.add(
-                    age_ms, QueueNote(name, b"", b"", NoteKind.NO_CONSUMER, ready, age_ms)
-                )
+            or is_celery_internal(name)  # such a queue's owner has died, and its messages expire
+        ):
+            return
+        age_ms = oldest_ready_ms(queue, self._now_ms)
+        is_overdue = age_ms > NO_CONSUMER_MS and age_ms != NOT_KNOWN
+        if is_overdue and self._no_consumer.count(name, age_ms):
+            note = QueueNote(name, b"", b"", NoteKind.NO_CONSUMER, ready, age_ms)
+            self._no_consumer.add(age_ms, note)
 
     def _check_leases(self, name: bytes, queue: Queue, machine: Machine) -> None:
-        lease = next(queue.leases(machine.executor.leases))  # the oldest
-        age_ms = self._now_ms - lease.taken_ms
-        if age_ms > LONG_JOB_MS and self._long.count(name, age_ms):
-            self._long.add(
-                age_ms,
-                QueueNote(
-                    name,
-                    b"",
-                    lease.consumer,
-                    NoteKind.LONG_JOB,
-                    len(queue.leased or ()),
-                    age_ms,
-                    lease.message.id,
-                ),
+        """Record a note if the queue's oldest lease was taken more than LONG_JOB_MS ago."""
+        oldest_lease = next(queue.leases(machine.executor.leases))
+        age_ms = self._now_ms - oldest_lease.taken_ms
+        if age_ms > LONG_JOB_MS and self._long_job.count(name, age_ms):
+            note = QueueNote(
+                queue=name,
+                origin=b"",
+                text=oldest_lease.consumer,
+                kind=NoteKind.LONG_JOB,
+                messages=len(queue.leased or ()),
+                age_ms=age_ms,
+                message_id=oldest_lease.message.id,
             )
+            self._long_job.add(age_ms, note)
 
     def _check_losses(self, name: bytes, queue: Queue) -> None:
+        """Record a note if the queue's messages keep expiring."""
         losses = current_losses(queue)
         if losses is None or not _keeps_losing(queue, losses, self._now_ms):
             return
         if not is_celery_internal(name) and self._losing.count(name, losses.count):
-            self._losing.add(
-                losses.count,
-                QueueNote(
-                    name,
-                    b"",
-                    b"",
-                    NoteKind.LOSING_MESSAGES,
-                    losses.count,
-                    self._now_ms - losses.first_ms,
-                    reason=_loss_cause(queue, self._now_ms),
-                ),
+            note = QueueNote(
+                queue=name,
+                origin=b"",
+                text=b"",
+                kind=NoteKind.LOSING_MESSAGES,
+                messages=losses.count,
+                age_ms=self._now_ms - losses.first_ms,
+                reason=_loss_cause(queue, self._now_ms),
             )
+            self._losing.add(losses.count, note)
 
     def _check_dead_letter(
         self, name: bytes, letter: Message, ready: int, machine: Machine
     ) -> None:
+        """Record a note if `letter`, the newest dead letter in the queue, arrived recently."""
         # Each failed delivery from the dead-letter queue has added an event after the arrival.
         arrival = letter.history[max(0, len(letter.history) - 1 - letter.deliveries)]
         age_ms = max(0, self._now_ms - arrival.ended_ms)
-        if age_ms <= DEAD_LETTERS_NEW_MS and self._dead.count(name, ready):
-            executor, origin = machine.executor, letter.origin
-            is_direct = name == executor.deliveries.dead_letters_of(
-                origin, executor.queues.by_name.get(origin, _EMPTY)
+        if age_ms <= DEAD_LETTERS_NEW_MS and self._new_dead_letters.count(name, ready):
+            executor = machine.executor
+            origin_queue = executor.queues.by_name.get(letter.origin, _EMPTY)
+            is_direct = name == executor.deliveries.dead_letters_of(letter.origin, origin_queue)
+            note = QueueNote(
+                queue=name,
+                origin=letter.origin,
+                text=arrival.text,
+                kind=NoteKind.NEW_DEAD_LETTERS,
+                messages=ready,
+                age_ms=age_ms,
+                message_id=letter.id,
+                reason=arrival.reason,
+                is_direct=is_direct,
             )
-            self._dead.add(
-                ready,
-                QueueNote(
-                    name,
-                    origin,
-                    arrival.text,
-                    NoteKind.NEW_DEAD_LETTERS,
-                    ready,
-                    age_ms,
-                    letter.id,
-                    arrival.reason,
-                    is_direct,
-                ),
-            )
+            self._new_dead_letters.add(ready, note)
 
     def notes(self) -> list[QueueNote]:
         """Return the worst notes of each kind, the most important kind first."""
         return [
             *self._losing.notes(),
-            *self._dead.notes(),
-            *self._idle.notes(),
-            *self._long.notes(),
+            *self._new_dead_letters.notes(),
+            *self._no_consumer.notes(),
+            *self._long_job.notes(),
             *self._paused.notes(),
         ]
