@@ -1,8 +1,8 @@
-"""Figures: what a node can tell of itself in numbers, and how near it is to its limits.
+"""Figures: a node's statistics, and how near the node is to its limits.
 
-Rules: nothing is counted for this while a request is served, but for a few sums a batch. All else
-is a length or an index that is there anyway. So nothing here takes long, and another thread may use
-the machine meanwhile (`Machine.is_lent`): what is looked at there is only how much there is.
+Serving a request counts nothing for these, except for a few sums per batch. Every other figure is a
+length or an index that exists anyway. So nothing here takes long. Another thread may be using the
+machine meanwhile (`Machine.is_lent`), which is safe because only sizes and counters are read then.
 """
 
 from raftnet import VERSION
@@ -32,7 +32,7 @@ from raftnet.wire.tokens import TOKENS_MAX
 
 
 class Figures:
-    """Of one node. `ask_server` None: there is no server around it."""
+    """Collects one node's statistics. `ask_server` is None if the node runs without a server."""
 
     def __init__(
         self,
@@ -54,7 +54,7 @@ class Figures:
         self._next_tick_s = 0  # the earliest planned tick, when last seen; 0: none
 
     def look(self) -> None:
-        """About twice a second: warn of limits in the node's status."""
+        """Update the status warning about nearly reached limits. Called about twice a second."""
         state = self._state
         near = near_limits(self.limits(), bool(state.serving_term), state.disk_full)
         state.limits_note = "; ".join(
@@ -62,61 +62,55 @@ class Figures:
         )
 
     def statistics(self, queues: list[Table]) -> Statistics:
-        """All there is to tell, and these tables."""
+        """Return all statistics of this node, followed by the tables in `queues`."""
         status = self._reads.status()
-        timed = [(b"commit", self._gateway.commits.numbers())]
+        duration_rows = [(b"commit", self._gateway.commits.numbers())]
         if self._ask_server is not None:
             server = self._ask_server()
-            timed.append((b"disk_sync", server.syncs.numbers()))
+            duration_rows.append((b"disk_sync", server.syncs.numbers()))
             if server.outdated_callers is not None:
                 queues = [*queues, server.outdated_callers()]
-        return Statistics(
-            self._state.address,
-            VERSION,
-            [
-                Table(
-                    NUMBERS,
-                    ("value",),
-                    [(name.encode(), (number,)) for name, number in self._numbers(status).items()],
-                ),
-                Table(
-                    LIMITS,
-                    ("used", "maximum"),
-                    [(limit.name.encode(), limit[1:]) for limit in self.limits()],
-                ),
-                Table(
-                    PEERS,
-                    PEER_COLUMNS,
-                    [
-                        (member.address.encode(), self._peer(member, status))
-                        for member in status.members
-                        if member.node_id != status.node_id
-                    ],
-                ),
-                Table(DURATIONS, durations.COLUMNS, timed),
-                *self._memory.disk_tables,
-                *self._access.expiring_tables(self._unix_ms()),
-                *queues,
-            ],
-        )
+        number_rows = [(name.encode(), (value,)) for name, value in self._numbers(status).items()]
+        limit_rows = [(name.encode(), (used, maximum)) for name, used, maximum in self.limits()]
+        peer_rows = [
+            (member.address.encode(), self._peer(member, status))
+            for member in status.members
+            if member.node_id != status.node_id
+        ]
+        tables = [
+            Table(NUMBERS, ("value",), number_rows),
+            Table(LIMITS, ("used", "maximum"), limit_rows),
+            Table(PEERS, PEER_COLUMNS, peer_rows),
+            Table(DURATIONS, durations.COLUMNS, duration_rows),
+            *self._memory.disk_tables,
+            *self._access.expiring_tables(self._unix_ms()),
+            *queues,
+        ]
+        return Statistics(self._state.address, VERSION, tables)
 
     def _unix_ms(self) -> int:
         return max(0, int(1000 * self._state.calendar.now_s()))
 
     def _numbers(self, status: NodeStatus) -> dict[str, int]:
-        state, gateway, executor = self._state, self._gateway, self._state.machine.executor
-        promised = state.raft or state.store.hard_state
+        """Return the rows of the table NUMBERS, by name."""
+        state = self._state
+        gateway = self._gateway
+        executor = state.machine.executor
+        term_and_vote = state.raft or state.store.hard_state
+        leader_known_ms = 0
+        if status.leader:
+            leader_known_ms = state.now_ms - state.leader_known_ms
         numbers = {
             "uptime_ms": state.now_ms,
             "unix_ms": self._unix_ms(),
             "starts": status.boot,
-            "term": promised.current_term,
-            "voted_for": promised.voted_for,
+            "term": term_and_vote.current_term,
+            "voted_for": term_and_vote.voted_for,
             "is_leader": int(state.leads),
             "has_leader": int(bool(status.leader)),
             "leader_changes": state.leader_changes,
             "counted_after": state.counted_after,
-            "leader_known_ms": state.now_ms - state.leader_known_ms if status.leader else 0,
+            "leader_known_ms": leader_known_ms,
             "replicated_ms": state.replicated_ms,
             "last_index": status.last_index,
             "stable_index": status.stable_index,
@@ -155,35 +149,33 @@ class Figures:
             if server.disk_size_bytes is not None:
                 numbers["disk_size_bytes"] = server.disk_size_bytes
         refusals = state.refusals + gateway.refusals
-        return numbers | {
-            f"refused_{ErrorCode(code).name.lower()}": count
-            for code, count in sorted(refusals.items())
-        }
+        for code, count in sorted(refusals.items()):
+            numbers[f"refused_{ErrorCode(code).name.lower()}"] = count
+        return numbers
 
     def _schedule_late_ms(self) -> int:
         """Return how long the earliest planned tick is overdue, by this node's wall clock."""
         machine = self._state.machine
         if not machine.is_lent:
-            first = machine.executor.schedules.by_next.first_after((1,))  # 0 is not planned yet
-            self._next_tick_s = 0 if first is None else first[0]
+            # A plan begins with the time of its next tick. Skip 0, which means not planned yet.
+            earliest_plan = machine.executor.schedules.by_next.first_after((1,))
+            self._next_tick_s = 0
+            if earliest_plan is not None:
+                self._next_tick_s = earliest_plan[0]
         if not self._next_tick_s:
             return 0
         return max(0, int(1000 * (self._state.calendar.now_s() - self._next_tick_s)))
 
     def _peer(self, member: MemberStatus, status: NodeStatus) -> list[int]:
-        """Its row: what only a leader knows is not known elsewhere."""
+        """Return a member's values for PEER_COLUMNS. Only a leader knows its log indexes."""
         raft = self._state.raft
-        progress = raft.progress.get(member.node_id) if raft is not None else None
-        led = (
-            (NOT_KNOWN, NOT_KNOWN, NOT_KNOWN)
-            if progress is None
-            else (
-                progress.match_index,
-                progress.next_index,
-                status.last_index - progress.match_index,
-            )
-        )
-        measured = [
+        match_index = next_index = entries_behind = NOT_KNOWN
+        if raft is not None and member.node_id in raft.progress:
+            progress = raft.progress[member.node_id]
+            match_index = progress.match_index
+            next_index = progress.next_index
+            entries_behind = status.last_index - progress.match_index
+        times_ms = [
             NOT_KNOWN if ms == UNKNOWN_AGE else ms
             for ms in (member.silent_ms, member.rtt_ms, member.rtt_slow_ms)
         ]
@@ -191,16 +183,20 @@ class Figures:
             member.node_id,
             int(member.voter),
             int(member.reachable),
-            *led,
-            *measured,
+            match_index,
+            next_index,
+            entries_behind,
+            *times_ms,
             member.loss_permille,
         ]
 
     def limits(self) -> list[Limit]:
-        """How near each one is that users can reach."""
-        state, machine, gateway = self._state, self._state.machine, self._gateway
-        executor, config = machine.executor, state.config
-        shared, own = config.machine, config.gateway
+        """Return each limit that users can reach, with its current usage."""
+        machine = self._state.machine
+        executor = machine.executor
+        gateway = self._gateway
+        shared = self._state.config.machine  # the limits of the replicated state
+        own = self._state.config.gateway  # the limits of this node
         limits = [
             Limit("sessions_max", len(machine.sessions.by_id), shared.sessions_max),
             Limit("kept_reply_bytes_max", machine.sessions.kept_bytes, shared.kept_reply_bytes_max),
@@ -231,7 +227,12 @@ class Figures:
         return limits
 
     def _file_bytes(self) -> int:
-        """What this node's files have of the disk; a log that is smaller than usual will grow."""
+        """Return the disk space of this node's log and snapshot.
+
+        The result is at least the usual size of a log, because a smaller log will grow.
+        """
         store = self._state.store
-        snapshot_bytes = store.snapshot.meta.size if store.snapshot is not None else 0
+        snapshot_bytes = 0
+        if store.snapshot is not None:
+            snapshot_bytes = store.snapshot.meta.size
         return max(store.log_bytes + snapshot_bytes, self._state.config.snapshot.log_bytes_min)

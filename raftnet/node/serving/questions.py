@@ -1,14 +1,17 @@
 """Questions: clients ask for STATISTICS or a SURVEY, and any node answers from its own state.
 
-Rules: a turn answers for a limited time. Numbers alone are told at once. Queues are looked at some
-at a time, for one question after the other (queuepages.py), and not while another thread uses the
-machine. More questions than a few are refused: whoever shows numbers asks again after the answer.
+Each turn of the loop spends a limited time on answers. A request for the node's numbers alone is
+answered at once. A request for a page of queues needs a scan (queuepages.py). Such scans run in
+steps, for one request after the other, and pause while another thread uses the machine. If more
+than a few requests are waiting, further ones are refused: a program that shows statistics should
+ask again only after the answer.
 """
 
 from collections import deque
 from collections.abc import Callable, Iterator
 
 from raftnet.errors import ErrorCode, MalformedError
+from raftnet.machine.machine import Machine
 from raftnet.node.auth.rights import ForbiddenError, Rights
 from raftnet.node.serving.figures import Figures
 from raftnet.node.serving.gateway import Gateway
@@ -30,7 +33,10 @@ _SURVEYS_MAX = 32
 
 
 class Questions:
-    """Those for one node's statistics. `clock`: see Replica."""
+    """Answers one node's STATISTICS and SURVEY requests.
+
+    `clock` returns seconds, and limits the duration of a turn, as in Replica.
+    """
 
     def __init__(
         self, state: NodeState, gateway: Gateway, figures: Figures, clock: Callable[[], float]
@@ -40,27 +46,33 @@ class Questions:
         self._figures = figures
         self._clock = clock
         self._slice_s = state.config.gateway.reads_slice_ms / 1000
-        self._short: deque[tuple[object, int]] = deque()  # client, request id
+        # The waiting requests. Each item begins with the client and the request id.
+        self._without_queues: deque[tuple[object, int]] = deque()
         self._pages: deque[tuple[object, int, QueuePage]] = deque()
         self._surveys: deque[tuple[object, int, object, Scan]] = deque()  # with their machine
-        self._keys, self._pools = LargestKeys(), PoolFinder()
-        self._scan: tuple[object, Iterator[bool]] | None = None  # a page and machine; its steps
+        self._keys = LargestKeys()
+        self._pools = PoolFinder()
+        # The running scan of the keys: the (page, machine) that it is for, and its steps.
+        self._key_scan: tuple[object, Iterator[bool]] | None = None
 
     @property
     def can_go_on(self) -> bool:
         """Whether the next turn has something to do."""
-        return bool(
-            self._short or (self._pages or self._surveys) and not self._state.machine.is_lent
-        )
+        if self._without_queues:
+            return True
+        if self._pages or self._surveys:
+            return not self._state.machine.is_lent
+        return False
 
     @property
     def is_waited_for(self) -> bool:
-        """Whether somebody has no answer yet."""
-        return bool(self._short or self._pages or self._surveys)
+        """Whether any request is still unanswered."""
+        return bool(self._without_queues or self._pages or self._surveys)
 
     def asked(self, client: object, request_id: int, body: bytes) -> None:
-        """A STATISTICS."""
-        state, config = self._state, self._state.config.gateway
+        """Queue a STATISTICS request, or refuse it."""
+        state = self._state
+        config = state.config.gateway
         try:
             page = decode_statistics(body)
             if page.order and page.order not in QUEUE_COLUMNS:
@@ -71,7 +83,7 @@ class Questions:
         except MalformedError as error:
             state.refuse(client, request_id, ErrorCode.BAD_REQUEST, str(error))
             return
-        if len(self._short) + len(self._pages) >= config.statistics_waiting_max:
+        if len(self._without_queues) + len(self._pages) >= config.statistics_waiting_max:
             state.refuse(
                 client,
                 request_id,
@@ -84,92 +96,113 @@ class Questions:
             limit = min(page.limit, config.statistics_queues_max)
             self._pages.append((client, request_id, QueuePage(page, limit, state.replicated_ms)))
         else:
-            self._short.append((client, request_id))
+            self._without_queues.append((client, request_id))
         self._gateway.has_more = True
 
     def survey(self, client: object, request_id: int, body: bytes, rights: Rights | None) -> None:
-        """Start the scan for a SURVEY."""
-        state, machine = self._state, self._state.machine
+        """Start the scan for a SURVEY, or refuse it. `rights` is None if everything is allowed."""
+        state = self._state
+        machine = state.machine
         try:
             subject, queue = decode_survey(body)
             if subject not in tuple(Subject):
                 raise MalformedError(f"unknown subject {subject} of a SURVEY: upgrade this node")
             if rights is not None:
                 rights.check_survey(queue)
-        except (MalformedError, ForbiddenError) as error:
-            code = ErrorCode.FORBIDDEN if type(error) is ForbiddenError else ErrorCode.BAD_REQUEST
-            return state.refuse(client, request_id, code, str(error))
+        except ForbiddenError as error:
+            state.refuse(client, request_id, ErrorCode.FORBIDDEN, str(error))
+            return
+        except MalformedError as error:
+            state.refuse(client, request_id, ErrorCode.BAD_REQUEST, str(error))
+            return
         if len(self._surveys) >= _SURVEYS_MAX:
-            return state.refuse(
+            state.refuse(
                 client, request_id, ErrorCode.BUSY, "too many surveys are in progress: retry later"
             )
-        scan = (
-            largest_groups(machine, queue)
-            if subject == Subject.GROUPS
-            else self._pools.scan(
-                machine, queue, rights.prefix if rights else b"", state.replicated_ms
-            )
-        )
+            return
+
+        if subject == Subject.GROUPS:
+            scan = largest_groups(machine, queue)
+        else:
+            prefix = rights.prefix if rights else b""
+            scan = self._pools.scan(machine, queue, prefix, state.replicated_ms)
         self._surveys.append((client, request_id, machine, scan))
         self._gateway.has_more = True
 
     def _continue_survey(self, until: float) -> None:
-        """Surveys take turns, so that a long one does not hold up the others."""
-        client, request_id, machine, scan = asked = self._surveys.popleft()
+        """Run the next survey until the clock reaches `until`, and answer it if it finishes.
+
+        Surveys take turns, so that a long one does not hold up the others.
+        """
+        survey = self._surveys.popleft()
+        client, request_id, machine, scan = survey
         if machine is not self._state.machine:
-            return self._state.refuse(
+            self._state.refuse(
                 client, request_id, ErrorCode.BUSY, "the node has just loaded a snapshot: retry"
             )
+            return
         try:
             next(scan)
             while self._clock() <= until:
                 next(scan)
-            self._surveys.append(asked)
-        except StopIteration as end:
-            told = self._figures.statistics([])  # a token with a prefix may not see the rest
-            is_full = told.numbers["memory_full"] or told.numbers["disk_nearly_full"]
-            told.tables = [Table(NUMBERS, ("value",), [(b"full", (is_full,))]), *end.value]
+            self._surveys.append(survey)
+        except StopIteration as finished:
+            # Of the node's statistics, the reply keeps only whether the node is full, because a
+            # token with a prefix may not see the rest.
+            reply = self._figures.statistics([])
+            is_full = reply.numbers["memory_full"] or reply.numbers["disk_nearly_full"]
+            reply.tables = [Table(NUMBERS, ("value",), [(b"full", (is_full,))]), *finished.value]
             self._state.answer(
-                client, request_id, Kind.STATISTICS_REPLY, encode_statistics_reply(told)
+                client, request_id, Kind.STATISTICS_REPLY, encode_statistics_reply(reply)
             )
 
     def go_on(self) -> None:
-        """Once a turn, while somebody waits."""
-        clock, machine = self._clock, self._state.machine
+        """Work on the waiting requests for one time slice. Called once a turn while any waits."""
+        clock = self._clock
+        machine = self._state.machine
         until = clock() + self._slice_s
-        while self._short:
-            self._answer(*self._short.popleft(), [])
+        while self._without_queues:
+            client, request_id = self._without_queues.popleft()
+            self._answer(client, request_id, queues=[])
             if clock() > until:
                 break
         if self._surveys and not machine.is_lent:
-            self._continue_survey(until - self._slice_s / 2)
+            self._continue_survey(until - self._slice_s / 2)  # leave half of the slice for pages
+
         if not self._pages or machine.is_lent:
             return
         client, request_id, page = self._pages[0]
         while page.go_on(machine):
             if clock() > until:
                 return
-        if page.is_whole:
-            if self._scan is None or self._scan[0] != (page, machine):
-                self._scan = (
-                    (page, machine),
-                    self._keys.refresh(machine.executor.kv, self._state.now_ms),
-                )
-            if any(clock() > until for _ in self._scan[1]):
-                return
+        if page.is_whole and not self._scan_keys(page, machine, until):
+            return
         self._pages.popleft()
-        self._scan = None
-        self._answer(client, request_id, page.tables(machine) + self._keys.tables * page.is_whole)
+        self._key_scan = None
+        tables = page.tables(machine)
+        if page.is_whole:
+            tables += self._keys.tables
+        self._answer(client, request_id, tables)
+
+    def _scan_keys(self, page: QueuePage, machine: Machine, until: float) -> bool:
+        """Continue estimating the largest keys for this page, and return whether that is done."""
+        owner = (page, machine)
+        if self._key_scan is None or self._key_scan[0] != owner:
+            self._key_scan = owner, self._keys.refresh(machine.executor.kv, self._state.now_ms)
+        _, steps = self._key_scan
+        is_out_of_time = any(self._clock() > until for _ in steps)
+        return not is_out_of_time
 
     def _answer(self, client: object, request_id: int, queues: list[Table]) -> None:
+        """Send the node's statistics, together with the tables in `queues`."""
         statistics = self._figures.statistics([*queues, *self._state.schedule_tables])
         self._state.answer(
             client, request_id, Kind.STATISTICS_REPLY, encode_statistics_reply(statistics)
         )
 
     def forget(self, client: object) -> None:
-        """Its connection is closed: nobody hears the answers."""
+        """Drop the scans of a client whose connection is closed."""
         if self._pages:
-            self._pages = deque([asked for asked in self._pages if asked[0] != client])
+            self._pages = deque([request for request in self._pages if request[0] != client])
         if self._surveys:
-            self._surveys = deque([asked for asked in self._surveys if asked[0] != client])
+            self._surveys = deque([request for request in self._surveys if request[0] != client])
