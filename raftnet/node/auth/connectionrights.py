@@ -1,5 +1,8 @@
 """The rights of each authenticated connection, and the end of revoked and expired tokens.
 
+A *grant* is what a token allows: a role, an expiry and a prefix of names. *Root* is a connection
+that is never checked, such as one that used the cluster's secret file.
+
 A token ends in two steps. At once, all of its connections lose their rights, waits and watches.
 They are closed after the turn's answers have left, a few in each turn, because closing is slow.
 
@@ -24,7 +27,7 @@ from raftnet.wire.tokens import serial_of
 
 CLOSED_A_TURN = 50
 _NEVER_MS = 1 << 64
-_IN_USE_MS = 7 * 86_400_000  # after a token's last connection, so that weekly jobs count
+_IN_USE_MS = 7 * 86_400_000  # a token counts as in use this long, so that weekly jobs count
 _NAMED_MAX = 10  # expiring tokens in the statistics
 _ADVICE = "ask the cluster's owner for a new URL (raftnet token create)"
 _EXPIRED = "the token {} has expired: " + _ADVICE
@@ -45,28 +48,33 @@ class ConnectionRights:
         self._watches = watches
         self.is_required = state.start.is_secured
         self.roots: set[object] = set()  # connections that are never checked
-        self.rights: dict[object, Rights] = {}  # by connection, of all others
+        self.rights: dict[object, Rights] = {}  # of all other connections
         self.ending: dict[object, tuple[ErrorCode, str]] = {}  # connections to close, and why
         # The tokens in use by name and ID, each with its connections in order of arrival.
         self._tokens: dict[tuple[str, int], tuple[Rights, dict[object, None]]] = {}
-        self._removals = -1  # the machine's count when its rows were last compared
+        self._removals = -1  # the machine's count of removed tokens at the last `follow_removals`
         self._expiry_ms = _NEVER_MS  # no token in use expires before this Unix time
-        # By name, of tokens that expire: the ID, the expiry, and the node's time of the last use.
+        # The tokens that have an expiry: name -> (ID, expiry, the node's time of the last use).
         self._expiring: dict[str, tuple[int, int, int]] = {}
 
     # --- connections come and go
 
     def check_token(self, name: str, token_id: int, unix_ms: int) -> Grant | tuple[ErrorCode, str]:
-        """Return the rights of a genuine token other than root, or how to refuse it."""
+        """Return the grant of a genuine token other than root, or the code and text of its refusal.
+
+        A token that the machine lacks is revoked if this node has applied its creation. Otherwise
+        only the leader can tell that it is unknown.
+        """
         tokens = self._state.machine.executor.tokens
-        is_executed = serial_of(token_id) <= tokens.serial  # first: the machine may be lent
+        # Read this before the row: another thread may be applying the token's creation.
+        was_created = serial_of(token_id) <= tokens.serial
         row = tokens.by_name.get(name)
         if row is not None and row.id == token_id:
             if 0 < row.expires_ms <= unix_ms:
                 code, text = self._expiry_refusal()
                 return code, text.format(name)
             return Grant(row.role, row.expires_ms, row.prefix)
-        if is_executed:
+        if was_created:
             return ErrorCode.UNAUTHENTICATED, _REVOKED.format(name)
         if self._state.why_not_serving() is None:
             return ErrorCode.UNAUTHENTICATED, _UNKNOWN.format(name)
@@ -75,6 +83,7 @@ class ConnectionRights:
         )
 
     def _expiry_refusal(self) -> tuple[ErrorCode, str]:
+        """Return the code for an expired token, and a text to be formatted with its name."""
         if self._state.why_not_serving() is None:
             return ErrorCode.UNAUTHENTICATED, _EXPIRED
         return ErrorCode.NOT_LEADER, _EXPIRED_HERE
@@ -90,9 +99,10 @@ class ConnectionRights:
         if (name, token_id) not in self._tokens:
             self._tokens[name, token_id] = Rights(name, token_id, grant), {}
             self._expiry_ms = min(self._expiry_ms, grant.expires_ms or _NEVER_MS)
-        self.rights[client], clients = self._tokens[name, token_id]
+        rights, clients = self._tokens[name, token_id]
+        self.rights[client] = rights
         clients[client] = None
-        self._note_use(self.rights[client])
+        self._note_use(rights)
 
     def forget(self, client: object) -> None:
         """Forget a connection that is closed."""
@@ -107,6 +117,7 @@ class ConnectionRights:
                 del self._tokens[rights.name, rights.id]
 
     def _note_use(self, rights: Rights) -> None:
+        """Record that a token is in use now, so that the statistics can warn of its expiry."""
         if rights.expires_ms:
             self._expiring[rights.name] = rights.id, rights.expires_ms, self._state.now_ms
 
@@ -117,7 +128,7 @@ class ConnectionRights:
     # --- frames
 
     def refuses(self, client: object, request_id: int, kind: int, body: bytes) -> bool:
-        """Answer a HELLO or a Raft message with FORBIDDEN if the client may not send it."""
+        """Refuse a HELLO or a Raft message that the client may not send. Return True if refused."""
         if not self.is_required or client in self.roots:
             return False
         rights = self.rights_to_send(client, request_id, kind, body)
@@ -140,25 +151,22 @@ class ConnectionRights:
         """Return the rights of a client that is not root, or refuse its frame and return None."""
         rights = self.rights.get(client)
         if rights is None:
-            self._state.refuse(
-                client,
-                request_id,
-                *self.ending.get(
-                    client,
-                    (ErrorCode.UNAUTHENTICATED, "this connection has no valid token: reconnect"),
-                ),
+            code, text = self.ending.get(
+                client, (ErrorCode.UNAUTHENTICATED, "this connection has no valid token: reconnect")
             )
-        elif kind in rights.kinds:
-            return rights
-        else:
-            self._state.refuse(
-                client, request_id, ErrorCode.FORBIDDEN, rights.why_not_kind(kind, body)
-            )
-        return None
+            self._state.refuse(client, request_id, code, text)
+            return None
+        if kind not in rights.kinds:
+            text = rights.why_not_kind(kind, body)
+            self._state.refuse(client, request_id, ErrorCode.FORBIDDEN, text)
+            return None
+        return rights
 
     def checked_request(self, client: object, request_id: int, body: bytes) -> bytes | None:
-        """Return the REQUEST of a client other than root as the gateway should get it, or refuse it
-        and return None. The machine must not be lent."""
+        """Return the REQUEST of a client other than root, with its forbidden commands replaced.
+
+        Return None if the whole request is refused. The machine must not be lent to another thread.
+        """
         state = self._state
         if not REQUEST_HEAD_BYTES <= len(body) <= state.config.wire.request_bytes_max:
             return body  # the gateway refuses it
@@ -175,12 +183,13 @@ class ConnectionRights:
             )
             return None
         if forbidden:
+            plural = "s" if forbidden > 1 else ""
             state.refusals[ErrorCode.FORBIDDEN] += forbidden
             state.actions.say(
                 "refusal",
                 "refused %d command%s sent with the token %s: FORBIDDEN",
                 forbidden,
-                "s" if forbidden > 1 else "",
+                plural,
                 rights.name,
             )
         return body
@@ -190,55 +199,62 @@ class ConnectionRights:
     def expiring_tables(self, unix_ms: int) -> list[Table]:
         """Return the statistics table of the tokens in use that expire soon, if there are any."""
         since_ms = self._state.now_ms - _IN_USE_MS
-        soon = [
-            (expires_ms, name)
-            for name, (token_id, expires_ms, used_ms) in self._expiring.items()
-            if unix_ms < expires_ms <= unix_ms + EXPIRING_MS
-            and (used_ms > since_ms or (name, token_id) in self._tokens)
-        ]
+        expiring_soon = []
+        for name, (token_id, expires_ms, used_ms) in self._expiring.items():
+            if unix_ms < expires_ms <= unix_ms + EXPIRING_MS:
+                is_in_use = used_ms > since_ms or (name, token_id) in self._tokens
+                if is_in_use:
+                    expiring_soon.append((expires_ms, name))
+        if not expiring_soon:
+            return []
         rows = [
-            (name.encode(), (expires_ms, len(soon)))
-            for expires_ms, name in heapq.nsmallest(_NAMED_MAX, soon)
+            (name.encode(), (expires_ms, len(expiring_soon)))
+            for expires_ms, name in heapq.nsmallest(_NAMED_MAX, expiring_soon)
         ]
-        return [Table(EXPIRING_TOKENS, ("expires_ms", "count"), rows)] if rows else []
+        return [Table(EXPIRING_TOKENS, ("expires_ms", "count"), rows)]
 
     def follow_removals(self, is_new_machine: bool = False) -> None:
         """End the tokens that the machine no longer has. The machine must not be lent."""
         tokens = self._state.machine.executor.tokens
-        if tokens.removals != self._removals or is_new_machine:
-            self._removals = tokens.removals
-            rows = tokens.by_name
-            self._end(
-                [
-                    (name, token_id)
-                    for name, token_id in self._tokens
-                    if name not in rows or rows[name].id != token_id
-                ],
-                ErrorCode.UNAUTHENTICATED,
-                _REVOKED,
-            )
-            self._expiring = {
-                name: use
-                for name, use in self._expiring.items()
-                if name in rows and rows[name].id == use[0]
-            }
+        if tokens.removals == self._removals and not is_new_machine:
+            return
+        self._removals = tokens.removals
+        rows = tokens.by_name
+        revoked = [
+            (name, token_id)
+            for name, token_id in self._tokens
+            if name not in rows or rows[name].id != token_id
+        ]
+        self._end_tokens(revoked, ErrorCode.UNAUTHENTICATED, _REVOKED)
+        for name, (token_id, _, _) in list(self._expiring.items()):
+            if name not in rows or rows[name].id != token_id:
+                del self._expiring[name]
 
     def expire(self, unix_ms: int) -> None:
         """End the connections whose tokens have expired."""
         if unix_ms < self._expiry_ms:
             return
-        expiries = {
-            key: rights.expires_ms or _NEVER_MS for key, (rights, _) in self._tokens.items()
-        }
-        self._expiry_ms = min((ms for ms in expiries.values() if ms > unix_ms), default=_NEVER_MS)
-        self._end([key for key, ms in expiries.items() if ms <= unix_ms], *self._expiry_refusal())
+        expired = []
+        self._expiry_ms = _NEVER_MS
+        for key, (rights, _) in self._tokens.items():
+            expires_ms = rights.expires_ms or _NEVER_MS
+            if expires_ms <= unix_ms:
+                expired.append(key)
+            else:
+                self._expiry_ms = min(self._expiry_ms, expires_ms)
+        code, reason = self._expiry_refusal()
+        self._end_tokens(expired, code, reason)
 
-    def _end(self, keys: list[tuple[str, int]], code: ErrorCode, reason: str) -> None:
+    def _end_tokens(self, keys: list[tuple[str, int]], code: ErrorCode, reason: str) -> None:
+        """Take the rights from all connections of these tokens, and queue them for `close_some`.
+
+        `keys` has the name and ID of each token. `reason` is formatted with the token's name.
+        """
         ending: dict[object, tuple[ErrorCode, str]] = {}
         for name, token_id in keys:
-            ending |= dict.fromkeys(
-                self._tokens.pop((name, token_id))[1], (code, reason.format(name))
-            )
+            _, clients = self._tokens.pop((name, token_id))
+            refusal = (code, reason.format(name))
+            ending |= dict.fromkeys(clients, refusal)
         if not ending:
             return
         self._gateway.dismiss(ending)
@@ -249,7 +265,7 @@ class ConnectionRights:
         self._state.due_ms = 0
 
     def close_some(self) -> None:
-        """Close some connections of tokens that have ended."""
+        """Close up to CLOSED_A_TURN connections whose tokens have ended."""
         for client, refusal in list(islice(self.ending.items(), CLOSED_A_TURN)):
             if self.ending.pop(client, None) is not None:  # one closing may cause another
                 self._state.links.disconnect(client, *refusal)

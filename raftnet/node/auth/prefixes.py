@@ -1,5 +1,8 @@
 """Keeps commands inside a token's prefix (docs/security.md).
 
+A token with a prefix may use only the queues and keys whose names start with it. A *receipt* names
+a lease by its message id and delivery number, and is inside the prefix if the lease's queue is.
+
 The column `rule` of wire/operations.py says where a command has its names and receipts. They are
 read with the functions that the machine's decoders use, so both read a command in the same way.
 Each function takes time in proportion to its command, and raises MalformedError if it cannot read
@@ -23,29 +26,41 @@ from raftnet.wire.operations import Field, Operation
 from raftnet.wire.slots import MOVED_DELIVERY, slot_of_delivery
 from raftnet.wire.transactions import LeasedCondition, TransactCondition
 
-# Returns the lease with this delivery number. True: only another shard can know.
+# Returns the lease with this delivery number, or True if only another shard can know. None and
+# False mean that there is no such lease.
 FindLease = Callable[[int], Lease | bool | None]
 
 # Looking a member up in an enum class is slow.
-_NAME, _NAME_OR_EMPTY, _PREFIX = Field.NAME, Field.NAME_OR_EMPTY, Field.PREFIX
-_RECEIPTS, _SETTINGS, _TEXT, _U64 = Field.RECEIPTS, Field.SETTINGS, Field.TEXT, Field.U64
+_NAME = Field.NAME
+_NAME_OR_EMPTY = Field.NAME_OR_EMPTY
+_PREFIX = Field.PREFIX
+_RECEIPTS = Field.RECEIPTS
+_SETTINGS = Field.SETTINGS
+_TEXT = Field.TEXT
+_U64 = Field.U64
 _RESULT = Field.RESULT
-_NO_DELIVERY = 0  # never given, so a receipt with it is STALE
-_LENGTH_BYTES = 4  # before a command
+_NO_DELIVERY = 0  # no lease gets this number, so a receipt with it is STALE
+_LENGTH_BYTES = 4  # of the length field before a command
 
 
 def narrowed(asked: bytes, prefix: bytes) -> bytes | None:
     """Return the prefix of the names that start with both, or None if there are no such names."""
     if asked.startswith(prefix):
         return asked
-    return prefix if prefix.startswith(asked) else None
+    if prefix.startswith(asked):
+        return prefix
+    return None
 
 
 def confine(
     command: bytes, fields: tuple[Field, ...], prefix: bytes, find_lease: FindLease
 ) -> bytes | None:
-    """Return the command to execute instead, or None if it names something outside the prefix."""
-    offset = 1
+    """Return the command to execute instead, or None if it names something outside the prefix.
+
+    `fields` is the layout of the command. A listing is narrowed to the prefix, and a receipt from
+    outside the prefix is made stale.
+    """
+    offset = 1  # after the operation
     for field in fields:
         if field is _NAME:
             name, offset = take_name(command, offset)
@@ -68,12 +83,14 @@ def confine(
             if name and not name.startswith(prefix):
                 return None
         elif field is _SETTINGS:
-            for value in queuecommands.decode_configure(command)[1].values():
+            _, settings = queuecommands.decode_configure(command)
+            for value in settings.values():  # a value of bytes is the name of another queue
                 if isinstance(value, bytes) and value and not value.startswith(prefix):
                     return None
         elif field is _PREFIX:
             asked, end = take_text(command, offset)
-            if (listed := narrowed(asked, prefix)) is None:
+            listed = narrowed(asked, prefix)
+            if listed is None:
                 return None
             command = command[:offset] + encode_text(listed) + command[end:]
             offset += 1 + len(listed)
@@ -88,28 +105,47 @@ def confine_condition(
     """Return the condition to test instead, or None if it names something outside the prefix."""
     if isinstance(condition, LeasedCondition):
         return LeasedCondition(condition.id, _own_delivery(condition.delivery, prefix, find_lease))
-    return condition if condition[0].startswith(prefix) else None
+    if condition[0].startswith(prefix):  # the other conditions begin with a name
+        return condition
+    return None
 
 
 def _own_delivery(delivery: int, prefix: bytes, find_lease: FindLease) -> int:
-    """Return the number if its lease is inside the prefix. A lease that does not exist counts as
-    outside, because any queue may get that number before the command is executed."""
+    """Return the delivery number to put in a receipt: unchanged if its lease is inside the prefix,
+    and otherwise one that makes the receipt STALE, or MOVED if it belongs to another shard.
+
+    A lease that does not exist counts as outside, because any queue may get that number before the
+    command is executed.
+    """
     lease = find_lease(delivery)
     if isinstance(lease, Lease):
-        return delivery if lease.queue.startswith(prefix) else _NO_DELIVERY
-    return MOVED_DELIVERY if lease else _NO_DELIVERY
+        if lease.queue.startswith(prefix):
+            return delivery
+        return _NO_DELIVERY
+    if lease:  # only another shard can know
+        return MOVED_DELIVERY
+    return _NO_DELIVERY
 
 
 def lease_finder(machine: Machine) -> FindLease:
-    """Return the FindLease of a machine. A receipt whose slot is not here must get MOVED even if
-    the slot arrives before the command is executed, because its queue was not checked."""
-    find, shards = machine.executor.leases.by_delivery.get, machine.shards
-    if not shards.number:
-        return find
-    return lambda delivery: (
-        find(delivery)
-        or ((slot := slot_of_delivery(delivery)) is not None and not shards.is_here[slot])
-    )
+    """Return a function that looks up leases in this machine (see FindLease).
+
+    A receipt whose slot is not in this shard must get MOVED even if the slot arrives before the
+    command is executed, because its queue was not checked.
+    """
+    find_here = machine.executor.leases.by_delivery.get
+    shards = machine.shards
+    if not shards.number:  # the cluster is not sharded
+        return find_here
+
+    def find_in_shard(delivery: int) -> Lease | bool:
+        lease = find_here(delivery)
+        if lease:
+            return lease
+        slot = slot_of_delivery(delivery)
+        return slot is not None and not shards.is_here[slot]
+
+    return find_in_shard
 
 
 def read_within(machine: Machine, command: bytes, prefix: bytes) -> tuple[int, bytes]:
@@ -117,15 +153,19 @@ def read_within(machine: Machine, command: bytes, prefix: bytes) -> tuple[int, b
     if not prefix or command[_LENGTH_BYTES] != Operation.QUEUES:
         return machine.read(command)
     after, limit = commands.decode_queues(command[_LENGTH_BYTES:])
-    status, payload = machine.read(commands.encode_queues(max(after, _name_before(prefix)), limit))
+    after = max(after, _name_before(prefix))
+    status, payload = machine.read(commands.encode_queues(after, limit))
     if status != Status.OK:
         return status, payload
     queues = commands.decode_queue_list(payload)
-    return status, commands.encode_queue_list([row for row in queues if row[0].startswith(prefix)])
+    inside = [(name, ready) for name, ready in queues if name.startswith(prefix)]
+    return status, commands.encode_queue_list(inside)
 
 
 def _name_before(prefix: bytes) -> bytes:
     """Return the last possible name that sorts before the prefix."""
-    if not prefix[-1]:
+    last_byte = prefix[-1]
+    if last_byte == 0:
         return prefix[:-1]
-    return (prefix[:-1] + bytes((prefix[-1] - 1,))).ljust(TEXT_BYTES_MAX, b"\xff")
+    # Decrement the last byte, and pad the name to the maximum length with the highest byte.
+    return (prefix[:-1] + bytes([last_byte - 1])).ljust(TEXT_BYTES_MAX, b"\xff")

@@ -2,6 +2,9 @@
 
 KINDS has the rule for each kind of frame, and wire/operations.py the rule for each operation.
 Anything without a rule is forbidden. Root is never checked.
+
+A *list* is a command that contains other commands: a transaction. In a sharded store, a session's
+id may begin with its *home*, which says which shard stores the session.
 """
 
 import contextlib
@@ -26,7 +29,8 @@ from raftnet.wire.tokens import encode_forbidden
 from raftnet.wire.watches import Watch, WatchWhat
 
 # fmt: off
-# `fields` is () if a token with a prefix may send the kind. Rights checks the bodies.
+# A rule has the lowest role that may send the kind. Its `fields` are () if a token with a prefix
+# may send it too, and None otherwise. The class Rights checks the bodies.
 KINDS: dict[int, Rule] = {
     **dict.fromkeys((Kind.HELLO, Kind.STATUS, Kind.READ, Kind.WATCH, Kind.UNWATCH, Kind.SURVEY),
                     Rule(Role.READ, ())),
@@ -78,19 +82,27 @@ class TooManyPartsError(Exception):
 
 @cache
 def _allowed(role: Role, has_prefix: bool) -> tuple[frozenset[int], dict[int, tuple[Field, ...]]]:
-    """Return the kinds that such a token may send, and the fields to check by operation."""
+    """Return what a token with this role, and with or without a prefix, may send.
+
+    The result is the set of allowed kinds of frames, and a dict from each allowed operation to the
+    fields that must be checked against the prefix.
+    """
 
     def allows(rule: Rule) -> bool:
-        return role >= rule.role and not (has_prefix and rule.fields is None)
+        if has_prefix and rule.fields is None:
+            return False
+        return role >= rule.role
 
-    return (
-        frozenset(kind for kind, rule in KINDS.items() if allows(rule)),
-        {
-            number: rule.fields if has_prefix and rule.fields else ()
-            for number, rule in _OPERATIONS.items()
-            if allows(rule)
-        },
-    )
+    kinds = frozenset(kind for kind, rule in KINDS.items() if allows(rule))
+    fields_by_operation: dict[int, tuple[Field, ...]] = {}
+    for operation, rule in _OPERATIONS.items():
+        if not allows(rule):
+            continue
+        if has_prefix and rule.fields:
+            fields_by_operation[operation] = rule.fields
+        else:
+            fields_by_operation[operation] = ()
+    return kinds, fields_by_operation
 
 
 def _action_of(command: bytes) -> str:
@@ -121,11 +133,12 @@ class Rights:
     def __init__(self, name: str, token_id: int, grant: Grant) -> None:
         import hashlib  # a node without a secret does not load it
 
-        self._parts = 0  # of the request that is being checked
+        self._parts = 0  # the commands and conditions so far in the request being checked
         self.name = name
         self.id = token_id
         self.role, self.expires_ms, self.prefix = grant
-        self.kinds, self._fields = _allowed(grant.role, bool(grant.prefix))
+        # The allowed kinds of frames, and the fields to check in each allowed operation.
+        self.kinds, self._fields = _allowed(grant.role, has_prefix=bool(grant.prefix))
         self._session_hash = hashlib.blake2s(
             key=token_id.to_bytes(8, "big"), digest_size=SESSION_BYTES
         )
@@ -139,12 +152,13 @@ class Rights:
             )
         action = _ACTIONS.get(kind, f"send the frame {Kind(kind).name}")
         if kind == Kind.REQUEST:
-            first = body[_FIRST_COMMAND]
-            if first and first[0] in _WRITES:
-                action = _action_of(first)
+            command = body[_FIRST_COMMAND]
+            if command and command[0] in _WRITES:
+                action = _action_of(command)
         return self._why_not(action, KINDS[kind])
 
     def _why_not(self, action: str, rule: Rule) -> str:
+        """Return the text that refuses an action which `rule` does not allow this token."""
         if rule.role == Role.ROOT:
             return f"the token {self.name} may not {action}: use the secret file (--secret)"
         if rule.role > self.role:
@@ -154,27 +168,34 @@ class Rights:
             )
         return f"the token {self.name} may not {action}: use a token without a prefix"
 
-    def _outside(self, action: str) -> ForbiddenError:
+    def _outside_prefix_error(self, action: str) -> ForbiddenError:
         return ForbiddenError(
             f"the token {self.name} may not {action}: use another token, or a "
             f"name that starts with {describe_name(self.prefix)}"
         )
 
     def checked_watch(self, asked: Watch) -> Watch:
-        """Return the watch to begin instead. Raises ForbiddenError."""
+        """Return the watch, narrowed to the token's prefix. Raises ForbiddenError."""
         name = narrowed(asked.name, self.prefix)
+        # Only the watch of a prefix can be narrowed, not that of a single name.
         if name is None or (name != asked.name and asked.what != WatchWhat.PREFIX):
-            raise self._outside(f"watch {describe_name(asked.name)}")
+            raise self._outside_prefix_error(f"watch {describe_name(asked.name)}")
         return asked._replace(name=name)
 
     def check_survey(self, queue: bytes) -> None:
-        """Raises ForbiddenError. A survey of all queues covers only those inside the prefix."""
+        """Raise ForbiddenError if the token may not read this queue in a SURVEY.
+
+        b"" stands for all queues, and is allowed: the survey covers only those inside the prefix.
+        """
         if queue and not queue.startswith(self.prefix):
-            raise self._outside(f"read {describe_name(queue)}")
+            raise self._outside_prefix_error(f"read {describe_name(queue)}")
 
     def checked_read(self, framed: bytes) -> bytes:
-        """Return the command for `prefixes.read_within`; both start with their length. Does not
-        use the machine, which may be lent. Raises ForbiddenError and MalformedError."""
+        """Check the command of a READ, and return the command to pass to `prefixes.read_within`.
+
+        Both commands start with their length. This does not use the machine, which may be lent to
+        another thread. Raises ForbiddenError and MalformedError.
+        """
         pieces = commands.split_commands(framed, 0)
         if len(pieces) != 1 or not pieces[0]:
             raise MalformedError("a READ must have exactly one command")
@@ -187,9 +208,9 @@ class Rights:
             return framed
         if operation not in self._fields:
             raise ForbiddenError(self._why_not(_action_of(command), _OPERATIONS[operation]))
-        checked = confine(command, self._fields[operation], self.prefix, lambda _: None)
+        checked = confine(command, self._fields[operation], self.prefix, find_lease=lambda _: None)
         if checked is None:
-            raise self._outside(_action_of(command))
+            raise self._outside_prefix_error(_action_of(command))
         return encode_counted(checked)
 
     def checked_request(self, body: bytes, find_lease: FindLease) -> tuple[bytes, int]:
@@ -203,54 +224,64 @@ class Rights:
         if session != NO_SESSION and session != INTERNAL_SESSION:
             hashed = self._session_hash.copy()
             hashed.update(session)
-            home = session[:HOME_BYTES] if session.startswith(SESSION_MARK) else b""
-            session = home + hashed.digest()[len(home) :]
+            if session.startswith(SESSION_MARK):
+                session = session[:HOME_BYTES] + hashed.digest()[HOME_BYTES:]
+            else:
+                session = hashed.digest()
         head = session + body[SESSION_BYTES:REQUEST_HEAD_BYTES]
         try:
             pieces = commands.split_commands(body, REQUEST_HEAD_BYTES)
         except MalformedError:
             pieces = []
-        if len(pieces) != requests.REQUEST.unpack(head)[3]:
+        _, _, _, announced_count = requests.REQUEST.unpack(head)
+        if len(pieces) != announced_count:
             return head, 0  # the machine uses up its sequences and answers BAD_REQUEST
         self._parts = len(pieces)
         if self._parts > PARTS_MAX:
             raise TooManyPartsError
-        checked = [self._checked(piece, find_lease) for piece in pieces]
+        checked = [self._checked_command(piece, find_lease) for piece in pieces]
         if checked == pieces:
             return head + body[REQUEST_HEAD_BYTES:], 0
         parts = [_FORBIDDEN if piece is None else encode_counted(piece) for piece in checked]
         return head + b"".join(parts), checked.count(None)
 
-    def _checked(self, command: bytes, find_lease: FindLease) -> bytes | None:
+    def _checked_command(self, command: bytes, find_lease: FindLease) -> bytes | None:
         """Return the command to execute instead, or None if it is forbidden or unreadable."""
-        fields = self._fields.get(command[0]) if command else None
+        if not command:
+            return None
+        fields = self._fields.get(command[0])
         if fields is None:
             return None
         try:
             if command[0] in LISTS:
                 return self._checked_list(command, find_lease)
-            return confine(command, fields, self.prefix, find_lease) if fields else command
+            if not fields:
+                return command
+            return confine(command, fields, self.prefix, find_lease)
         except MalformedError:
             return None
 
     def _checked_list(self, command: bytes, find_lease: FindLease) -> bytes | None:
+        """Return the transaction to execute instead, or None if any part of it is forbidden."""
         conditions, pieces = transactions.decode_list(command)
         self._parts += len(conditions) + len(pieces)
         if self._parts > PARTS_MAX:
             raise TooManyPartsError
-        new_conditions, new_pieces = [], []
-        for condition in conditions:
-            confined = (
-                confine_condition(condition, self.prefix, find_lease)
-                if self.prefix
-                else (condition)
-            )
-            if confined is None:
-                return None
-            new_conditions.append(confined)
+
+        new_conditions = conditions
+        if self.prefix:
+            new_conditions = []
+            for condition in conditions:
+                confined = confine_condition(condition, self.prefix, find_lease)
+                if confined is None:
+                    return None
+                new_conditions.append(confined)
+        new_pieces = []
         for piece in pieces:
             # The machine refuses a list in a list, and following it could exhaust the stack.
-            checked = self._checked(piece, find_lease) if piece and piece[0] not in LISTS else None
+            if not piece or piece[0] in LISTS:
+                return None
+            checked = self._checked_command(piece, find_lease)
             if checked is None:
                 return None
             new_pieces.append(checked)
@@ -258,4 +289,4 @@ class Rights:
             return command
         # An EXECUTE has the same result as a TRANSACT without conditions.
         framed = transactions.encode_transact(new_conditions, list(map(encode_counted, new_pieces)))
-        return commands.split_commands(framed, 0)[0]
+        return commands.split_commands(framed, 0)[0]  # without its length
