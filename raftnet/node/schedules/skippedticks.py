@@ -1,6 +1,7 @@
 """The leader's record of the ticks that late schedules have skipped, for its log and for `why`.
 
-It is no part of the replicated state, so it ends with the leader's term.
+A late schedule enqueues only its oldest missed tick, and skips the others. This record is not part
+of the replicated state, so it ends with the leader's term.
 """
 
 import heapq
@@ -21,14 +22,16 @@ from raftnet.wire.stuckschedules import (
     skipped_text,
 )
 
-_KEPT_MS = 86_400_000  # after a schedule's last skip
-_NAMED_MAX = 5
+_KEPT_MS = 86_400_000  # a record is kept this long after the schedule's last skip
+_NAMED_MAX = 5  # schedules in the table
 
 
 class _Skips(NamedTuple):
+    """The skipped ticks of one schedule."""
+
     ticks: int = 0
     is_estimate: bool = False
-    at_ms: int = 0  # of the last one, by the node's clock
+    at_ms: int = 0  # the time of the last skip, by the node's clock
 
 
 class SkippedTicks:
@@ -36,21 +39,28 @@ class SkippedTicks:
 
     def __init__(self, state: NodeState) -> None:
         self._state = state
-        self._in_flight: dict[Plan, tuple[int, bool]] = {}  # results of count_ticks
+        # For each proposed TICK: how many ticks it skips, and whether that is an estimate.
+        self._in_flight: dict[Plan, tuple[int, bool]] = {}
         self._skips: dict[Cursor, _Skips] = {}
 
     def proposed(self, plan: Plan, schedule: Schedule, until_s: int) -> None:
         """Count the ticks up to `until_s`, which the plan's TICK skips if it is executed."""
-        found = rule_and_zone(schedule, self._state.calendar)
-        if not isinstance(found, Problem):
-            self._in_flight[plan] = count_ticks(*found, plan[0], until_s)
+        parsed = rule_and_zone(schedule, self._state.calendar)
+        if not isinstance(parsed, Problem):
+            rule, zone = parsed
+            planned_s, _, _ = plan
+            self._in_flight[plan] = count_ticks(rule, zone, planned_s, until_s)
 
     def applied(self, plan: Plan, schedule: Schedule | None) -> None:
-        """Record and log the count if the TICK was executed. `schedule` is the state after it."""
+        """Record and log the skipped ticks of a plan whose TICK was applied, if it was executed.
+
+        `schedule` is the state after the TICK, or None if the schedule was removed.
+        """
         ticks, is_estimate = self._in_flight.pop(plan, (0, False))
-        if ticks and schedule is not None and schedule.last_s == plan[0]:
-            old = self._skips.get(plan[2], _Skips())
-            self._skips[plan[2]] = _Skips(
+        planned_s, _, key = plan
+        if ticks and schedule is not None and schedule.last_s == planned_s:
+            old = self._skips.get(key, _Skips())
+            self._skips[key] = _Skips(
                 old.ticks + ticks, old.is_estimate or is_estimate, self._state.now_ms
             )
             self._state.actions.say(
@@ -59,20 +69,22 @@ class SkippedTicks:
 
     def tables(self) -> list[Table]:
         """Forget old records, and return the table of the schedules that skipped most, if any."""
-        now_ms, by_key = self._state.now_ms, self._state.machine.executor.schedules.by_key
-        self._skips = skips = {
-            key: each
-            for key, each in self._skips.items()
-            if key in by_key and now_ms - each.at_ms < _KEPT_MS
+        now_ms = self._state.now_ms
+        schedules = self._state.machine.executor.schedules.by_key
+        self._skips = {
+            key: skips
+            for key, skips in self._skips.items()
+            if key in schedules and now_ms - skips.at_ms < _KEPT_MS
         }
-        rows = [
-            (
-                title_of(by_key[key]).encode(),
-                (each.ticks, each.is_estimate, (now_ms - each.at_ms) // 1000, len(skips)),
-            )
-            for key, each in heapq.nlargest(_NAMED_MAX, skips.items(), lambda item: item[1])
-        ]
-        return [Table(SKIPPED_TABLE, SKIPPED_COLUMNS, rows)] if rows else []
+        if not self._skips:
+            return []
+        rows = []
+        for key in heapq.nlargest(_NAMED_MAX, self._skips, key=self._skips.__getitem__):
+            skips = self._skips[key]
+            age_s = (now_ms - skips.at_ms) // 1000
+            values = (skips.ticks, skips.is_estimate, age_s, len(self._skips))
+            rows.append((title_of(schedules[key]).encode(), values))
+        return [Table(SKIPPED_TABLE, SKIPPED_COLUMNS, rows)]
 
 
 def _warning(schedule: Schedule, ticks: int, is_estimate: bool) -> str:

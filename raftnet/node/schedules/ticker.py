@@ -1,5 +1,9 @@
 """Ticker: the leader proposes a TICK for each schedule that is due by its wall clock.
 
+A *tick* is one run of a schedule. A schedule's *plan* is the time of its next tick, its version and
+its key; the time 0 means that it is not planned yet. A TICK enqueues the message and sets the next
+plan.
+
 The machine executes each tick once (machine/operations/schedules.py), so a needless TICK does no
 harm. To avoid them, and to keep stuck schedules out of the way of the others, each schedule's plan
 is in exactly one of three places: waiting for its time, in flight, or waiting for a retry. Only the
@@ -31,7 +35,8 @@ from raftnet.wire.stuckschedules import LATE_S, Problem
 _TURN_MAX = 100  # plans that one turn handles; their ticks are one request
 _REQUESTS_MAX = 10  # in flight; retries may use half of them
 _RETRY_MS = 10_000
-_CHECK_MS = 1_000  # also the longest wait, because the wall clock may jump
+# Between two runs of the ScheduleCheck. It is also the longest wait, as the wall clock may jump.
+_CHECK_MS = 1_000
 
 
 class Ticker:
@@ -57,8 +62,10 @@ class Ticker:
         self._check_ms = 0
         self._waiting: list[Plan] = list(self._schedules.by_next)  # a heap
         self._in_flight: deque[tuple[Waiter, list[Plan]]] = deque()
-        self._retries: deque[tuple[int, Plan]] = deque()  # with the node's time for each
-        self._seen_index = state.machine.applied_index  # later schedules are new
+        self._retries: deque[tuple[int, Plan]] = (
+            deque()
+        )  # (when to retry by the node's clock, plan)
+        self._seen_index = state.machine.applied_index  # a schedule with a higher version is new
         self.due_ms = 0  # when `tick` must be called again, by the node's clock
 
     def tick(self) -> None:
@@ -71,30 +78,39 @@ class Ticker:
         if state.now_ms >= self._check_ms:
             self._check_ms = state.now_ms + _CHECK_MS
             state.schedule_tables = self._check.run(math.floor(now_s)) + self._skipped.tables()
-            if len(self._waiting) > 2 * len(self._schedules.by_key):  # mostly removed ones
-                self._waiting = sorted(p for p in self._waiting if planned(self._schedules, p))
-        # Nothing waits for the requests in flight: a call follows soon after each applied entry.
+            if len(self._waiting) > 2 * len(self._schedules.by_key):
+                # Most of the plans are those of removed schedules. A sorted list is a valid heap.
+                self._waiting = sorted(
+                    plan for plan in self._waiting if planned(self._schedules, plan)
+                )
+
+        # The requests in flight need no deadline: a call follows soon after each applied entry.
         self.due_ms = self._check_ms
         if self._waiting and len(self._in_flight) < _REQUESTS_MAX:
-            wait_ms = math.ceil(1000 * max(self._waiting[0][0] - now_s, 0))
+            next_s, _, _ = self._waiting[0]
+            wait_ms = math.ceil(1000 * max(next_s - now_s, 0))
             self.due_ms = min(self.due_ms, state.now_ms + wait_ms)
         if self._may_retry():
-            self.due_ms = min(self.due_ms, max(self._retries[0][0], state.now_ms))
+            retry_ms, _ = self._retries[0]
+            self.due_ms = min(self.due_ms, max(retry_ms, state.now_ms))
 
     def _add_new(self) -> None:
         """Add the schedules that were set since the last call. Their version is a log index."""
-        were_moved = self._state.machine.shards.received_index > self._seen_index
+        has_received_slots = self._state.machine.shards.received_index > self._seen_index
+        # A new schedule is not planned yet, and sorts first, unless it comes from another shard.
         for plan in self._schedules.by_next.after((0, self._seen_index + 1)):
-            if plan[0] and not were_moved:  # only a schedule from another shard is planned
+            next_s, version, _ = plan
+            if next_s and not has_received_slots:
                 break
-            if plan[1] > self._seen_index:
+            if version > self._seen_index:
                 heapq.heappush(self._waiting, plan)
         self._seen_index = self._state.machine.applied_index
 
     def _collect(self) -> None:
-        """Take back the plans whose ticks have been applied."""
+        """Queue the next plan, or a retry, for each schedule whose TICK has been applied."""
         while self._in_flight and self._in_flight[0][0].is_applied:
-            for plan in self._in_flight.popleft()[1]:
+            _, plans = self._in_flight.popleft()
+            for plan in plans:
                 next_s, version, key = plan
                 schedule = self._schedules.by_key.get(key)
                 self._skipped.applied(plan, schedule)
@@ -106,41 +122,71 @@ class Ticker:
                     heapq.heappush(self._waiting, (schedule.next_s, version, key))
 
     def _propose(self, now_s: int) -> None:
-        ticks: dict[Plan, bytes] = {}
-        until, growth = self._clock() + SLICE_S, 0
-        for _ in range(_TURN_MAX if len(self._in_flight) < _REQUESTS_MAX else 0):
+        """Send the TICKs of the plans that are due, as one request, within one time slice."""
+        until = self._clock() + SLICE_S
+        if len(self._in_flight) >= _REQUESTS_MAX:
+            return
+        commands: dict[Plan, bytes] = {}
+        total_growth = 0
+        for _ in range(_TURN_MAX):
             plan = self._take_due(now_s)
             if plan is None:
                 break
             schedule = planned(self._schedules, plan)
             if schedule is None:
                 continue
-            if plan[0] > now_s:  # a retry after the clock has jumped back
-                heapq.heappush(self._waiting, plan)
-            elif isinstance(tick := self._tick_of(schedule, now_s), Problem):
-                self._retry_later(plan, tick)
-            elif (more := self._admission.admit_tick(command := encode_tick(tick))) is None:
-                self._retry_later(plan, Problem.MEMORY_FULL)
-            else:
-                ticks[plan], growth = command, growth + more
-                if 0 < plan[0] < now_s - LATE_S:
-                    self._skipped.proposed(plan, schedule, now_s - LATE_S)
+            admitted = self._admit(plan, schedule, now_s)
+            if admitted is not None:
+                command, growth = admitted
+                commands[plan] = command
+                total_growth += growth
             if self._clock() > until:
                 break
-        if ticks:
-            waiter = self._gateway.send_urgent(list(ticks.values()))
-            waiter.growth = growth
-            self._in_flight.append((waiter, list(ticks)))
+        if commands:
+            waiter = self._gateway.send_urgent(list(commands.values()))
+            waiter.growth = total_growth
+            self._in_flight.append((waiter, list(commands)))
+
+    def _admit(self, plan: Plan, schedule: Schedule, now_s: int) -> tuple[bytes, int] | None:
+        """Return a plan's encoded TICK and the memory that it needs, in bytes.
+
+        If the schedule cannot tick now, queue the plan again and return None.
+        """
+        planned_s, _, _ = plan
+        if planned_s > now_s:  # a retry after the clock has jumped back
+            heapq.heappush(self._waiting, plan)
+            return None
+        tick = self._tick_of(schedule, now_s)
+        if isinstance(tick, Problem):
+            self._retry_later(plan, tick)
+            return None
+        command = encode_tick(tick)
+        growth = self._admission.admit_tick(command)
+        if growth is None:
+            self._retry_later(plan, Problem.MEMORY_FULL)
+            return None
+        if 0 < planned_s < now_s - LATE_S:
+            self._skipped.proposed(plan, schedule, now_s - LATE_S)
+        return command, growth
 
     def _take_due(self, now_s: int) -> Plan | None:
-        if self._waiting and self._waiting[0][0] <= now_s:
-            return heapq.heappop(self._waiting)
-        if self._may_retry() and self._retries[0][0] <= self._state.now_ms:
-            return self._retries.popleft()[1]
+        """Remove and return a plan that is due, or else one whose retry is due, or else None."""
+        if self._waiting:
+            next_s, _, _ = self._waiting[0]
+            if next_s <= now_s:
+                return heapq.heappop(self._waiting)
+        if self._may_retry():
+            retry_ms, plan = self._retries[0]
+            if retry_ms <= self._state.now_ms:
+                self._retries.popleft()
+                return plan
         return None
 
     def _tick_of(self, schedule: Schedule, now_s: int) -> Tick | Problem:
-        """Return the TICK of a schedule that is due. The first one only plans."""
+        """Return the TICK of a schedule that is due, or the problem that prevents it.
+
+        A schedule's first TICK only makes a plan and enqueues nothing, so it needs no memory.
+        """
         state = self._state
         if state.disk_full:
             return Problem.DISK_FULL
@@ -154,8 +200,8 @@ class Ticker:
             following = tick_after(
                 schedule,
                 state.calendar,
-                max(schedule.next_s, now_s - LATE_S),
-                schedule.next_s + schedule.offset_s,
+                after_s=max(schedule.next_s, now_s - LATE_S),  # a late schedule skips ticks
+                after_local_s=schedule.next_s + schedule.offset_s,
             )
         if isinstance(following, Problem):
             return following
@@ -166,4 +212,5 @@ class Ticker:
         self._retries.append((self._state.now_ms + _RETRY_MS, plan))
 
     def _may_retry(self) -> bool:
+        """Return whether a retry is queued, and another request for it may be in flight."""
         return bool(self._retries) and len(self._in_flight) < _REQUESTS_MAX // 2
