@@ -1,8 +1,9 @@
 """The page files of one node, compared with its snapshot.
 
-A start writes all pages again that the snapshot does not refer to, so many of them are a reason to
-take a new snapshot. It does not read the other pages, so these are verified slowly in the
-background, to find damage while the other members still have the data.
+*Pages* hold the message bodies of a backlog on disk, and a snapshot refers to them instead of
+copying them. A node that starts writes all pages again that its snapshot does not refer to, so many
+such pages are a reason to take a new snapshot. A start does not read the other pages, so these are
+verified slowly in the background, to find damage while the other members still have the data.
 """
 
 from functools import partial
@@ -11,20 +12,20 @@ from raftnet.machine.snapshot.state import PAGES_SINCE
 from raftnet.node.state import NodeState
 from raftnet.storage.snapshot import SnapshotFile
 
-_QUIET_BYTES = 64 << 10  # of log between two updates
-_QUIET_PARTS = 4  # a quiet node takes the snapshot so many times earlier
+_QUIET_BYTES = 64 << 10  # a node is quiet if its log grows less than this between two updates
+_QUIET_DIVISOR = 4  # a quiet node takes the snapshot so many times earlier
 
 
 class Backlog:
-    """`update` refreshes `wants_snapshot`."""
+    """Verifies pages, and sets `wants_snapshot` in `update` if many are not in the snapshot."""
 
     def __init__(self, state: NodeState) -> None:
         self._state = state
         self._config = state.config.snapshot
-        self._saved_bytes = 0  # of the live pages, when the last snapshot was ordered
-        self._seen_index = 0  # applied at the last update
-        self._next_page = 0  # to verify
-        self._verify_ms = 0  # not before
+        self._saved_bytes = 0  # the size of the live pages when the last snapshot was ordered
+        self._seen_index = 0  # the applied index at the last update
+        self._next_page = 0  # the index of the snapshot's next page to verify
+        self._verify_ms = 0  # when the next pages may be verified
         self.wants_snapshot = False
 
     def may_refer(self) -> bool:
@@ -40,32 +41,43 @@ class Backlog:
     def paged_bytes(self) -> int:
         """The bytes that the next snapshot need not write."""
         pages = self._state.pages
-        return pages.live_bytes if pages is not None and self.may_refer() else 0
+        if pages is not None and self.may_refer():
+            return pages.live_bytes
+        return 0
 
     def saved(self, size: int) -> None:
-        """Note that the newest snapshot refers to so many bytes of pages."""
-        self._saved_bytes, self.wants_snapshot = size, False
+        """Note that the newest snapshot refers to `size` bytes of pages."""
+        self._saved_bytes = size
+        self.wants_snapshot = False
 
     def update(self, snapshot: SnapshotFile | None, cost_bytes: int) -> None:
-        """Measure again, and verify some pages of the current snapshot. The new pages must be worth
-        its `cost_bytes`, so that the cost of snapshots stays proportional to the work."""
+        """Update `wants_snapshot`, and verify some pages of the current snapshot.
+
+        `cost_bytes` is the work of taking a snapshot. The new pages must be worth that work, so
+        that the cost of snapshots stays proportional to the load.
+        """
         state = self._state
         is_quiet = state.store.bytes_behind(self._seen_index) < _QUIET_BYTES
         self._seen_index = state.machine.applied_index
-        most = max(self._config.log_bytes_min, cost_bytes // 2) // (_QUIET_PARTS if is_quiet else 1)
-        self.wants_snapshot = self.paged_bytes - self._saved_bytes > most
+        unsaved_bytes_max = max(self._config.log_bytes_min, cost_bytes // 2)
+        if is_quiet:
+            unsaved_bytes_max //= _QUIET_DIVISOR
+        self.wants_snapshot = self.paged_bytes - self._saved_bytes > unsaved_bytes_max
         if snapshot is not None and snapshot.pages and self._state.now_ms >= self._verify_ms:
             self._verify_some(snapshot)
 
     def _verify_some(self, snapshot: SnapshotFile) -> None:
-        state, config = self._state, self._config
+        """Have the next pages verified in the background. After the last page, take a pause."""
+        state = self._state
+        config = self._config
         assert state.pages is not None
         self._verify_ms = state.now_ms + config.verify_step_ms
-        left = config.verify_step_bytes
-        while left > 0 and self._next_page < len(snapshot.pages):
+        left_bytes = config.verify_step_bytes
+        while left_bytes > 0 and self._next_page < len(snapshot.pages):
             place = snapshot.pages[self._next_page]
             state.pages.run(partial(state.pages.verify, [place]))
             self._next_page += 1
-            left -= place.size
+            left_bytes -= place.size
         if self._next_page >= len(snapshot.pages):
-            self._next_page, self._verify_ms = 0, state.now_ms + config.verify_pause_ms
+            self._next_page = 0
+            self._verify_ms = state.now_ms + config.verify_pause_ms

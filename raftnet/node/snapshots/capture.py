@@ -14,8 +14,11 @@ from raftnet.storage.snapshot import SnapshotFile, write_snapshot
 
 @dataclass(slots=True)
 class Capture:
-    """`pieces` reads the machine lazily, so the machine must not change until it has ended. `pages`
-    is complete only after that."""
+    """The contents of a snapshot that is about to be written.
+
+    `pieces` reads the machine lazily, so the machine must not change until `pieces` is exhausted.
+    `pages` is complete only after that.
+    """
 
     order: SnapshotOrder
     membership_index: int
@@ -49,8 +52,11 @@ class Capture:
 
 
 def sync_pages(disk: Disk, numbers: set[int]) -> None:
-    """Sync these page files and their names. After a failed sync the system may have dropped the
-    pages, although a second sync would succeed. So the node stops, and replays its log."""
+    """Sync the page files with these numbers, and their directory.
+
+    A failed sync raises DamagedError, so that the node stops and replays its log: the system may
+    have dropped the pages, although a second sync would succeed.
+    """
     handles = []
     try:
         for number in sorted(numbers):

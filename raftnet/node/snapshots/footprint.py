@@ -13,9 +13,9 @@ proportional to the work. If the estimate of the state was too low, the real siz
 from raftnet.node.snapshots.statesize import StateSize
 from raftnet.node.state import NodeState
 
-_FALL_PARTS = 16  # the state is still shrinking if it loses one part in so many
-_FREE_PARTS = 4  # obsolete bytes may take one part in so many of the free space,
-_TAIL_PARTS = 8  # and the log's tail must take clearly less
+_SHRINK_DIVISOR = 16  # the state is still shrinking if it loses this fraction of its size
+_OBSOLETE_DIVISOR = 4  # obsolete bytes may take this fraction of the free space
+_TAIL_DIVISOR = 8  # the log's tail, which compaction keeps, must take clearly less
 _FREEING_MS = 2_000  # after a snapshot, until the measured space shows the deleted files
 
 
@@ -26,13 +26,14 @@ class Footprint:
         self._state = state
         self._config = state.config.snapshot
         self._size = StateSize()
-        self._ordered_bytes = 0  # the estimate when the last snapshot was ordered
+        self._ordered_bytes = 0  # the estimated state size when the last snapshot was ordered
         self._was_wanted = False  # whether this class asked for that snapshot
         self._held_bytes = 0  # the same estimate, once the snapshot is made
         self._correction = 0, 0  # an estimate, and the real size that belonged to it
-        self._lowest: tuple[int, int] | None = None  # state bytes and time; None: not oversized
+        # While the files are too large for the state: the state's lowest size, and since when.
+        self._lowest: tuple[int, int] | None = None
         # Free bytes, state bytes and index when the running snapshot was ordered.
-        self._before: tuple[int, int, int] | None = None
+        self._at_order: tuple[int, int, int] | None = None
         self._busy_ms = 0  # when a snapshot was last seen running
         self.state_bytes = 0
         self.free_bytes: int | None = None  # including the space that a snapshot has borrowed
@@ -40,9 +41,11 @@ class Footprint:
 
     @property
     def needed_bytes(self) -> int:
-        """The free space that a snapshot needs: the leader's snapshot arrives as one file, whose
-        bodies may be copied to page files, and the log grows meanwhile. A small state needs none,
-        so it can use a disk to the end."""
+        """The free disk space that a snapshot needs: twice the state's size, and a margin.
+
+        The leader's snapshot arrives as one file, whose bodies may be copied to page files, and the
+        log grows meanwhile. A small state needs no free space, so it can use a disk to the end.
+        """
         size = max(0, self.state_bytes - self._config.small_state_bytes)
         return 2 * size + min(size, self._config.disk_margin_bytes_max)
 
@@ -52,20 +55,27 @@ class Footprint:
         return self._size.messages
 
     def limit_tail(self, tail_bytes: int) -> int:
-        """Return how much of the log compaction may copy, given the free space. After shrinking, a
-        slow follower is better served by the snapshot than by a longer tail."""
+        """Return how many bytes of the log's tail a compaction may keep, at most `tail_bytes`.
+
+        The tail is copied, so it must fit the free space. After the state has shrunk, a slow
+        follower is better served by the snapshot than by a longer tail.
+        """
         if self._was_wanted:
             tail_bytes = min(tail_bytes, max(self.state_bytes, self._config.small_state_bytes))
         free = self._state.disk_free_bytes
-        return tail_bytes if free is None else min(tail_bytes, free // _TAIL_PARTS)
+        if free is None:
+            return tail_bytes
+        return min(tail_bytes, free // _TAIL_DIVISOR)
 
     def ordered(self, index: int) -> None:
         """Note that a snapshot up to that entry is about to be made."""
-        self._ordered_bytes, self._was_wanted = self._size.bytes, self.wants_snapshot
-        self.wants_snapshot, self._lowest = False, None
+        self._ordered_bytes = self._size.bytes
+        self._was_wanted = self.wants_snapshot
+        self.wants_snapshot = False
+        self._lowest = None
         self._busy_ms = self._state.now_ms
         if self.free_bytes is not None:
-            self._before = self.free_bytes, self.state_bytes, index
+            self._at_order = self.free_bytes, self.state_bytes, index
 
     def made(self, size: int) -> None:
         """Note the real size of the snapshot that was ordered."""
@@ -73,24 +83,33 @@ class Footprint:
         if self._was_wanted:
             self._correction = self._ordered_bytes, size
         else:  # the estimate may have been old, so it says nothing about its error
-            self._correction = self._correction[0], min(self._correction[1], size)
+            estimated, real = self._correction
+            self._correction = estimated, min(real, size)
 
     def installed(self) -> None:
         """Start again, because the leader's snapshot has replaced the state."""
-        self._size, self._held_bytes, self._correction = StateSize(), 0, (0, 0)
-        self.wants_snapshot, self._lowest = False, None
+        self._size = StateSize()
+        self._held_bytes = 0
+        self._correction = 0, 0
+        self.wants_snapshot = False
+        self._lowest = None
 
     def update(self, is_idle: bool, paged_bytes: int = 0) -> None:
-        """Measure again. `is_idle`: no snapshot is being made. The next one need not write
-        `paged_bytes` of the state."""
+        """Refresh `state_bytes`, `free_bytes` and `wants_snapshot`.
+
+        `is_idle` says that no snapshot is being made. `paged_bytes` is the part of the state that
+        is in page files, which the next snapshot need not write.
+        """
         state = self._state
         if not state.machine.is_lent:
             self._size.update(state.machine)
         # A snapshot may have been larger than estimated. Assume that the difference shrinks with
         # the rest of the state.
-        estimate, (estimated, real) = self._size.bytes, self._correction
+        estimate = self._size.bytes
+        old_estimate, old_real = self._correction
         base = self._config.obsolete_bytes_min
-        self.state_bytes = max(estimate, min(real, real * (estimate + base) // (estimated + base)))
+        scaled_real = old_real * (estimate + base) // (old_estimate + base)
+        self.state_bytes = max(estimate, min(old_real, scaled_real))
         self._measure_free(is_idle)
         self.wants_snapshot = (
             is_idle
@@ -100,47 +119,64 @@ class Footprint:
         )
 
     def _measure_free(self, is_idle: bool) -> None:
-        """A running snapshot uses the space that was kept for it, which is no new shortage. So only
-        the growth of the log and of the state counts meanwhile."""
+        """Refresh `free_bytes`.
+
+        A running snapshot uses the space that was kept for it, which is no new shortage. So only
+        the growth of the log and of the state counts meanwhile.
+        """
         state = self._state
         self.free_bytes = state.disk_free_bytes
         if not is_idle:
             self._busy_ms = state.now_ms
         elif state.now_ms > self._busy_ms + _FREEING_MS:
-            self._before = None
-        if self._before is not None and self.free_bytes is not None:
-            free, size, index = self._before
-            grown = state.store.bytes_behind(index) + max(0, self.state_bytes - size)
-            self.free_bytes = max(self.free_bytes, free - grown)
+            self._at_order = None
+        if self._at_order is not None and self.free_bytes is not None:
+            old_free_bytes, old_state_bytes, index = self._at_order
+            grown = state.store.bytes_behind(index) + max(0, self.state_bytes - old_state_bytes)
+            self.free_bytes = max(self.free_bytes, old_free_bytes - grown)
 
     def _is_worthwhile(self, paged_bytes: int) -> bool:
-        state, config, size = self._state, self._config, self.state_bytes
-        store, free = state.store, self.free_bytes
-        index, snapshot_bytes = (
-            (0, 0)
-            if store.snapshot is None
-            else (store.snapshot.meta.index, store.snapshot.meta.size)
-        )
-        unapplied = store.bytes_behind(state.machine.applied_index)
-        if free is not None:
-            if free < size - paged_bytes:
+        """Return whether to take a snapshot now, for one of the two reasons at the top."""
+        state = self._state
+        store = state.store
+        config = self._config
+        snapshot_index = 0
+        snapshot_bytes = 0
+        if store.snapshot is not None:
+            snapshot_index = store.snapshot.meta.index
+            snapshot_bytes = store.snapshot.meta.size
+        unapplied_bytes = store.bytes_behind(state.machine.applied_index)
+
+        # Is the obsolete part of the files large, compared with the free space?
+        if self.free_bytes is not None:
+            bytes_to_write = self.state_bytes - paged_bytes
+            if self.free_bytes < bytes_to_write:
                 return False
-            obsolete = snapshot_bytes + store.log_bytes - unapplied - size
-            if obsolete > max(
-                free // _FREE_PARTS, (size - paged_bytes) // 2, config.obsolete_bytes_min
-            ):
+            obsolete_bytes = snapshot_bytes + store.log_bytes - unapplied_bytes - self.state_bytes
+            tolerated_bytes = max(
+                self.free_bytes // _OBSOLETE_DIVISOR, bytes_to_write // 2, config.obsolete_bytes_min
+            )
+            if obsolete_bytes > tolerated_bytes:
                 return True
+
+        # Has the state become much smaller than it was at the snapshot, or than the files are?
         # A snapshot stores equal bodies once, so its state may have been larger than its file.
-        held = max(snapshot_bytes, self._held_bytes) - config.small_state_bytes
-        files = (
-            snapshot_bytes
-            + store.bytes_behind(index)
-            - unapplied
-            - max(config.log_bytes_min, config.small_state_bytes)
-        )
-        if max(held, files) <= config.shrink_factor * size:
+        old_state_bytes = max(snapshot_bytes, self._held_bytes) - config.small_state_bytes
+        applied_log_bytes = store.bytes_behind(snapshot_index) - unapplied_bytes
+        usual_file_bytes = max(config.log_bytes_min, config.small_state_bytes)
+        file_bytes = snapshot_bytes + applied_log_bytes - usual_file_bytes
+        if max(old_state_bytes, file_bytes) <= config.shrink_factor * self.state_bytes:
             self._lowest = None
             return False
-        if self._lowest is None or size < self._lowest[0] - self._lowest[0] // _FALL_PARTS:
-            self._lowest = size, state.now_ms
-        return state.now_ms >= self._lowest[1] + config.shrink_wait_ms
+        return self._has_stopped_shrinking()
+
+    def _has_stopped_shrinking(self) -> bool:
+        """Track the state's lowest size, and return whether it has held for `shrink_wait_ms`."""
+        now_ms = self._state.now_ms
+        if self._lowest is None:
+            self._lowest = self.state_bytes, now_ms
+        lowest_bytes, since_ms = self._lowest
+        if self.state_bytes < lowest_bytes - lowest_bytes // _SHRINK_DIVISOR:
+            since_ms = now_ms
+            self._lowest = self.state_bytes, since_ms
+        return now_ms >= since_ms + self._config.shrink_wait_ms

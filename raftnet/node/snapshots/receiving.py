@@ -1,7 +1,7 @@
 """Receiver: loads the leader's snapshot into a second machine, which then replaces the first.
 
-The work is done in slices, which are counted in bytes: there is no clock here. What leader and
-follower say to each other is in raft/install.py.
+The work is done in slices, which are counted in bytes: there is no clock here. The messages
+between leader and follower are in raft/install.py.
 
 If most of the received file is pages, it becomes a page file, so that they are not written again.
 """
@@ -28,39 +28,42 @@ class Receiver:
     def __init__(self, state: NodeState) -> None:
         self._state = state
         self._config = state.config.snapshot
-        self._building: Iterator[int] | None = None
+        self._building: Iterator[int] | None = None  # the steps of the running load
+        # A loaded snapshot that is not installed yet: its metadata, its machine, and its pages.
         self._built: tuple[SnapshotMeta, Machine, list[Place]] | None = None
-        self._replaced: Iterator[None] | None = None  # a machine that is given back in slices
+        self._replaced: Iterator[None] | None = None  # the steps that free the replaced machine
         self.pinned_index = 0  # of the snapshot whose pages must stay until it is installed
 
     @property
     def is_busy(self) -> bool:
-        """Whether slices wait to be worked on: the next turn should follow at once."""
+        """Whether work is left, so that the next turn should follow at once."""
         return self._building is not None or self._replaced is not None
 
     def received(self, identity: SnapshotId) -> None:
-        """All bytes of it are here: build it, slice by slice."""
+        """Start loading a snapshot whose last bytes have arrived. `go_on` does the work."""
         self._building = self._build(identity)
 
     def go_on(self) -> None:
-        """Do one slice of each kind of work."""
-        if self._replaced is not None and next(self._replaced, True):
-            self._replaced = None
-        self._building = self._slice(self._building)
+        """Do one slice of freeing the replaced machine, and one of loading the new one."""
+        if self._replaced is not None:
+            is_freed = next(self._replaced, True)  # each step yields None
+            if is_freed:
+                self._replaced = None
+        self._building = self._run_slice(self._building)
 
-    def _slice(self, work: Iterator[int] | None) -> Iterator[int] | None:
-        """Go on with it for a slice; None where nothing is left."""
+    def _run_slice(self, work: Iterator[int] | None) -> Iterator[int] | None:
+        """Advance `work` by about `slice_bytes`. Return it, or None if it has finished."""
         if work is None:
             return None
-        left = self._config.slice_bytes
+        left_bytes = self._config.slice_bytes
         for size in work:
-            left -= size
-            if left <= 0:
+            left_bytes -= size
+            if left_bytes <= 0:
                 return work
         return None
 
     def _build(self, identity: SnapshotId) -> Iterator[int]:
-        """Gives the bytes of each piece that was done."""
+        """Run `_load` with a new machine, and free that machine unless the load succeeds."""
         state = self._state
         loader = StateLoader(state.config.machine, state.config.wire, state.new_pager())
         try:
@@ -70,7 +73,13 @@ class Receiver:
                 self._discard(loader.loaded)
 
     def _load(self, loader: StateLoader, identity: SnapshotId) -> Iterator[int]:
-        state, raft = self._state, self._state.raft
+        """Load the received file, and yield the size of each piece that is done.
+
+        On success, the result is in `_built`. A bad file is logged and reported to Raft. The load
+        ends early if Raft no longer wants the snapshot.
+        """
+        state = self._state
+        raft = state.raft
         assert raft is not None
         file = None
         try:
@@ -86,6 +95,7 @@ class Receiver:
             for offset, head, piece in file.blocks():
                 if not raft.wants_snapshot(identity):
                     return
+                # If the rest of the file is pages, and a large share of it, they stay in the file.
                 if places or (
                     loader.awaits_pages
                     and pages is not None
@@ -111,32 +121,38 @@ class Receiver:
             if file is not None:
                 file.close()
         if raft.snapshot_received(meta):
-            self._forget()
-            self._built, self.pinned_index = (meta, machine, places), meta.index
+            self._forget_built()
+            self._built = meta, machine, places
+            self.pinned_index = meta.index
 
     def forget_up_to(self, index: int) -> None:
-        """Let go of a received snapshot once the current one, at this index, is at least as new."""
+        """Drop the received snapshot if the current one, which ends at `index`, is not older."""
         if index >= self.pinned_index:
-            self._forget()
+            self._forget_built()
 
-    def _forget(self) -> None:
+    def _forget_built(self) -> None:
         if self._built is not None:
-            self._discard(self._built[1])
-        self._built, self.pinned_index = None, 0
+            _, machine, _ = self._built
+            self._discard(machine)
+        self._built = None
+        self.pinned_index = 0
 
     def _discard(self, machine: Machine) -> None:
         """Free a machine that was not installed. It has cycles, and nodes run no collector."""
-        deque(dismantle(machine, self._config.slice_messages), maxlen=0)
+        deque(dismantle(machine, self._config.slice_messages), maxlen=0)  # run all steps
 
     def take_machine(self, meta: SnapshotMeta) -> tuple[Machine, list[Place]]:
-        """Return the machine that was built, and the places of its pages if the received file has
-        become their page file. Begin to free the current machine."""
+        """Return the loaded machine and the places of its pages, and begin to free the current one.
+
+        The list of places is empty unless the received file has become a page file.
+        """
         assert self._built is not None and self._built[0] == meta
-        (_, machine, places), self._built = self._built, None
-        before, background = self._state.machine, self._state.background
-        replaced = dismantle(before, self._config.slice_messages)
-        if not before.is_lent:
-            self._replaced = replaced
-        else:  # the background uses it still
-            background.run(lambda: deque(replaced, maxlen=0))
+        _, machine, places = self._built
+        self._built = None
+        old_machine = self._state.machine
+        steps = dismantle(old_machine, self._config.slice_messages)
+        if old_machine.is_lent:  # the background still uses it, so free it there afterwards
+            self._state.background.run(lambda: deque(steps, maxlen=0))
+        else:
+            self._replaced = steps
         return machine, places

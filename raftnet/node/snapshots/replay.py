@@ -1,4 +1,4 @@
-"""The replay that a node's next start needs: it must be short, and lead to the node's state.
+"""Keeps the replay of the log at a node's next start short, and checks that it would succeed.
 
 A snapshot is written from memory, so making one does not show that it can be loaded. A separate
 process checks that now and then. If the check fails, the node still has the state: it takes a new
@@ -8,20 +8,23 @@ snapshot, and checks that one soon.
 from raftnet.node.logs.actionlog import ERROR
 from raftnet.node.state import NodeState
 
-_COMMAND_BYTES = 128  # a large --snapshot-after allows one command for so many bytes
-_SOON_PARTS = 10  # after a start or a failure, a check comes after this part of the interval
+_COMMAND_BYTES = 128  # a large --snapshot-after allows one command per this many bytes
+_SOON_DIVISOR = 10  # after a start or a failure, a check comes after this fraction of the interval
 
 
 class Replay:
-    """Create this when the machine has the state of the snapshot at `index`."""
+    """Decides when to take a snapshot because of the replay, and when to check one.
+
+    Create it when the machine has the state of the snapshot at `index`.
+    """
 
     def __init__(self, state: NodeState, index: int) -> None:
         self._state = state
         self._config = state.config.snapshot
-        self._commands = self._count_commands()  # when the last snapshot was ordered
+        self._commands = self._count_commands()  # the count when the last snapshot was ordered
         self._checked_index = index  # of the last snapshot that is known to load
-        self._check_ms = state.now_ms + self._config.check_ms // _SOON_PARTS
-        self.failure = ""  # of the last check, for people
+        self._check_ms = state.now_ms + self._config.check_ms // _SOON_DIVISOR
+        self.failure = ""  # why the last check failed, as a text for people
         self.wants_snapshot = False
 
     def _count_commands(self) -> int:
@@ -31,14 +34,18 @@ class Replay:
 
     def ordered(self) -> None:
         """Note that a snapshot of the present state is about to be made."""
-        self._commands, self.wants_snapshot = self._count_commands(), False
+        self._commands = self._count_commands()
+        self.wants_snapshot = False
 
     def update(self, index: int, cost_bytes: int) -> None:
-        """Ask for a snapshot if many commands follow the one at `index`. Their log must be worth
-        its `cost_bytes`, so that the cost of snapshots stays proportional to the work."""
-        most = max(self._config.commands_max, self._config.log_bytes_min // _COMMAND_BYTES)
+        """Set `wants_snapshot` if many commands follow the current snapshot, which ends at `index`.
+
+        `cost_bytes` is the work of taking a snapshot. The log of those commands must be worth that
+        work, so that the cost of snapshots stays proportional to the load.
+        """
+        commands_max = max(self._config.commands_max, self._config.log_bytes_min // _COMMAND_BYTES)
         if (
-            self._count_commands() - self._commands > most
+            self._count_commands() - self._commands > commands_max
             and self._state.store.bytes_behind(index) > self._config.log_per_snapshot * cost_bytes
         ):
             self.wants_snapshot = True
@@ -50,8 +57,8 @@ class Replay:
     def checked(self, index: int, reason: str) -> None:
         """Note the result of checking the snapshot at `index`. `reason` is "" if it passed."""
         state = self._state
-        self._check_ms = state.now_ms + self._config.check_ms // (_SOON_PARTS if reason else 1)
         if reason:
+            self._check_ms = state.now_ms + self._config.check_ms // _SOON_DIVISOR
             self.wants_snapshot = True
             self.failure = (
                 f"could not reload this node's state from its files ({reason}): a new "
@@ -60,7 +67,9 @@ class Replay:
             )
             state.actions.say("snapshot check", "%s", self.failure, level=ERROR)
         else:
-            self._checked_index, self.failure = index, ""
+            self._check_ms = state.now_ms + self._config.check_ms
+            self._checked_index = index
+            self.failure = ""
             state.actions.say(
                 "snapshot check", "checked the snapshot up to entry %d and the log after it", index
             )

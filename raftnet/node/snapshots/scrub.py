@@ -18,7 +18,8 @@ class Scrub:
     def __init__(self, state: NodeState) -> None:
         self._state = state
         self._config = state.config.snapshot
-        self._sizes: Iterator[int] | None = None  # of the blocks and records that it reads
+        # The running scrub. It yields the size of each block or record that it has read.
+        self._steps: Iterator[int] | None = None
         self._due_ms = state.now_ms + self._config.check_ms
 
     def start(self) -> None:
@@ -28,7 +29,7 @@ class Scrub:
     def doubted(self, identity: SnapshotId) -> None:
         """Handle a follower's report that it received a damaged snapshot."""
         current = self._state.store.snapshot
-        if self._sizes is None and current is not None and current.meta.identity == identity:
+        if self._steps is None and current is not None and current.meta.identity == identity:
             self._state.actions.say(
                 "install",
                 "a follower rejected the snapshot up to entry %d: verifying this node's copy",
@@ -42,22 +43,24 @@ class Scrub:
         state = self._state
         if state.now_ms >= self._due_ms:
             self._read_slice()
-        if self._sizes is not None:
+        if self._steps is not None:
             state.due_ms = min(state.due_ms, self._due_ms)
 
     def _read_slice(self) -> None:
-        if self._sizes is None:
-            self._sizes = self._read_files()
+        """Read about `slice_bytes`, and set the time of the next slice or the next scrub."""
+        if self._steps is None:
+            self._steps = self._read_files()
         left_bytes = self._config.slice_bytes
-        for size in self._sizes:
+        for size in self._steps:
             left_bytes -= size
             if left_bytes <= 0:
                 self._due_ms = self._state.now_ms + _PAUSE_MS
                 return
-        self._sizes = None
+        self._steps = None
         self._due_ms = self._state.now_ms + self._config.check_ms
 
     def _read_files(self) -> Iterator[int]:
+        """Read the snapshot and then the log, and yield the size of each block or record."""
         store = self._state.store
         _, log, snapshot = store.files
         if snapshot is not None:
@@ -67,7 +70,10 @@ class Scrub:
             self._state.actions.say("scrub", "this node's snapshot and log are intact")
 
     def _read(self, file: LogFile | SnapshotFile, sizes: Iterator[int]) -> Iterator[int]:
-        """Read one file, until it is replaced or turns out to be damaged."""
+        """Yield from `sizes`, which reads `file` lazily. Stop if the file is replaced meanwhile.
+
+        If a read fails, mark the file as damaged.
+        """
         store = self._state.store
         store.disk.drop_cache(file.handle)  # a cached copy would hide a bad sector
         try:

@@ -3,6 +3,9 @@
 Holes take no space on Linux, but they do on other systems and in most copies of the directory. So
 the last bodies of such a file are moved to a new one, and a snapshot then releases the file. A file
 whose messages are still being consumed is left alone.
+
+A *live* page is still in use, and a *dead* one is not. A *sweep* is the pass over all queues that
+moves the bodies (machine/compaction.py).
 """
 
 from collections import Counter
@@ -11,71 +14,85 @@ from functools import partial
 from raftnet.node.state import NodeState
 from raftnet.storage.pagefiles import PageFiles, Usage
 
-_BUSY_PARTS = 16  # a file is being consumed if it loses one part in so many,
-_BUSY_BYTES = 1 << 20  # and this much, between two looks
-_STEP_BYTES, _STEP_MS = 256 << 10, 5
+# A file is being consumed if, between two checks, more than this fraction of its live bytes plus
+# _BUSY_BYTES have died.
+_BUSY_DIVISOR = 16
+_BUSY_BYTES = 1 << 20
+_STEP_BYTES = 256 << 10  # one step of a sweep does the work that is due for this much input
+_STEP_MS = 5  # between two steps
 
 
 class SparseFiles:
-    """Call `tick` from `due_ms` on."""
+    """Finds and empties sparse page files. Call `tick` when `due_ms` is reached."""
 
     def __init__(self, state: NodeState) -> None:
         self._state = state
-        self._before: dict[int, Usage] = {}
-        self._chosen: set[int] | None = None  # by the running sweep; None: none runs
-        self._emptied: set[tuple[int, int]] = set()  # numbers and sizes; a reader may pin them
+        self._usage: dict[int, Usage] = {}  # by file number, at the last check
+        self._chosen: set[int] | None = None  # the files that the sweep empties; None: no sweep
+        # The (number, size) of emptied files that still exist, because a reader may pin them.
+        self._emptied: set[tuple[int, int]] = set()
         self.due_ms = 0
 
     def tick(self) -> bool:
-        """Look at the files, or move some bodies. Returns whether a snapshot is needed now."""
+        """Check the files, or move some bodies. Return whether a snapshot is needed now."""
         state = self._state
         if state.pages is None or state.machine.is_lent or state.is_stalled:
             return False
         compactor = state.machine.compactor
         if self._chosen is None:
-            self._look(state.pages)
+            self._start_sweep_if_useful(state.pages)
         if self._chosen is not None:
             compactor.advance(_STEP_BYTES)
-            if compactor.sweep is not None:
+            if compactor.sweep is not None:  # it has not finished
                 self.due_ms = state.now_ms + _STEP_MS
                 state.due_ms = min(state.due_ms, self.due_ms)
                 return False
-        chosen, self._chosen = self._chosen or set(), None
-        self._emptied |= {(number, self._before[number].size) for number in chosen}
+        chosen = self._chosen or set()
+        self._chosen = None
+        self._emptied |= {(number, self._usage[number].size) for number in chosen}
         self.due_ms = state.now_ms + state.config.snapshot.shrink_wait_ms
         return bool(chosen)
 
-    def _look(self, pages: PageFiles) -> None:
-        state, before = self._state, self._before
-        self._before = files = pages.usage()
-        self._emptied &= {(number, file.size) for number, file in files.items() if not file.live}
-        quiet = {
-            number: file
-            for number, file in files.items()
-            if number in before
-            and (number, file.size) not in self._emptied
-            and file.dead - before[number].dead <= file.live // _BUSY_PARTS + _BUSY_BYTES
+    def _start_sweep_if_useful(self, pages: PageFiles) -> None:
+        """Start a sweep if the files that are not being consumed are mostly dead pages."""
+        state = self._state
+        previous_usage = self._usage
+        self._usage = pages.usage()
+        self._emptied &= {
+            (number, file.size) for number, file in self._usage.items() if not file.live
         }
-        excess = sum(file.size for file in quiet.values()) - state.config.snapshot.page_slack_bytes
-        if excess <= 0:
+
+        quiet_files = {}
+        for number, file in self._usage.items():
+            if number not in previous_usage or (number, file.size) in self._emptied:
+                continue
+            died_bytes = file.dead - previous_usage[number].dead
+            if died_bytes <= file.live // _BUSY_DIVISOR + _BUSY_BYTES:
+                quiet_files[number] = file
+        total_size = sum(file.size for file in quiet_files.values())
+        excess_bytes = total_size - state.config.snapshot.page_slack_bytes
+        if excess_bytes <= 0:
             return
-        live = min(
-            sum(file.live for file in quiet.values()),
-            sum(
-                queue.size_bytes + queue.away_bytes
-                for queue in state.machine.executor.queues.by_name.values()
-            ),
-        )
-        if excess > 2 * live and (
-            state.disk_free_bytes is None or state.disk_free_bytes > 2 * live
-        ):
+
+        # A sweep moves no more than the live pages hold, and no more than the queues hold.
+        live_bytes = sum(file.live for file in quiet_files.values())
+        queues = state.machine.executor.queues.by_name.values()
+        queued_bytes = sum(queue.size_bytes + queue.away_bytes for queue in queues)
+        bytes_to_move = min(live_bytes, queued_bytes)
+        has_space = state.disk_free_bytes is None or state.disk_free_bytes > 2 * bytes_to_move
+        if excess_bytes > 2 * bytes_to_move and has_space:
             self._chosen = set()
-            state.machine.compactor.empty_files(partial(_choose, pages, quiet, self._chosen))
+            state.machine.compactor.empty_files(partial(_choose, pages, quiet_files, self._chosen))
 
 
 def _choose(
     pages: PageFiles, files: dict[int, Usage], chosen: set[int], used: Counter[int]
 ) -> set[int]:
+    """Add the numbers of the `files` that are less than half used to `chosen`, and return it.
+
+    The sweep calls this with `used`, the bytes of bodies that it found in each file. No more pages
+    are appended to the chosen files.
+    """
     chosen.update(number for number, file in files.items() if 2 * used[number] < file.size)
     pages.retire(chosen)
     return chosen

@@ -1,7 +1,7 @@
 """An estimate of the bytes that the replicated state would take in a snapshot.
 
-Requests count nothing for it. Instead, queues and keys are summed a slice at a time, and only after
-they may have changed. With very many of them, the estimate therefore lags behind.
+Requests do not update the estimate. Instead, queues and keys are summed a slice at a time, and only
+after they may have changed. With very many of them, the estimate therefore lags behind.
 """
 
 from collections.abc import Callable
@@ -12,10 +12,13 @@ from raftnet.machine.machine import Machine
 
 SLICE_ITEMS = 2_048  # queues, and keys, that one call of `update` visits
 # Approximate bytes of an item in a snapshot, in addition to its name and body.
-_PLAIN_BYTES, _SPECIAL_BYTES, _SMALL_BYTES = 16, 100, 32
-_ANY_BYTES = 1 << 62
+_PLAIN_BYTES = 16  # a plain message
+_SPECIAL_BYTES = 100  # any other message, a lease, a deduplication id, or the settings of a queue
+_SMALL_BYTES = 32  # a key or a session
+_ANY_BYTES = 1 << 62  # no limit on the size of a listing
 
-# Sums the items after a name. Returns their bytes, and the last name or b"" at the end.
+# Sums one slice of the items after a name. Returns the sum, and the name after which the next slice
+# begins, or b"" if this was the last slice.
 _Slice = Callable[[Machine, bytes], tuple[int, bytes]]
 
 
@@ -25,21 +28,26 @@ class _Sum:
     def __init__(self, sum_slice: _Slice) -> None:
         self._sum_slice = sum_slice
         self._complete = 0  # the result of the last pass
-        self._partial = 0
+        self._partial = 0  # the sum so far of the running pass
         self._after = b""  # where the running pass continues; empty between passes
         self._version: object = None  # of the items, when the last pass began
         self.is_known = False
 
     def update(self, machine: Machine, version: object) -> int:
-        """Add the next slice, and return the total."""
+        """Add the next slice, and return the total.
+
+        A new pass begins only if `version`, which changes with the items, differs from the last.
+        """
         if not self._after:
             if version == self._version:
                 return self._complete
-            self._version, self._partial = version, 0
+            self._version = version
+            self._partial = 0
         size, self._after = self._sum_slice(machine, self._after)
         self._partial += size
         if not self._after:
-            self._complete, self.is_known = self._partial, True
+            self._complete = self._partial
+            self.is_known = True
         return max(self._complete, self._partial)
 
 
@@ -48,7 +56,8 @@ class StateSize:
 
     def __init__(self) -> None:
         self.bytes = self.messages = 0
-        self._queues, self._keys = _Sum(_sum_queues), _Sum(_sum_keys)
+        self._queues = _Sum(_sum_queues)
+        self._keys = _Sum(_sum_keys)
         self._messages = _Sum(_sum_messages)
 
     @property
@@ -57,21 +66,27 @@ class StateSize:
         return self._queues.is_known and self._keys.is_known
 
     def update(self, machine: Machine) -> None:
-        """Visit the next slice. The machine must not be lent."""
-        executor, sessions = machine.executor, machine.sessions
-        small = len(executor.kv.by_key) + len(sessions.by_id) + len(sessions.closed)
-        special = executor.dedup_count + executor.configured + len(executor.leases.by_delivery)
-        parcels = machine.shards.parcel, *machine.shards.incoming.values()
+        """Sum the next slice, and refresh the estimate. No other thread may use the machine."""
+        executor = machine.executor
+        sessions = machine.sessions
+        small_items = len(executor.kv.by_key) + len(sessions.by_id) + len(sessions.closed)
+        special_items = (
+            executor.dedup_count + executor.configured + len(executor.leases.by_delivery)
+        )
+        parcel_bytes = 0  # the data that is moving to or from another shard
+        for parcel in (machine.shards.parcel, *machine.shards.incoming.values()):
+            if parcel:
+                parcel_bytes += sum(map(len, parcel.chunks))
         if executor.pager.has_pages:
             self.messages = self._messages.update(machine, machine.applied_index)
         self.bytes = (
             self._queues.update(machine, machine.applied_index)
             + self._keys.update(machine, (executor.kv.version, len(executor.kv.by_key)))
             + executor.kv.packed.data_bytes
-            + sum(len(chunk) for parcel in parcels if parcel for chunk in parcel.chunks)
+            + parcel_bytes
             + sessions.kept_bytes
-            + _SMALL_BYTES * small
-            + _SPECIAL_BYTES * special
+            + _SMALL_BYTES * small_items
+            + _SPECIAL_BYTES * special_items
         )
 
 
@@ -84,23 +99,35 @@ def _sum_messages(machine: Machine, after: bytes) -> tuple[int, bytes]:
 
 
 def _queue_bytes(name: bytes, queue: Queue) -> int:
-    each = _PLAIN_BYTES if queue.ordinary and queue.delayed is None else _SPECIAL_BYTES
-    return len(name) + queue.size_bytes + queue.away_bytes + each * queue.held()
+    """Return about how many bytes a queue takes in a snapshot."""
+    overhead = _SPECIAL_BYTES
+    if queue.ordinary and queue.delayed is None:
+        overhead = _PLAIN_BYTES
+    return len(name) + queue.size_bytes + queue.away_bytes + overhead * queue.held()
 
 
 def _sum_over_queues(
     machine: Machine, after: bytes, measure: Callable[[bytes, Queue], int]
 ) -> tuple[int, bytes]:
+    """Sum `measure(name, queue)` over one slice of the queues. The result is that of a _Slice."""
     queues = machine.executor.queues
     if not queues.by_name:
         return 0, b""
-    found, is_cut, _ = queues.listing(after, SLICE_ITEMS, _ANY_BYTES, SLICE_ITEMS)
-    size = sum(measure(name, queues.by_name[name]) for name, _ in found)
-    return size, found[-1][0] if is_cut or len(found) == SLICE_ITEMS else b""
+    listed, is_cut, _ = queues.listing(
+        after, limit=SLICE_ITEMS, room=_ANY_BYTES, passes=SLICE_ITEMS
+    )
+    total = sum(measure(name, queues.by_name[name]) for name, _ in listed)
+    if is_cut or len(listed) == SLICE_ITEMS:  # more queues may follow
+        last_name, _ = listed[-1]
+        return total, last_name
+    return total, b""
 
 
 def _sum_keys(machine: Machine, after: bytes) -> tuple[int, bytes]:
+    """Sum the names and values of one slice of the keys. The result is that of a _Slice."""
     kv = machine.executor.kv
     keys = list(islice(kv.plain_names.after(after), SLICE_ITEMS))
     size = sum([len(key) + len(kv.plain[key].value) for key in keys])
-    return size, keys[-1] if len(keys) == SLICE_ITEMS else b""
+    if len(keys) == SLICE_ITEMS:  # more keys may follow
+        return size, keys[-1]
+    return size, b""
