@@ -1,7 +1,8 @@
-"""The ports of a node: through these it calls the world, in the order that safety asks for.
+"""A node's *ports*: the interfaces through which it does I/O, in the order that safety requires.
 
-server/ gives it sockets, files and a thread, tools/simulation others. A call may end connections,
-of which the node hears at once; of anything else it hears once the call has returned.
+server/ implements them with sockets, files and a thread, and tools/simulation with simulated ones.
+A call may close connections, and the node is told of that during the call. It is told of anything
+else only after the call has returned.
 """
 
 from collections.abc import Callable
@@ -18,49 +19,53 @@ from raftnet.wire.statistics import Table
 
 
 class Links(Protocol):
-    """The connections with other nodes and with clients. What is given to one leaves in order."""
+    """The connections with other nodes and with clients. Each sends its frames in order."""
 
     def send(self, node_id: int, message: Message) -> None:
-        """A message for the process of that node, and for no other; lost where it can't be
-        reached."""
+        """Send a Raft message to that node and no other. Drop it if the node is unreachable."""
 
     def send_frame(self, address: str, kind: int, body: bytes) -> None:
-        """Any other frame, for whoever is there."""
+        """Send any other frame to an address, whichever node listens there."""
 
     def answer(self, client: object, request_id: int, kind: int, body: bytes) -> None:
-        """A frame that a client's frame asked for."""
+        """Send the reply to a client's request."""
 
     def tell(self, client: object, request_id: int, kind: int, body: bytes) -> None:
-        """One that no frame asked for: an event of a watch."""
+        """Send a client a frame that is no reply: an event of a watch."""
 
     def disconnect(self, client: object, code: ErrorCode, text: str) -> None:
         """Send a last ERROR, and close the client's connection at once."""
 
     def backlog(self, client: object) -> int:
-        """How many bytes wait to be sent to it."""
+        """Return how many bytes are waiting to be sent to the client."""
 
     def flush(self) -> None:
-        """Let leave now what was given."""
+        """Send all waiting frames now."""
 
     def dial(self) -> None:
-        """NodeState.dial_targets() may differ from before, and so may who is welcome."""
+        """Update the connections: `NodeState.dial_targets()` or the accepted peers may differ."""
 
 
 class Disk(Protocol):
-    """The data directory, and who makes snapshots of it."""
+    """The data directory, and the process that makes snapshots of it."""
 
     def write(self, jobs: list[Job]) -> int:
-        """Do these after all that were given before. The number of the last one where they are
-        durable already; 0: Replica.durable will tell. LOST: another thread runs the loop now, and
-        does what is left of the turn."""
+        """Write these jobs, after all earlier ones.
+
+        Return the number of the last job if they are already durable, or 0 if `Replica.durable`
+        will report that later. Return LOST if another thread has taken over the loop meanwhile;
+        that thread finishes the turn.
+        """
 
     def make_snapshot(self, order: SnapshotOrder, capture: Capture | None) -> None:
-        """Have another process make it: a copy of this one, forked before the call returns, or
-        without `capture` a new one that replays the files. Snapshots.made or Snapshots.failed tells
-        the outcome."""
+        """Start making a snapshot in another process.
+
+        With `capture`, that process is forked from this one before the call returns. Otherwise a
+        new process replays the files. `Snapshots.made` or `Snapshots.failed` reports the outcome.
+        """
 
     def hurry(self) -> None:
-        """The snapshot that is being made is late."""
+        """Give the running snapshot a higher priority, because it is late."""
 
 
 class Calendar(Protocol):
@@ -84,16 +89,17 @@ class StoppedCalendar:
 
 
 class ServerNumbers(NamedTuple):
-    """What the server around a node has in use."""
+    """The resource usage of the server that runs a node."""
 
-    clients: int  # connections of clients that have a place
+    clients: int  # connections of clients that occupy a client slot
     clients_max: int
     peers: int  # connections that other nodes have opened
     buffer_bytes: int  # held for all clients together
     buffer_bytes_max: int
     disk_free_bytes: int | None  # None: not known
-    syncs: Durations  # of the disk, from the order until all of it was durable
-    security: dict[str, int] | None = None  # these two: only with a secret
+    syncs: Durations  # the times from ordering a disk write until it was durable
+    # The next two are set only if the node has a secret.
+    security: dict[str, int] | None = None
     outdated_callers: Callable[[], Table] | None = None
     disk_size_bytes: int | None = None
 
@@ -103,21 +109,21 @@ AskServer = Callable[[], ServerNumbers]
 
 @dataclass(slots=True)
 class Task:
-    """Work that was given to the background."""
+    """The state of some work that was passed to `Background.run`."""
 
-    done: bool = False  # set last
-    error: BaseException | None = None  # what ended it
+    done: bool = False  # set after `error`
+    error: BaseException | None = None  # the exception that the work raised
 
 
 class Background(Protocol):
-    """Where work is done beside the loop: one task after the other."""
+    """Runs tasks outside the main loop, one after the other."""
 
     def run(self, work: Callable[[], object]) -> Task:
-        """Do this after all that was given before. Once it is done, a turn follows."""
+        """Run `work` after all earlier tasks. A turn of the loop follows when it is done."""
 
 
 class Foreground:
-    """Does everything at once, before `run` returns."""
+    """A Background that runs each task at once, before `run` returns."""
 
     def run(self, work: Callable[[], object]) -> Task:
         work()

@@ -17,7 +17,8 @@ _DESCRIBED_BYTES_MAX = 4096  # a larger entry is not decoded
 _TEXT_MAX = 100  # characters in an entry's summary
 _NEVER_MS = 1 << 62
 _SILENT_MS = 2_000  # a member that is silent this long is logged
-_ELECTIONS = 4  # without a leader, nodes send only when they start an election
+_ELECTIONS = 4  # election timeouts; without a leader, nodes send only when they start an election
+# The commands that a summary leaves out.
 _NO_COMMANDS = frozenset((Operation.CLOSE.name.lower(),))
 # The count of a single dequeue is omitted, to keep the line short.
 _DEQUEUE_ONE = re.compile(r"^(dequeue .+) count 1(?=$| wait \w+$)")
@@ -29,34 +30,40 @@ def _raft(state: NodeState) -> Raft:
 
 
 def executed_text(state: NodeState, entry: Entry) -> str:
-    """Describe an applied entry, on the leader with who acknowledged it; "" if it is internal."""
+    """Describe an applied entry, or return "" if it is internal and needs no line.
+
+    On the leader, the text also names the voters that have acknowledged the entry.
+    """
     summary = _summary(entry)
     if not summary:
         return ""
     text = f"executed entry {entry.index}: {summary}"
     if not state.leads:
-        return text if entry.kind == EntryKind.BATCH else ""
+        if entry.kind == EntryKind.BATCH:
+            return text
+        return ""
+
     raft = _raft(state)
     voters = raft.membership.voters
-    holders = [
-        state.address_of(node_id) if node_id != state.node_id else state.address
-        for node_id in voters
-        if (
-            raft.log.stable_index
-            if node_id == state.node_id
-            else raft.progress[node_id].match_index
-        )
-        >= entry.index
-    ]
+    holders = []
+    for node_id in voters:
+        if node_id == state.node_id:
+            if raft.log.stable_index >= entry.index:
+                holders.append(state.address)
+        elif raft.progress[node_id].match_index >= entry.index:
+            holders.append(state.address_of(node_id))
     return (
         f"{text}; acknowledged by {len(holders)} of {len(voters)} "
-        f"({', '.join(_short(holders))}), {raft.membership.quorum} needed"
+        f"({', '.join(_shorten_addresses(holders))}), {raft.membership.quorum} needed"
     )
 
 
 def _summary(entry: Entry) -> str:
+    """Describe an entry by its first command, or return "" if it has none worth logging."""
     if entry.kind != EntryKind.BATCH:
-        return "membership change" if entry.kind == EntryKind.MEMBERSHIP else "start of a new term"
+        if entry.kind == EntryKind.MEMBERSHIP:
+            return "membership change"
+        return "start of a new term"
     if len(entry.payload) > _DESCRIBED_BYTES_MAX:
         return f"{len(entry.payload)} bytes of commands"
     commands = [
@@ -64,43 +71,64 @@ def _summary(entry: Entry) -> str:
     ]
     if not commands:
         return ""
-    text = commands[0] if len(commands[0]) <= _TEXT_MAX else commands[0][:_TEXT_MAX] + "..."
+    text = commands[0]
+    if len(text) > _TEXT_MAX:
+        text = text[:_TEXT_MAX] + "..."
     text = _DEQUEUE_ONE.sub(r"\1", text)
     more = len(commands) - 1
-    return text + (f" and {more} more command{'s' if more > 1 else ''}" if more else "")
+    if more:
+        text += f" and {more} more command"
+        if more > 1:
+            text += "s"
+    return text
 
 
-def _short(addresses: list[str]) -> list[str]:
+def _shorten_addresses(addresses: list[str]) -> list[str]:
     """Return only the ports if all hosts are equal, or only the hosts if all ports are."""
-    parts = [address.rpartition(":")[::2] for address in addresses]
-    hosts, ports = {host for host, _ in parts}, {port for _, port in parts}
-    if len(hosts) == 1:
-        return [port for _, port in parts]
-    return [host for host, _ in parts] if len(ports) == 1 else addresses
+    hosts = []
+    ports = []
+    for address in addresses:
+        host, _, port = address.rpartition(":")
+        hosts.append(host)
+        ports.append(port)
+    if len(set(hosts)) == 1:
+        return ports
+    if len(set(ports)) == 1:
+        return hosts
+    return addresses
 
 
 def count_answering(state: NodeState, timeouts: int = 1) -> int:
     """Count the voters heard within `timeouts` election timeouts, this node included."""
     raft = _raft(state)
-    return sum(
-        node_id == state.node_id or _silent_ms(state, node_id) < timeouts * raft.timeout_of(node_id)
-        for node_id in raft.membership.voters
-    )
+    count = 0
+    for node_id in raft.membership.voters:
+        is_this_node = node_id == state.node_id
+        if is_this_node or _silent_ms(state, node_id) < timeouts * raft.timeout_of(node_id):
+            count += 1
+    return count
 
 
 def reachable_text(state: NodeState, timeouts: int = _ELECTIONS) -> str:
     """Return `count_answering` in words, such as "1 of 3 nodes is reachable"."""
-    membership, count = _raft(state).membership, count_answering(state, timeouts)
-    noun = "nodes" if len(membership.voters) == len(membership.members) else "voters"
-    return f"{count} of {len(membership.voters)} {noun} {'is' if count == 1 else 'are'} reachable"
+    membership = _raft(state).membership
+    count = count_answering(state, timeouts)
+    noun = "nodes"
+    if len(membership.voters) != len(membership.members):  # there are learners
+        noun = "voters"
+    verb = "is" if count == 1 else "are"
+    return f"{count} of {len(membership.voters)} {noun} {verb} reachable"
 
 
 def count_nodes(count: int) -> str:
     """Return "1 node", "2 nodes" and so on."""
-    return "1 node" if count == 1 else f"{count} nodes"
+    if count == 1:
+        return "1 node"
+    return f"{count} nodes"
 
 
 def _silent_ms(state: NodeState, node_id: int) -> int:
+    """Return the time since a node was last heard, or _NEVER_MS if it never was or is down."""
     silent_ms = state.known.silent_ms(node_id, state.now_ms)
     if silent_ms is None or state.address_of(node_id) in state.gone:
         return _NEVER_MS
@@ -117,17 +145,22 @@ def heartbeat_text(state: NodeState) -> str:
     """Describe the current state of heartbeats."""
     raft = state.raft
     if raft is None:
-        why = state.why_not_serving()
-        return why[1] if why is not None else ""
+        refusal = state.why_not_serving()
+        if refusal is None:
+            return ""
+        return refusal[1]  # the text, after the error code
     if state.is_removed:
         return "removed from the cluster: press Ctrl-C to stop"
     if raft.role is Role.LEADER:
-        others = [m.node_id for m in raft.membership.members if m.node_id != state.node_id]
+        others = [
+            member.node_id for member in raft.membership.members if member.node_id != state.node_id
+        ]
         if not others:
             return "single-node cluster: no heartbeats needed"
-        answering = sum(
-            raft.progress[n].heard_within(raft.timeout_of(n), raft.now_ms) for n in others
-        )
+        answering = 0
+        for node_id in others:
+            if raft.progress[node_id].heard_within(raft.timeout_of(node_id), raft.now_ms):
+                answering += 1
         return (
             f"heartbeats: {_rate(raft.heartbeat_ms)} to {count_nodes(len(others))}, "
             f"{answering} responding"
@@ -148,43 +181,52 @@ def _rate(interval_ms: int) -> str:
 
 
 def log_silence(state: NodeState, told: frozenset[int]) -> frozenset[int]:
-    """Log, on the leader, the members that have become silent or answer again compared with `told`.
-    Returns the members that are silent now."""
+    """On the leader, log each member that has become silent or is reachable again.
+
+    Return the ids of the members that are silent now. `told` is the result of the previous call.
+    """
     raft = state.raft
     if raft is None or raft.role is not Role.LEADER:
         return frozenset()
-    silent = frozenset(
-        m.node_id
-        for m in raft.membership.members
-        if m.node_id != state.node_id
-        and _unanswered_ms(state, m.node_id) >= max(_SILENT_MS, raft.timeout_of(m.node_id))
-    )
-    for node_id in sorted(silent ^ told):
-        member = raft.membership.member(node_id)
-        if member is not None and node_id in silent:
+    silent = set()
+    for member in raft.membership.members:
+        if member.node_id != state.node_id:
+            limit_ms = max(_SILENT_MS, raft.timeout_of(member.node_id))
+            if _unanswered_ms(state, member.node_id) >= limit_ms:
+                silent.add(member.node_id)
+
+    for node_id in sorted(silent.symmetric_difference(told)):
+        changed = raft.membership.member(node_id)
+        if changed is None:  # it was removed from the cluster
+            continue
+        if node_id in silent:
             state.actions.say(
                 "reachability",
                 "%s has not responded for %d s",
-                member.address,
+                changed.address,
                 _unanswered_ms(state, node_id) // 1_000,
             )
-        elif member is not None:
-            state.actions.say("reachability", "%s is reachable again", member.address)
-    return silent
+        else:
+            state.actions.say("reachability", "%s is reachable again", changed.address)
+    return frozenset(silent)
 
 
 def log_paging(state: NodeState, before: str) -> str:
-    """Log when a backlog is first paged, and when its pages cannot be written. `before` is what
-    the last call returned."""
+    """Log when a backlog is first moved to page files, and when these cannot be written.
+
+    Return the text for the current state, or "" if nothing is paged. `before` is the result of the
+    previous call; a text is logged only if it differs from that.
+    """
     pager = state.machine.executor.pager
     if pager.store is None or not pager.has_pages:
         return ""
     failure = pager.store.failure
-    text = (
-        "the queues hold a backlog: message bodies are moved to page files"
-        if failure is None
-        else f"{failure}; new message bodies stay in memory"
-    )
+    if failure is None:
+        text = "the queues hold a backlog: message bodies are moved to page files"
+        level = INFO
+    else:
+        text = f"{failure}; new message bodies stay in memory"
+        level = WARNING
     if text != before:
-        state.actions.say("paging", "%s", text, level=INFO if failure is None else WARNING)
+        state.actions.say("paging", "%s", text, level=level)
     return text

@@ -1,6 +1,6 @@
-"""Terminal: lines for people who watch, with colours, above one line that is rewritten in place.
+"""A node's log on a terminal: coloured lines, above one *live* line that is rewritten in place.
 
-Without colours where NO_COLOR is set. A terminal that cannot go back in a line (TERM=dumb) gets
+There are no colours if NO_COLOR is set. A terminal that cannot rewrite a line (TERM=dumb) gets
 plain lines only: see `is_capable`.
 """
 
@@ -9,10 +9,10 @@ import os
 import re
 from typing import TextIO
 
-_CLEAR = "\r\x1b[K"  # to the line's begin, and empty to its end
+_CLEAR = "\r\x1b[K"  # moves to the start of the line, and erases the line
 _RESET = "\x1b[0m"
-_COLUMNS = 80  # where the terminal does not say
-# [address] [time] role, or without the address
+_COLUMNS = 80  # if the terminal does not report its width
+# Splits a line into "[address] [time] " (the address is optional), the role, and the message.
 _ROLE = re.compile(r"((?:\[[^ ]+\] )?\[[^\]]+\] )([a-z]+)(.*)")
 _ROLE_COLOURS = {
     "leader": "\x1b[1;32m",
@@ -20,7 +20,7 @@ _ROLE_COLOURS = {
     "follower": "\x1b[36m",
     "removed": "\x1b[31m",
 }
-_OTHER_ROLE = "\x1b[35m"  # it founds, joins or learns
+_OTHER_ROLE = "\x1b[35m"  # for a node that is founding, joining or a learner
 _LEVEL_COLOURS = {logging.WARNING: "\x1b[33m", logging.ERROR: "\x1b[1;31m"}
 
 
@@ -30,7 +30,10 @@ def is_capable(stream: TextIO | None) -> bool:
 
 
 class TerminalHandler(logging.StreamHandler):
-    """A record with the attribute `live` is the line that stays below; empty: there is none."""
+    """Writes log records to a terminal.
+
+    A record with the attribute `live` replaces the live line. An empty one removes that line.
+    """
 
     def __init__(self, stream: TextIO):
         super().__init__(stream)
@@ -42,7 +45,7 @@ class TerminalHandler(logging.StreamHandler):
         try:
             text = self.format(record)
             if getattr(record, "live", False):
-                # One that is longer than the terminal is wide could not be taken back.
+                # Cut the live line to the width, because a wrapped line could not be erased.
                 self._live = self._coloured(text[: self._columns() - 1], record.levelno)
                 self.stream.write(_CLEAR + self._live)
             else:
@@ -58,11 +61,12 @@ class TerminalHandler(logging.StreamHandler):
             return _COLUMNS
 
     def _coloured(self, text: str, level: int) -> str:
+        """Colour a line's role, and its message too if the level is a warning or an error."""
         match = _ROLE.fullmatch(text)
         if match is None or not self._colours:
             return text
-        head, role, rest = match.groups()
+        head, role, message = match.groups()
         colour = _LEVEL_COLOURS.get(level)
         if colour is not None:
-            rest = f"{colour}{rest}{_RESET}"
-        return f"{head}{_ROLE_COLOURS.get(role, _OTHER_ROLE)}{role}{_RESET}{rest}"
+            message = f"{colour}{message}{_RESET}"
+        return f"{head}{_ROLE_COLOURS.get(role, _OTHER_ROLE)}{role}{_RESET}{message}"

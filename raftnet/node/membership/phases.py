@@ -1,14 +1,14 @@
-"""How far a node has come: one table of its states and of what leads from one to another.
+"""The phases of a node on its way into a cluster, and the events that lead from one to another.
 
-peers.md (Becoming a member) has the same table; a test compares the two. What is done in each
-state is in lifecycle.py.
+peers.md (Becoming a member) has the same table; a test compares the two. lifecycle.py has the work
+of each phase.
 """
 
 from enum import Enum
 
 
 class Phase(Enum):
-    """A node's state. In all but EMPTY, FOUNDING and RUNNING it asks to be taken into a cluster."""
+    """A node's phase. Except in EMPTY, FOUNDING and RUNNING, it is asking to join a cluster."""
 
     EMPTY = "the data directory has no history yet"
     FOUNDING = "is waiting for the other initial members"
@@ -20,7 +20,7 @@ class Phase(Enum):
 
 
 class Event(Enum):
-    """What changes a node's state."""
+    """An event that changes a node's phase."""
 
     FOUND = "the node is started standalone or with --cluster"
     JOIN = "the node is started with --join, or is invited"
