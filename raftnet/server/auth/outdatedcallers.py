@@ -6,9 +6,9 @@ from raftnet.server.network.connection import Connection
 from raftnet.wire.statistics import OUTDATED_CALLERS, Table
 
 _ROWS_MAX = 100
-_KEPT_MS = 3_600_000  # so that a program that runs now and then is noticed too
+_KEPT_MS = 3_600_000  # a closed connection is listed this long, to notice occasional programs
 
-_Caller = tuple[str, bool]  # its name, and whether it is plain
+_Caller = tuple[str, bool]  # its name, and whether it is plain (without TLS)
 
 
 class OutdatedCallers:
@@ -20,30 +20,37 @@ class OutdatedCallers:
 
     def opened(self, connection: Connection, token_name: str, is_plain: bool) -> None:
         """Record a connection. `token_name` is "" for root."""
-        host = connection.name.rpartition(":")[0]
-        self._open[connection] = (f"{token_name}@{host}" if token_name else host, is_plain)
+        host, _, _ = connection.name.rpartition(":")
+        name = host
+        if token_name:
+            name = f"{token_name}@{host}"
+        self._open[connection] = (name, is_plain)
 
     def closed(self, connection: Connection, now_ms: int) -> None:
         """Record the end of any connection. A node always reconnects, so it is not remembered."""
         caller = self._open.pop(connection, None)
-        if caller is not None and connection.greeting is None:
-            self._ended_ms.pop(caller, None)
+        if caller is not None and connection.greeting is None:  # only a node has a greeting
+            self._ended_ms.pop(caller, None)  # so that it moves to the end
             self._ended_ms[caller] = now_ms
             if len(self._ended_ms) > _ROWS_MAX:
-                del self._ended_ms[next(iter(self._ended_ms))]
+                oldest = next(iter(self._ended_ms))
+                del self._ended_ms[oldest]
 
     def table(self, now_ms: int) -> Table:
-        """Return the connected callers, and then the most recent others."""
-        counts = Counter(
-            caller if connection.greeting is None else (connection.greeting.address, caller[1])
-            for connection, caller in self._open.items()
-        )
+        """Return the table of the connected callers, followed by the most recently closed ones."""
+        counts: Counter[_Caller] = Counter()
+        for connection, (name, is_plain) in self._open.items():
+            if connection.greeting is None:
+                counts[name, is_plain] += 1
+            else:  # a node is named by its own address
+                counts[connection.greeting.address, is_plain] += 1
+
+        columns = ("plain", "connections", "silent_ms")
         rows: dict[bytes, tuple[int, int, int]] = {}
         for (name, is_plain), count in counts.items():
-            rows.setdefault(name.encode()[:255], (is_plain, count, 0))
+            row_name = name.encode()[:255]  # the longest that a table allows
+            rows.setdefault(row_name, (is_plain, count, 0))
         for (name, is_plain), ended_ms in reversed(self._ended_ms.items()):
             if now_ms - ended_ms < _KEPT_MS:
                 rows.setdefault(name.encode(), (is_plain, 0, now_ms - ended_ms))
-        return Table(
-            OUTDATED_CALLERS, ("plain", "connections", "silent_ms"), list(rows.items())[:_ROWS_MAX]
-        )
+        return Table(OUTDATED_CALLERS, columns, list(rows.items())[:_ROWS_MAX])

@@ -14,13 +14,20 @@ SECURED_NAME = "secured"  # an empty file
 
 
 def secret_paths(given: list[str] | None) -> list[str]:
-    """Return the given paths, or else the one in the environment."""
-    return given or list(filter(None, [os.environ.get(SECRET_VARIABLE)]))
+    """Return the given paths, or else the one in the environment, or else an empty list."""
+    if given:
+        return given
+    path = os.environ.get(SECRET_VARIABLE)
+    if path:
+        return [path]
+    return []
 
 
 def load_security(paths: list[str], is_insecure: bool, directory: str) -> "Security | None":
-    """Read the secret files. Raises RaftnetError if one cannot be used, or if there is none and the
-    directory needs one."""
+    """Read the secret files, and return the node's Security, or None if there are no files.
+
+    Raises RaftnetError if a file cannot be used, or if there is none and the directory needs one.
+    """
     if not paths:
         if not is_insecure and os.path.exists(os.path.join(directory, SECURED_NAME)):
             raise RaftnetError(
@@ -31,6 +38,7 @@ def load_security(paths: list[str], is_insecure: bool, directory: str) -> "Secur
     from raftnet.security.secret import read_secret
     from raftnet.server.network.security import Security
 
+    # A secret that is given twice counts once.
     secrets = {secret.pin: secret for secret in map(read_secret, paths)}
     return Security(list(secrets.values()), is_insecure)
 

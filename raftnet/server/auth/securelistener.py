@@ -1,6 +1,6 @@
 """SecureListener: the Listener of a node with a secret.
 
-An accepted connection is a stranger (unauthenticated.py) until it is authenticated. Only then
+An accepted connection is a *stranger* (unauthenticated.py) until it is authenticated. Only then
 does it become a Connection, take a client's slot, or go to the process for a foreign protocol.
 """
 
@@ -24,12 +24,12 @@ from raftnet.wire.auth import encode_auth_reply
 from raftnet.wire.durations import Durations
 from raftnet.wire.frames import Kind, encode_frame
 
-_EXPIRY_CHECK_MS = 500
+_EXPIRY_CHECK_MS = 500  # the longest time between two checks for expired tokens
 _ROOM_CHECK_MS = 20  # while the strangers' queue is full: room may come at any time
 
 
 class SecureListener(Listener):
-    """The arguments after `security` are Listener's."""
+    """A Listener that authenticates each connection. The other arguments are Listener's."""
 
     def __init__(
         self,
@@ -55,27 +55,27 @@ class SecureListener(Listener):
         self._outdated = OutdatedCallers()
 
     def _client_of(self, callback: Callable[[int], None]) -> Any:
+        """Return the client that a callback of the loop belongs to. A stranger counts as one."""
         owner = getattr(callback, "__self__", None)
-        return owner if owner in self._strangers.waiting else super()._client_of(callback)
+        if owner in self._strangers.waiting:
+            return owner
+        return super()._client_of(callback)
 
     def numbers(self, disk_free_bytes: int | None, syncs: Durations) -> ServerNumbers:
         """Return the server's numbers, with those about security."""
-        return (
-            super()
-            .numbers(disk_free_bytes, syncs)
-            ._replace(
-                security={
-                    "secrets": len(self._security.secrets),
-                    "accepts_plain": int(self._security.allows_plain),
-                    "unauthenticated_connections": len(self._strangers.waiting)
-                    + len(self._strangers.queued),
-                },
-                outdated_callers=lambda: self._outdated.table(self._server.now_ms()),
-            )
+        numbers = super().numbers(disk_free_bytes, syncs)
+        strangers = len(self._strangers.waiting) + len(self._strangers.queued)
+        return numbers._replace(
+            security={
+                "secrets": len(self._security.secrets),
+                "accepts_plain": int(self._security.allows_plain),
+                "unauthenticated_connections": strangers,
+            },
+            outdated_callers=lambda: self._outdated.table(self._server.now_ms()),
         )
 
     def close(self) -> None:
-        """Close the strangers too."""
+        """Close the strangers, and then everything that a Listener closes."""
         self._strangers.close()
         super().close()
 
@@ -94,6 +94,7 @@ class SecureListener(Listener):
         super().tick(now_ms)
 
     def _accept_at(self, listener: socket.socket) -> bool:
+        """Accept as a Listener does, but pause and return False while there is no room."""
         next_ms = self._next_accept_ms()
         if next_ms > self._server.now_ms():
             self._pause(next_ms)
@@ -101,24 +102,29 @@ class SecureListener(Listener):
         return super()._accept_at(listener)
 
     def _next_accept_ms(self) -> int:
-        return max(
-            super()._next_accept_ms(),
-            min(self._strangers.next_accept_ms(), self._server.now_ms() + _ROOM_CHECK_MS),
-        )
+        """Return when to try the next accept, which also needs room in the strangers' queue."""
+        listener_ms = super()._next_accept_ms()
+        strangers_ms = min(self._strangers.next_accept_ms(), self._server.now_ms() + _ROOM_CHECK_MS)
+        return max(listener_ms, strangers_ms)
 
     def _accepted(self, sock: socket.socket, name: str) -> None:
         send_promptly(sock)
         self._strangers.add(sock, name)
 
     def _admit(self, caller: Caller) -> None:
+        """Turn an authenticated stranger into a Connection, and answer its AUTH if it sent one."""
         arguments = self._connection_arguments(caller.sock, caller.name)
-        secure = None if caller.tls is None else SecureConnection(caller.tls, *arguments)
+        secure = None
+        if caller.tls is not None:
+            secure = SecureConnection(caller.tls, *arguments)
         connection = secure or Connection(*arguments)
         self._access.admit(connection, caller.grant, caller.token_name, caller.token_id)
         self._take_in(connection)
         if secure is None or caller.has_old_secret:
-            name = "" if caller.token_id == ROOT_ID else caller.token_name
-            self._outdated.opened(connection, name, is_plain=secure is None)
+            token_name = caller.token_name
+            if caller.token_id == ROOT_ID:
+                token_name = ""
+            self._outdated.opened(connection, token_name, is_plain=secure is None)
         if secure is not None:
             secure.send_bytes(
                 encode_frame(Kind.AUTH_REPLY, caller.request_id, encode_auth_reply(caller.grant))

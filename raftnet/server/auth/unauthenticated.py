@@ -2,6 +2,9 @@
 
 They have slots of their own, so they never displace a client or a member. Their time and their
 bytes are limited, and they receive only the handshake and at most one ERROR.
+
+A stranger completes a TLS handshake, and then sends a token in an AUTH frame. TLS carries its data
+in *records*. A *plain* connection has no TLS, and counts as root if the node allows that.
 """
 
 import contextlib
@@ -28,8 +31,8 @@ _HANDSHAKE_BYTES_MAX = 16 * 1024
 _BYTES_MAX = _HANDSHAKE_BYTES_MAX + RECORD_BYTES + 1024
 _FIRST_FRAME_BYTES_MAX = 1024
 _READ_BYTES = 4096
-_RECORD_HEAD_BYTES = 5  # the last two are the length of the rest
-_HEARD_HANDSHAKE = 6_000  # as Loop.heard counts: about ten handshakes in a turn
+_RECORD_HEAD_BYTES = 5  # of a TLS record; its last two bytes are the length of the rest
+_HEARD_HANDSHAKE = 6_000  # the cost of a handshake in `Loop.heard`: about ten fit in a turn
 _NO_TOKEN = (
     "this cluster requires a token: set RAFTNET_URL to a URL from `raftnet token create`, "
     "or use --secret FILE (upgrade raftnet if your version supports neither)"
@@ -73,7 +76,10 @@ class Stranger:
     def __init__(
         self, sock: socket.socket, name: str, now_ms: int, read: Callable[["Stranger"], None]
     ) -> None:
-        self.sock, self.name, self.since_ms, self._read = sock, name, now_ms, read
+        self.sock = sock
+        self.name = name  # its address
+        self.since_ms = now_ms  # when it was queued, or got its slot
+        self._read = read
         self.uses_tls = False
         self.tls: Tls | None = None  # made once its first record is complete
         self.received_bytes = 0
@@ -100,12 +106,15 @@ class Strangers:
         sockets_max: int,
         admit: Callable[[Caller], None],
     ) -> None:
-        self._host, self._loop, self._security = host, loop, security
+        self._host = host
+        self._loop = loop
+        self._security = security
         self._config = host.config.net
         self._slots = min(self._config.strangers_max, max(1, sockets_max // 2))
         self._queued_max = max(1, sockets_max - self._slots)
         self._admit = admit
-        # One eviction a millisecond. After a burst of them, no slot would be freed for a second.
+        # When the next stranger may be evicted. Evictions are paced at one a millisecond, because
+        # after a burst of them no slot would be freed for a second.
         self._eviction_ms = 0
         self.waiting: dict[Stranger, None] = {}  # those with a slot, oldest first
         self.queued: deque[Stranger] = deque()  # oldest first
@@ -130,7 +139,9 @@ class Strangers:
     def _give_slot(self, now_ms: int) -> None:
         """Start reading the newest queued connection, in place of the oldest one if necessary."""
         if len(self.waiting) >= self._slots:
-            self._close(next(iter(self.waiting)), "a newer connection needs its slot")
+            oldest = next(iter(self.waiting))
+            self._close(oldest, "a newer connection needs its slot")
+            # After a pause, the pacing may catch up by at most ENDS_A_TURN evictions.
             self._eviction_ms = max(self._eviction_ms, now_ms - ENDS_A_TURN) + 1
         stranger = self.queued.pop()
         stranger.since_ms = now_ms
@@ -138,17 +149,18 @@ class Strangers:
         self._loop.watch(stranger.sock, READ, stranger.hear)
 
     def _next_slot_ms(self) -> int:
+        """Return when a queued connection can get a slot; 0 if one is free."""
         if len(self.waiting) < self._slots:
             return 0
-        return max(
-            next(iter(self.waiting)).since_ms + self._config.stranger_ms_min, self._eviction_ms
-        )
+        oldest = next(iter(self.waiting))
+        return max(oldest.since_ms + self._config.stranger_ms_min, self._eviction_ms)
 
     def tick(self, now_ms: int) -> None:
         """Close the strangers whose time is over, and give slots to queued ones."""
         too_old_ms = now_ms - self._config.stranger_ms_max
         for _ in range(ENDS_A_TURN):
-            if self.waiting and (oldest := next(iter(self.waiting))).since_ms <= too_old_ms:
+            oldest = next(iter(self.waiting), None)
+            if oldest is not None and oldest.since_ms <= too_old_ms:
                 self._close(oldest, "it did not authenticate in time")
             elif self.queued and self.queued[0].since_ms <= too_old_ms:
                 self.queued.popleft().sock.close()
@@ -159,11 +171,14 @@ class Strangers:
 
     def deadlines_ms(self) -> list[int]:
         """Return the times at which `tick` has something to do."""
-        oldest = [next(iter(group)) for group in (self.waiting, self.queued) if group]
-        return [
-            *(stranger.since_ms + self._config.stranger_ms_max for stranger in oldest),
-            *([self._next_slot_ms()] if self.queued else []),
-        ]
+        deadlines = []
+        if self.waiting:
+            oldest = next(iter(self.waiting))
+            deadlines.append(oldest.since_ms + self._config.stranger_ms_max)
+        if self.queued:
+            deadlines.append(self.queued[0].since_ms + self._config.stranger_ms_max)
+            deadlines.append(self._next_slot_ms())
+        return deadlines
 
     def close(self) -> None:
         """Close all strangers."""
@@ -187,6 +202,7 @@ class Strangers:
     # --- reading
 
     def _read(self, stranger: Stranger) -> None:
+        """Read once. Admit the stranger if it is authenticated, or close it after an error."""
         self._loop.heard += HEARD_END
         try:
             caller = self._advance(stranger)
@@ -205,41 +221,55 @@ class Strangers:
             self._admit(caller)
 
     def _advance(self, stranger: Stranger) -> Caller | None:
-        """Read once, and return the caller if that authenticates it."""
-        if not stranger.received_bytes:
-            first = stranger.sock.recv(1, socket.MSG_PEEK)
-            stranger.uses_tls = FIRST_BYTE in first
-            if first and not stranger.uses_tls and self._security.allows_plain:
+        """Read from the socket once. Return the Caller if the stranger is authenticated by that.
+
+        Return None if more data is needed, or if the stranger is refused.
+        """
+        if not stranger.received_bytes:  # the first byte shows whether it uses TLS
+            first_byte = stranger.sock.recv(1, socket.MSG_PEEK)
+            stranger.uses_tls = FIRST_BYTE in first_byte
+            if first_byte and not stranger.uses_tls and self._security.allows_plain:
                 return Caller(stranger.sock, stranger.name)
         data = stranger.sock.recv(_READ_BYTES)
         if not data:
             raise ConnectionError("closed by the other side")
+
         in_handshake = stranger.uses_tls and not (stranger.tls and stranger.tls.is_established)
+        bytes_max = _HANDSHAKE_BYTES_MAX if in_handshake else _BYTES_MAX
         stranger.received_bytes += len(data)
-        if stranger.received_bytes > (_HANDSHAKE_BYTES_MAX if in_handshake else _BYTES_MAX):
+        if stranger.received_bytes > bytes_max:
             raise FrameError(f"it sent {stranger.received_bytes} bytes without authenticating")
         if stranger.is_refused:
             return None
         if in_handshake:
             if not self._handshake(stranger, data):
                 return None
-            data = b""
-        stranger.data += data if stranger.tls is None else stranger.tls.decrypt(data)
+            data = b""  # the handshake has fed it to TLS, and `decrypt` returns what followed
+        if stranger.tls is not None:
+            data = stranger.tls.decrypt(data)
+        stranger.data += data
+
         reader = FrameReader(_FIRST_FRAME_BYTES_MAX)
-        for frame in reader.feed(stranger.data[:_FIRST_FRAME_BYTES_MAX]):
-            return self._authenticate(stranger, *frame)
+        frames = reader.feed(stranger.data[:_FIRST_FRAME_BYTES_MAX])
+        if frames:
+            kind, request_id, body = frames[0]
+            return self._authenticate(stranger, kind, request_id, body)
         if reader.error is not None:
             self._refuse(stranger, 0, ErrorCode.UNAUTHENTICATED, _NO_TOKEN)
         return None
 
     def _handshake(self, stranger: Stranger, data: bytes) -> bool:
         """Continue the handshake, and return whether it is complete."""
-        if stranger.tls is None:
-            stranger.data = data = stranger.data + data
-            if len(data) < _RECORD_HEAD_BYTES + int.from_bytes(data[3:_RECORD_HEAD_BYTES]):
+        if stranger.tls is None:  # wait until the first record is complete
+            stranger.data += data
+            data = stranger.data
+            record_bytes = _RECORD_HEAD_BYTES + int.from_bytes(data[3:_RECORD_HEAD_BYTES])
+            if len(data) < record_bytes:
                 return False
-            stranger.tls, stranger.data = self._security.certificates.accept(data), b""
-        if answer := stranger.tls.handshake(data):
+            stranger.tls = self._security.certificates.accept(data)
+            stranger.data = b""
+        answer = stranger.tls.handshake(data)
+        if answer:
             self._loop.heard += _HEARD_HANDSHAKE
             _send(stranger.sock, answer)
         return stranger.tls.is_established
@@ -247,44 +277,56 @@ class Strangers:
     def _authenticate(
         self, stranger: Stranger, kind: int, request_id: int, body: bytes
     ) -> Caller | None:
+        """Check the first frame. Return the Caller, or refuse the stranger and return None."""
         if stranger.tls is None or kind != Kind.AUTH:
             self._refuse(stranger, request_id, ErrorCode.UNAUTHENTICATED, _NO_TOKEN)
             return None
-        secret, token = self._security.certificates.secret_of(stranger.tls), None
+        secret = self._security.certificates.secret_of(stranger.tls)
+        token = None
         with contextlib.suppress(MalformedError):
             token = secret.verify(decode_auth(body))
         if token is None:
             self._refuse(stranger, request_id, ErrorCode.UNAUTHENTICATED, _WRONG_TOKEN)
             return None
-        grant = (
-            ROOT_GRANT
-            if token == (ROOT_NAME, ROOT_ID)
-            else self._host.replica.access.check_token(*token, unix_ms())
-        )
-        if not isinstance(grant, Grant):
-            self._refuse(stranger, request_id, *grant)
-            return None
+
+        token_name, token_id = token
+        grant = ROOT_GRANT
+        if token != (ROOT_NAME, ROOT_ID):
+            verdict = self._host.replica.access.check_token(token_name, token_id, unix_ms())
+            if not isinstance(verdict, Grant):
+                code, text = verdict
+                self._refuse(stranger, request_id, code, text)
+                return None
+            grant = verdict
+        newest_secret = self._security.secrets[0]
         return Caller(
             stranger.sock,
             stranger.name,
             stranger.tls,
             grant,
-            *token,
-            secret.pin != self._security.secrets[0].pin,
-            request_id,
-            stranger.data[HEADER_BYTES + len(body) :],
+            token_name,
+            token_id,
+            has_old_secret=secret.pin != newest_secret.pin,
+            request_id=request_id,
+            early=stranger.data[HEADER_BYTES + len(body) :],
         )
 
     def _refuse(self, stranger: Stranger, request_id: int, code: ErrorCode, text: str) -> None:
+        """Send an ERROR, and shut down the sending side. The socket is closed later."""
         self._count_refusal(stranger, code, text)
         stranger.data = b""
         # Only the holder of a genuine token gets NOT_LEADER, and with it an address.
-        leader = self._host.replica.state.leader_address if code == ErrorCode.NOT_LEADER else ""
+        leader = ""
+        if code == ErrorCode.NOT_LEADER:
+            leader = self._host.replica.state.leader_address
         frame = encode_frame(Kind.ERROR, request_id, encode_error(code, text, leader))
-        _send(stranger.sock, frame if stranger.tls is None else stranger.tls.encrypt(frame))
+        if stranger.tls is not None:
+            frame = stranger.tls.encrypt(frame)
+        _send(stranger.sock, frame)
         stranger.sock.shutdown(socket.SHUT_WR)
 
     def _count_refusal(self, stranger: Stranger, code: ErrorCode, text: str) -> None:
+        """Mark a stranger as refused, and count and log the refusal."""
         stranger.is_refused = True
         self._host.replica.state.refusals[code] += 1
         say = self._host.actions.say
@@ -295,7 +337,7 @@ class Strangers:
 
 
 def unix_ms() -> int:
-    """Return the time by which tokens expire."""
+    """Return the Unix time in ms, with which a token's expiry is compared."""
     return int(time.time() * 1000)
 
 
