@@ -1,12 +1,12 @@
 """Buffers: how much memory a node spends on all its clients together.
 
-Half of it is for frames that have begun to come, each counted with its whole length. The other half
-is for answers that wait because their client does not take them. So clients that do not read never
-keep others from sending. Other nodes are not counted: clients can't take room from them.
+Half of it is for frames that have begun to arrive, each counted with its whole length. The other
+half is for answers that wait because their client does not read them. So clients that do not read
+never keep others from sending. Other nodes are not counted, so clients cannot take room from them.
 
-Rules: a frame that finds no room is answered with BUSY, and passed over as it comes. Small ones
-always find room, and the larger a frame is, the more it leaves to others. Who must end where there
-is too much is for idlecheck.py to say.
+A frame that finds no room is answered with BUSY, and discarded as it arrives. Small frames always
+find room, and the larger a frame is, the more room it must leave for others. If too much memory is
+held, idlecheck.py decides which connections are closed.
 """
 
 from typing import Generic, TypeVar
@@ -17,21 +17,21 @@ from raftnet.wire.frames import HEADER_BYTES
 from raftnet.wire.requests import encode_error
 
 Client = TypeVar("Client")
-_SMALL_BYTES = 4 * 1024  # a greeting, a question, a short message
-_LARGE_BYTES = 512 * 1024  # a full request of raftnet's own client has half of it
+_SMALL_BYTES = 4 * 1024  # enough for a greeting, a status request or a short message
+_LARGE_BYTES = 512 * 1024  # a full request of raftnet's own client is half as large
 _NEEDLESS_BYTES = WireConfig().request_bytes_max + HEADER_BYTES  # no client needs a larger frame
 
 
 class Pool(Generic[Client]):
-    """One half. `sizes`: what is held for each client for which anything is."""
+    """One half of the buffers: the bytes that are held for each client, and their total."""
 
     def __init__(self, bytes_max: int):
         self.bytes_max = bytes_max
-        self.sizes: dict[Client, int] = {}
+        self.sizes: dict[Client, int] = {}  # without the clients that hold nothing
         self.total = 0
 
     def count(self, client: Client, size: int) -> None:
-        """So much is held for that client now."""
+        """Record that `size` bytes are held for a client, in place of its previous amount."""
         self.total += size - self.sizes.get(client, 0)
         if size:
             self.sizes[client] = size
@@ -45,12 +45,12 @@ class Pool(Generic[Client]):
 
 
 class Buffers(Generic[Client]):
-    """Both halves."""
+    """The two pools: one for incoming frames, and one for waiting answers."""
 
     def __init__(self, bytes_max: int):
         self.frames: Pool[Client] = Pool(bytes_max // 2)
         self.answers: Pool[Client] = Pool(bytes_max // 2)
-        self.wanted = 0  # the largest frame that found no room; 0 once somebody has made some
+        self.wanted = 0  # the size of the largest frame that found no room; IdleCheck resets it
         self.busy = encode_error(
             ErrorCode.BUSY,
             "this node's receive buffers are full (they may use half of "
@@ -59,24 +59,35 @@ class Buffers(Generic[Client]):
         )
 
     def admit(self, size: int) -> bool:
-        """Whether a frame of that size may be held."""
+        """Return whether a frame of `size` bytes may be held. If not, record it in `wanted`."""
         if self.has_room(size):
             return True
         self.wanted = max(self.wanted, size)
         return False
 
     def has_room(self, size: int) -> bool:
-        """Whether one would find room."""
-        parts = 1 if size <= _LARGE_BYTES else 2 if size <= _NEEDLESS_BYTES else 4
-        return size <= _SMALL_BYTES or self.frames.total + size <= self.frames.bytes_max // parts
+        """Return whether a frame of `size` bytes fits. A larger one may fill less of the pool."""
+        if size <= _SMALL_BYTES:
+            return True
+        if size <= _LARGE_BYTES:
+            limit = self.frames.bytes_max
+        elif size <= _NEEDLESS_BYTES:
+            limit = self.frames.bytes_max // 2
+        else:
+            limit = self.frames.bytes_max // 4
+        return self.frames.total + size <= limit
 
     @property
     def fuller(self) -> Pool[Client]:
-        """The half of which more is used."""
-        return self.frames if self.frames.total > self.answers.total else self.answers
+        """The pool that holds more bytes."""
+        if self.frames.total > self.answers.total:
+            return self.frames
+        return self.answers
 
     @property
     def is_over(self) -> bool:
-        """Whether too much is held in either half."""
-        answers, frames = self.answers, self.frames  # asked each turn: no calls
+        """Whether too much is held in either pool."""
+        # This runs in every turn, so it avoids the calls of `Pool.is_over`.
+        answers = self.answers
+        frames = self.frames
         return answers.total > answers.bytes_max or frames.total > frames.bytes_max

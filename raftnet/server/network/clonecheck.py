@@ -20,21 +20,26 @@ _READ_BYTES = 4096
 
 
 def runs_at(address: str, node_id: int, limit_s: float, security: "Security | None" = None) -> bool:
-    """Return whether that node answers at `address`. `limit_s` applies to connecting and to each
-    read. Raises PinError if a node answers there that does not share a secret with this one."""
+    """Return whether the node `node_id` answers at `address`.
+
+    `limit_s` is the timeout for connecting and for each read. Raises PinError if a node answers
+    there that does not share a secret with this one.
+    """
     try:
         with socket.create_connection(parse_address(address), limit_s) as sock:
             return _ask_node_id(sock, address, security) == node_id
     except PinError as error:
         if error.is_plain and security is not None and security.allows_plain:
-            return runs_at(address, node_id, limit_s)
+            return runs_at(address, node_id, limit_s)  # try again without TLS
         raise
     except (OSError, UnicodeError, RaftnetError):
         return False  # nothing listens there, or another program does
 
 
 def _ask_node_id(sock: socket.socket, address: str, security: "Security | None") -> int:
-    tls, output = None, greeting.FRAME
+    """Greet the node at the other end, over TLS if there is a secret, and return its id."""
+    tls = None
+    output = greeting.FRAME
     if security is not None:
         tls = security.dial()
         sock.sendall(tls.handshake())
@@ -45,13 +50,17 @@ def _ask_node_id(sock: socket.socket, address: str, security: "Security | None")
     reader = FrameReader(_READ_BYTES)
     while reader.error is None:
         data = _receive(sock)
-        for frame in reader.feed(data if tls is None else tls.decrypt(data)):
-            if frame[0] != Kind.AUTH_REPLY:
+        if tls is not None:
+            data = tls.decrypt(data)
+        for frame in reader.feed(data):
+            kind, _, _ = frame
+            if kind != Kind.AUTH_REPLY:
                 return greeting.read_reply(address, frame).node_id
     raise reader.error
 
 
 def _receive(sock: socket.socket) -> bytes:
-    if data := sock.recv(_READ_BYTES):
-        return data
-    raise ConnectionError("closed by the other side")
+    data = sock.recv(_READ_BYTES)
+    if not data:
+        raise ConnectionError("closed by the other side")
+    return data

@@ -15,8 +15,8 @@ from raftnet.config import NetConfig
 from raftnet.server.network.connection import Connection
 from raftnet.server.system.descriptors import allow_descriptors
 
-_OWN_DESCRIPTORS = 64  # files, listener, connections to peers
-_PART_KEPT = 4  # with few slots, members and guests each get a quarter
+_OWN_DESCRIPTORS = 64  # for files, the listener, and connections to peers
+_RESERVED_DIVISOR = 4  # with few slots, members and guests each get a quarter
 
 
 class ConnectionLimit:
@@ -27,12 +27,11 @@ class ConnectionLimit:
         self._config = config
         wanted = config.connections_max + config.member_connections + config.guests_max
         allowed = allow_descriptors(wanted + strangers_max + _OWN_DESCRIPTORS) - _OWN_DESCRIPTORS
-        self.strangers_max = min(strangers_max, max(1, allowed // _PART_KEPT))
+        self.strangers_max = min(strangers_max, max(1, allowed // _RESERVED_DIVISOR))
         self.total = min(wanted, allowed - self.strangers_max)
-        self.guests_max = min(config.guests_max, self.total // _PART_KEPT)
-        self.clients_max = (
-            self.total - self.guests_max - min(config.member_connections, self.total // _PART_KEPT)
-        )
+        self.guests_max = min(config.guests_max, self.total // _RESERVED_DIVISOR)
+        members_max = min(config.member_connections, self.total // _RESERVED_DIVISOR)
+        self.clients_max = self.total - self.guests_max - members_max
         # When each guest was last heard, the longest silent first.
         self._guests: dict[Connection, int] = {}
 
@@ -42,7 +41,7 @@ class ConnectionLimit:
         return self.taken(others) < self.clients_max
 
     def taken(self, others: int) -> int:
-        """Return how many of the `others` occupy a client slot."""
+        """Return how many client slots `others` open connections occupy. Guests occupy none."""
         return others - len(self._guests)
 
     # --- guests
@@ -59,9 +58,11 @@ class ConnectionLimit:
     def next_guest_ms(self, open_count: int) -> int:
         """Return when another guest can be admitted: 0 for now, or else when the longest silent
         guest has had its time to identify itself. `open_count` counts all connections."""
-        if not self._guests or len(self._guests) < self.guests_max and open_count < self.total:
+        has_room = len(self._guests) < self.guests_max and open_count < self.total
+        if has_room or not self._guests:
             return 0
-        return next(iter(self._guests.values())) + self._config.guest_ms
+        oldest_heard_ms = next(iter(self._guests.values()))
+        return oldest_heard_ms + self._config.guest_ms
 
     def longest_silent(self) -> Connection | None:
         """Return the guest that is closed next."""

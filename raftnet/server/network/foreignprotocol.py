@@ -1,8 +1,8 @@
 """Passes connections that use another protocol than raftnet's to a process that speaks it.
 
-Rules: the loop only peeks at a connection's first byte. The socket is passed over a socket pair to
-the process, which answers by itself. The first such connection starts the process. It exits when
-the pair closes, so also when this node dies. If it exits earlier, the next connection starts
+The loop only peeks at a connection's first byte. The socket is passed over a socket pair to the
+process, which answers by itself. The first such connection starts the process. The process exits
+when the pair closes, so also when this node dies. If it exits earlier, the next connection starts
 another one. Nodes without a Foreign use none of this.
 """
 
@@ -54,7 +54,7 @@ class ForeignProtocol:
         self._now_ms = now_ms
         self._addresses = addresses
         self._process: _Process | None = None
-        self._not_before_ms = 0
+        self._not_before_ms = 0  # the earliest time of the next start
 
     def watch(self, connection: Connection) -> None:
         """Wait for the first byte of a new connection from which nothing has been read."""
@@ -62,6 +62,7 @@ class ForeignProtocol:
         self._loop.watch(connection.sock, READ, lambda events: self._peek(connection))
 
     def _peek(self, connection: Connection) -> None:
+        """Hand a connection over if its first byte is foreign, or else let it read by itself."""
         try:
             first = connection.sock.recv(1, socket.MSG_PEEK)
         except BlockingIOError:
@@ -69,7 +70,8 @@ class ForeignProtocol:
         except OSError:
             first = b""  # the connection will see the error itself
         if first and first[0] in self._foreign.first_bytes:
-            connection.close(self._hand_over(connection.sock))
+            reason = self._hand_over(connection.sock)
+            connection.close(reason)
         else:
             connection.watch_itself()
 
@@ -97,6 +99,7 @@ class ForeignProtocol:
         return f"it uses the {name} protocol and was passed to another process"
 
     def _start(self) -> _Process:
+        """Start the process, with one end of a new socket pair as its stdin."""
         self._not_before_ms = self._now_ms() + _RESTART_MS
         command, environment = module_command(self._foreign.module, *self._addresses())
         ours, theirs = socket.socketpair()
@@ -128,7 +131,9 @@ class ForeignProtocol:
             threading.Thread(target=child.wait, name="handover end", daemon=True).start()
 
     def _detach(self) -> subprocess.Popen[bytes] | None:
-        process, self._process = self._process, None
+        """Close the pair and forget the process. Return the process, or None if none runs."""
+        process = self._process
+        self._process = None
         if process is None:
             return None
         self._loop.forget(process.pair)

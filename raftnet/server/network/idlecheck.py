@@ -2,8 +2,10 @@
 
 It closes a connection if the remote machine has vanished, a frame stays unfinished, or replies are
 not read. If clients together hold too much memory, it closes the worst at once: those that hold the
-most and have stalled longest. It also tracks idle clients, whose slots others may need. Rules: with
-thousands of connections, one turn checks only some and closes few; the next turn continues.
+most and have stalled longest. It also tracks idle clients, whose slots others may need.
+
+A *scan* checks all connections once. With thousands of connections, one turn of the loop checks
+only some and closes few, and the next turn continues the scan.
 """
 
 import heapq
@@ -21,7 +23,7 @@ from raftnet.server.network.sockets import (
 
 _SCAN_MS = 1_000  # between two scans; a node's turns are no further apart
 _CHECKS_A_TURN = 1_000
-ENDS_A_TURN = 50  # closing is costly: all of the node's state for it is removed
+ENDS_A_TURN = 50  # connections closed per turn; each removes all of the node's state for it
 _STALLED_MS = 2_000  # a connection that holds memory and stalls this long may be closed
 _RANKED = 500  # how many of the largest holders of memory are ranked
 
@@ -61,51 +63,61 @@ class IdleCheck:
             self._scan_ms = now_ms + _SCAN_MS
             self._unchecked = list(self._connections)
             self._idle = []
-        ended = 0
+        closed_count = 0
         for _ in range(min(_CHECKS_A_TURN, len(self._unchecked))):
             connection = self._unchecked.pop()
             if not connection.closed:
                 self._check(connection, now_ms)
-                ended += connection.closed
-            if ended == ENDS_A_TURN:
+                if connection.closed:
+                    closed_count += 1
+            if closed_count == ENDS_A_TURN:
                 break
 
     def _check(self, connection: Connection, now_ms: int) -> None:
+        """Close a connection that has vanished or stalled, or remember a client that is idle."""
         if self._has_vanished(connection):
             # Messages that it waits for must go to other clients.
             connection.close("the remote machine is unreachable")
-        elif not connection.identity:  # peers detect stalls themselves
-            config, stalled_ms = self._config, self._stalled_ms(connection, now_ms)
-            if connection.reader.held and not connection.is_paused:
-                if stalled_ms >= config.unfinished_frame_ms:
-                    self._refuse(
-                        connection,
-                        ErrorCode.BAD_FRAME,
-                        "the rest of the frame did not "
-                        f"arrive within {config.unfinished_frame_ms / 1000:g} s",
-                    )
-            elif connection.out_bytes:
-                if stalled_ms >= config.untaken_ms:
-                    connection.close(
-                        f"the client read nothing for {config.untaken_ms / 1000:g} s "
-                        f"while {connection.out_bytes} bytes were waiting"
-                    )
-            elif stalled_ms >= config.idle_ms and connection.is_free:
-                self._idle.append(connection)
+            return
+        if connection.identity:  # peers detect stalls themselves
+            return
+
+        config = self._config
+        stalled_ms = self._stalled_ms(connection, now_ms)
+        if connection.reader.held and not connection.is_paused:  # a frame is unfinished
+            if stalled_ms >= config.unfinished_frame_ms:
+                self._refuse(
+                    connection,
+                    ErrorCode.BAD_FRAME,
+                    "the rest of the frame did not "
+                    f"arrive within {config.unfinished_frame_ms / 1000:g} s",
+                )
+        elif connection.out_bytes:
+            if stalled_ms >= config.untaken_ms:
+                connection.close(
+                    f"the client read nothing for {config.untaken_ms / 1000:g} s "
+                    f"while {connection.out_bytes} bytes were waiting"
+                )
+        elif stalled_ms >= config.idle_ms and connection.is_free:
+            self._idle.append(connection)
 
     def _stalled_ms(self, connection: Connection, now_ms: int) -> int:
-        """Return how long the scans have seen no progress: no byte received of an unfinished frame,
-        no byte taken of waiting replies, or otherwise no byte in either direction."""
+        """Record a connection's progress, and return how long the scans have seen none.
+
+        Progress is a byte received of an unfinished frame, or else a byte taken of waiting replies,
+        or else any byte in either direction.
+        """
         reader = connection.reader
         received = reader.offset + reader.held
         if reader.held and not connection.is_paused:
-            moved = ("in", received)
+            progress = ("in", received)
         elif connection.out_bytes:
-            moved = ("out", connection.sent_bytes - bytes_under_way(connection.sock))
+            progress = ("out", connection.sent_bytes - bytes_under_way(connection.sock))
         else:
-            moved = ("", received + connection.sent_bytes)
-        if moved != connection.moved:
-            connection.moved, connection.moved_ms = moved, now_ms
+            progress = ("", received + connection.sent_bytes)
+        if progress != connection.moved:
+            connection.moved = progress
+            connection.moved_ms = now_ms
         return now_ms - connection.moved_ms
 
     def _has_vanished(self, connection: Connection) -> bool:
@@ -113,11 +125,11 @@ class IdleCheck:
         if connection.arrived_bytes == connection.sent_bytes:
             return False  # TCP keepalive covers this case
         silent_ms = unanswered_ms(connection.sock)
-        if silent_ms is None:
+        if silent_ms is None:  # no data is known to be unacknowledged
             connection.arrived_bytes = connection.sent_bytes
             return False
         limit_ms = self._config.vanished_ms
-        if connection.identity:
+        if connection.identity:  # a peer
             limit_ms = max(limit_ms, unacknowledged_ms(self.election_timeout_ms))
         return silent_ms >= limit_ms
 
@@ -131,13 +143,17 @@ class IdleCheck:
                 connection: self._stalled_ms(connection, now_ms)
                 for connection in heapq.nlargest(_RANKED, sizes, key=sizes.__getitem__)
             }
-            worst = sorted(stalled_ms, key=lambda one: -sizes[one] * (_SCAN_MS + stalled_ms[one]))
-            for connection in worst[:ENDS_A_TURN]:
-                if pool.is_over or (
+            # The worst connection has the largest product of its bytes and its stalled time.
+            worst_first = sorted(
+                stalled_ms, key=lambda holder: -sizes[holder] * (_SCAN_MS + stalled_ms[holder])
+            )
+            for connection in worst_first[:ENDS_A_TURN]:
+                blocks_a_frame = (
                     pool is buffers.frames
                     and stalled_ms[connection] >= _STALLED_MS
                     and not buffers.has_room(buffers.wanted)
-                ):
+                )
+                if pool.is_over or blocks_a_frame:
                     self._refuse(
                         connection,
                         ErrorCode.BUSY,

@@ -22,18 +22,20 @@ class PathProbe:
     def __init__(self, loop: Loop, place: Place, port: int, on_open: Callable[[], None]) -> None:
         self._loop = loop
         self._sock: socket.socket | None = None
-        family, where = place
+        family, socket_address = place
+        host, _, *ipv6_fields = socket_address
         try:
             self._sock = dialling_socket(family)
-            result = self._sock.connect_ex((where[0], port, *where[2:]))
+            error_code = self._sock.connect_ex((host, port, *ipv6_fields))
         except OSError:
-            result = -1
-        if self._sock is not None and result in (0, errno.EINPROGRESS):
+            error_code = -1
+        if self._sock is not None and error_code in (0, errno.EINPROGRESS):
             loop.watch(self._sock, WRITE, lambda _: self._finish(on_open))
         else:
             self.close()
 
     def _finish(self, on_open: Callable[[], None]) -> None:
+        """Close the socket once the handshake has ended, and call `on_open` if it succeeded."""
         sock = self._sock
         is_open = sock is not None and not (
             sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR) or is_connected_to_itself(sock)

@@ -19,7 +19,8 @@ class _EncryptingSocket:
     __slots__ = ("_sock", "_tls", "recv_into", "unsent")
 
     def __init__(self, sock: socket.socket, tls: Tls) -> None:
-        self._sock, self._tls = sock, tls
+        self._sock = sock
+        self._tls = tls
         self.recv_into = sock.recv_into
         self.unsent = b""  # the rest of a record whose data was reported as sent
 
@@ -27,7 +28,11 @@ class _EncryptingSocket:
         return getattr(self._sock, name)
 
     def send(self, data: bytes | memoryview) -> int:
-        """Send the rest of the previous record, then as much of the data as the kernel takes."""
+        """Send the rest of the previous record, then as much of the data as the kernel takes.
+
+        Return how many bytes of `data` were encrypted. A part of their last record may stay in
+        `unsent`.
+        """
         taken = 0
         while not self.unsent or self._send_unsent():
             if taken == len(data):
@@ -41,10 +46,12 @@ class _EncryptingSocket:
         return taken
 
     def _send_unsent(self) -> bool:
+        """Try to send the rest of the current record, and return whether all of it has left."""
         try:
-            self.unsent = self.unsent[self._sock.send(self.unsent) :]
+            sent = self._sock.send(self.unsent)
         except BlockingIOError:
             return False
+        self.unsent = self.unsent[sent:]
         return not self.unsent
 
 
@@ -62,9 +69,12 @@ class _DecryptingReader(FrameReader):
         try:
             data = self.tls.decrypt(data)
         except FrameError as error:
-            self.error = self.error or FrameError(str(error))  # no traceback, which is a cycle
+            # Store a copy of the error, because its traceback would form a reference cycle.
+            self.error = self.error or FrameError(str(error))
             return []
-        return FrameReader.feed(self, data) if data else []
+        if not data:
+            return []
+        return FrameReader.feed(self, data)
 
 
 class SecureConnection(Connection):
@@ -76,12 +86,14 @@ class SecureConnection(Connection):
         self._tls = tls
         self._encrypting = _EncryptingSocket(sock, tls)
         super().__init__(cast(socket.socket, self._encrypting), *arguments)
-        may_hold, self.reader = self.reader.may_hold, _DecryptingReader(tls)
+        # Replace the reader that Connection has made, and keep its check for buffer space.
+        may_hold = self.reader.may_hold
+        self.reader = _DecryptingReader(tls)
         self.reader.may_hold = may_hold
 
     def take_early(self, data: bytes) -> None:
         """Process decrypted bytes that arrived together with AUTH."""
-        frames = FrameReader.feed(self.reader, data)
+        frames = FrameReader.feed(self.reader, data)  # the base class does not decrypt
         self._owed += len(frames)
         if frames or self.reader.error is not None:
             self._on_frames(self, frames)
@@ -89,7 +101,8 @@ class SecureConnection(Connection):
             self._on_close_notify()
 
     def flush(self) -> None:
-        """Send what waits, as far as the socket takes it."""
+        """Send as much of the waiting output as the socket takes."""
+        # If no frame waits, `Connection.flush` would not send the rest of the last record.
         if self._encrypting.unsent and not self._out and not self.closed:
             try:
                 self._encrypting.send(b"")
@@ -98,7 +111,7 @@ class SecureConnection(Connection):
                 return
         Connection.flush(self)
         if self._encrypting.unsent:
-            self._go_on()
+            self._go_on()  # watch for the socket to become writable
 
     def _is_sending(self) -> bool:
         return bool(self._out or self._encrypting.unsent)
@@ -109,5 +122,6 @@ class SecureConnection(Connection):
             self._on_close_notify()
 
     def _on_close_notify(self) -> None:
+        """Treat the end of the TLS session like the end of the socket's input."""
         if not (self.closed or self._half_closed or self._closing):
             self._ended()

@@ -1,4 +1,4 @@
-"""What the connections of a node ask of the Server that holds them."""
+"""The part of the Server that a node's connections use."""
 
 from typing import Protocol
 
@@ -10,35 +10,35 @@ from raftnet.server.network.connection import Connection
 
 
 class ServerInterface(Protocol):
-    """The Server, as far as its connections know it."""
+    """The attributes and methods of the Server that connections may use."""
 
     config: Config
     actions: ActionLog
     replica: Replica
 
     def now_ms(self) -> int:
-        """Milliseconds since it began."""
+        """Return the milliseconds since the server started."""
 
     def heard_ms(self, node_id: int) -> int:
-        """When the last complete frame came from that peer."""
+        """Return when the last complete frame from that peer arrived, or 0 if none has."""
 
     def flush(self) -> None:
-        """Send what waits on any connection."""
+        """Send the waiting output of all connections."""
 
     def dial(self) -> None:
-        """Hold the connections that the replica wants now, and greet anew where that is needed."""
+        """Keep the connections that the replica wants now, and greet peers again if necessary."""
 
     def disconnect(self, client: Connection, code: ErrorCode, text: str) -> None:
         """Send a last ERROR, and close the connection at once."""
 
     def peer_seen(self, address: str) -> None:
-        """A node with that address has dialled this one."""
+        """Note that the node with that address has connected to this one."""
 
     def peer_silent(self, node_id: int) -> None:
-        """Nothing was answered for long."""
+        """Close the incoming connection of a peer that has not answered for a long time."""
 
     def peer_refused(self, address: str) -> bool:
-        """Dialling it again was refused; whether that node is gone."""
+        """Note that a reconnect to `address` was refused. Return whether that node is gone."""
 
     def describe_damage(self, error: FrameError) -> str:
-        """In words, what is wrong with a frame that came."""
+        """Return a text that says what is wrong with a received frame."""
