@@ -16,14 +16,16 @@ _LAUNCHER = (
 def python_command(module: str, *arguments: str) -> list[str]:
     """Return the equivalent of `python -m module`, which imports nothing from the current folder
     and uses the same raftnet as this process."""
-    flags = ["-P", "-E"] if sys.flags.ignore_environment else ["-P"]
+    flags = ["-P"]  # keeps the current folder out of sys.path
+    if sys.flags.ignore_environment:
+        flags.append("-E")
     return [sys.executable, *flags, "-c", _LAUNCHER, _ROOT, module, *arguments]
 
 
 def module_command(module: str, *arguments: str) -> tuple[list[str], dict[str, str]]:
     """Return the command and the environment for a helper process of a node."""
     # PYTHONPATH could shadow a standard module that only the helper imports, such as asyncio.
-    # One arena: `ulimit -v` counts what the C library reserves for each thread.
+    # Use one malloc arena, because `ulimit -v` counts the one that each thread would reserve.
     return (
         python_command(module, *arguments),
         dict(os.environ, PYTHONPATH="", MALLOC_ARENA_MAX="1"),

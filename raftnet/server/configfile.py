@@ -1,10 +1,11 @@
-"""The file of `node.py --config`: a JSON object with the long options by name, and the founders.
+"""The file of `node.py --config`: a JSON object with the long options by name, and the members.
 
     {"cluster": {"0": ["127.0.0.1", 5001], "1": ["127.0.0.1", 5002]}, "memory": "2G"}
     {"cluster": "127.0.0.1:5001,127.0.0.1:5002", "heartbeat": "500ms"}
 
-Rules: a value means what it means on the command line, and each option's own function reads it. A
-name that stands twice in an object is refused: one of the two would be lost. Raises MalformedError.
+"cluster" lists the initial members, the *founders*. Any other value means the same as on the
+command line, and is parsed by the option's own function. A name that occurs twice in an object is
+refused, because one of the two values would be lost. All functions here raise MalformedError.
 """
 
 import difflib
@@ -17,8 +18,8 @@ from raftnet.input.jsontext import Pairs, read_json
 from raftnet.input.quoting import shortened, shown
 from raftnet.wire.address import format_address
 
-_PATHS = ("data", "restore")
-_TYPED = (str, int, float)  # what other values may be: 2 is typed "2"
+_PATHS = ("data", "restore")  # these settings must be strings
+_TYPED = (str, int, float)  # the types of other values; the number 2 is read as the text "2"
 _FOUNDERS = (
     '"cluster" must list the initial members as "127.0.0.1:5001,127.0.0.1:5002" or as '
     '{"0": ["127.0.0.1", 5001], "1": ["127.0.0.1", 5002]}'
@@ -31,67 +32,81 @@ def read_settings(
     flags: Container[str],
     say: Callable[[str], None],
 ) -> dict[str, object]:
-    """The values by the options' names. `kinds`: what reads the text of each that is no flag.
-    Raises OSError too."""
+    """Read the file, and return its values by the names of their options.
+
+    `flags` has the options that are true or false. `kinds` has the parser of each other option.
+    `say` gets warnings about the file. Raises OSError too.
+    """
     with open(path, "rb") as file:
         settings = read_json(file.read(), say, read_object)
     if not isinstance(settings, dict):
         raise MalformedError("expected a JSON object")
-    found: dict[str, object] = {}
-    for given, value in settings.items():
-        name = given.strip("- ").replace("-", "_")
-        if name in found:
-            raise MalformedError(f"{shown(given)} is set twice")
+    options: dict[str, object] = {}
+    for given_name, value in settings.items():
+        name = given_name.strip("- ").replace("-", "_")
+        if name in options:
+            raise MalformedError(f"{shown(given_name)} is set twice")
         if name == "cluster":
-            found[name] = _founders(value)
-        elif name == "secret":  # a path, or several
-            paths = value if isinstance(value, list) and value else [value]
-            if not all(isinstance(path, str) for path in paths):
-                raise MalformedError(
-                    f"'secret' must be the path of a file, not {shown_json(value)}"
-                )
-            found[name] = list(map(kinds[name], paths))
+            options[name] = _founders(value)
+        elif name == "secret":
+            paths = _secret_paths(value)
+            options[name] = list(map(kinds[name], paths))
         elif name in flags:
             if not isinstance(value, bool):
                 raise MalformedError(f"{name!r} must be true or false, not {shown(value)}")
-            found[name] = value
+            options[name] = value
         elif name not in kinds:
-            close = difflib.get_close_matches(name, [*kinds, "cluster"], 1)
-            raise MalformedError(
-                f"unknown setting {shown(given)}"
-                + (f": did you mean {close[0]!r}?" if close else "")
-            )
-        elif isinstance(value, bool) or not isinstance(value, str if name in _PATHS else _TYPED):
-            raise MalformedError(f"invalid value for {name!r}: {shown_json(value)}")
+            similar = difflib.get_close_matches(name, [*kinds, "cluster"], n=1)
+            message = f"unknown setting {shown(given_name)}"
+            if similar:
+                message += f": did you mean {similar[0]!r}?"
+            raise MalformedError(message)
         else:
-            found[name] = kinds[name](str(value))
-    return found
+            allowed_types = str if name in _PATHS else _TYPED
+            if isinstance(value, bool) or not isinstance(value, allowed_types):
+                raise MalformedError(f"invalid value for {name!r}: {shown_json(value)}")
+            options[name] = kinds[name](str(value))
+    return options
+
+
+def _secret_paths(value: object) -> list[str]:
+    """Return the paths in the value of "secret", which is one path or a list of them."""
+    if isinstance(value, str):
+        return [value]
+    if isinstance(value, list) and value and all(isinstance(path, str) for path in value):
+        return value
+    raise MalformedError(f"'secret' must be the path of a file, not {shown_json(value)}")
 
 
 def read_object(pairs: Pairs) -> dict[str, object]:
-    """An object of the file, in which no name may stand twice."""
-    found = dict(pairs)
-    if len(found) < len(pairs):
+    """Return the dict of a JSON object's pairs. No name may occur twice."""
+    values = dict(pairs)
+    if len(values) < len(pairs):
         twice = shown_json(repeated_name(pairs))
         raise MalformedError(f"{twice} appears twice: give each entry its own name or number")
-    return found
+    return values
 
 
 def _founders(value: object) -> list[str]:
-    """Addresses from any of the forms; none of them twice."""
+    """Return the addresses in the value of "cluster": a string, an object or a list.
+
+    No address may occur twice.
+    """
     if isinstance(value, str):
-        found = read_addresses(value)
-    elif isinstance(value, (dict, list)) and value:
-        found = list(map(read_founder, value.values() if isinstance(value, dict) else value))
+        addresses = read_addresses(value)
+    elif isinstance(value, dict) and value:
+        addresses = list(map(read_founder, value.values()))
+    elif isinstance(value, list) and value:
+        addresses = list(map(read_founder, value))
     else:
         raise MalformedError(_FOUNDERS)
-    if len(set(found)) < len(found):
-        raise MalformedError(f"an address is listed twice: {shortened(', '.join(found), 500)}")
-    return found
+    if len(set(addresses)) < len(addresses):
+        raise MalformedError(f"an address is listed twice: {shortened(', '.join(addresses), 500)}")
+    return addresses
 
 
 def read_founder(value: object) -> str:
-    """An address from any of the forms."""
+    """Return the address of one founder, given as "host:port" or as [host, port]."""
     if isinstance(value, str):
         return read_address(value)
     if isinstance(value, list) and len(value) == 2 and isinstance(value[0], str):

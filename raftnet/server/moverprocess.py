@@ -1,5 +1,7 @@
 """MoverProcess: runs the mover (client/admin/mover.py) while this node leads and has a parcel.
 
+A *parcel* is the data that moves to another shard, and the *mover* is the process that delivers it.
+
 The child reads one line of JSON with the node's address and credentials, and exits when its stdin
 ends. Each line that it writes is an error.
 """
@@ -45,13 +47,17 @@ class MoverProcess:
         elif self._child is None and state.now_ms >= self._start_ms:
             self._start_ms = state.now_ms + _RESTART_MS
             self._start()
-        state.mover_note = self._error and f"mover: {self._error}"
+        if self._error:
+            state.mover_note = f"mover: {self._error}"
+        else:
+            state.mover_note = ""
 
     def _start(self) -> None:
+        """Start the child, and send it the node's address and credentials."""
         command, environment = module_command(_MODULE)
         order = {
             "address": self._address(),
-            "credentials": [[each.pin, each.token] for each in self._credentials],
+            "credentials": [[credential.pin, credential.token] for credential in self._credentials],
         }
         try:
             self._child = subprocess.Popen(
@@ -65,26 +71,30 @@ class MoverProcess:
             self._child.stdin.write(json.dumps(order).encode() + b"\n")  # fits into the pipe
         except OSError as error:
             self.close()
-            self._note(f"cannot start the process: {error.strerror}")
+            self._record_error(f"cannot start the process: {error.strerror}")
             return
-        self._loop.watch(self._child.stdout, READ, self._hear)
+        self._loop.watch(self._child.stdout, READ, self._read_output)
         self._actions.say("mover start", "started the mover, process %d", self._child.pid)
 
-    def _hear(self, events: int) -> None:
+    def _read_output(self, events: int) -> None:
+        """Record the last line of the child's output as its error, or clean up after its exit."""
         data = os.read(self._child.stdout.fileno(), _READ_BYTES)
         if not data:
             self.close()
-        elif text := data.decode(errors="replace").strip():
-            self._note(text.splitlines()[-1][:_ERROR_CHARACTERS_MAX])
+            return
+        text = data.decode(errors="replace").strip()
+        if text:
+            self._record_error(text.splitlines()[-1][:_ERROR_CHARACTERS_MAX])
 
-    def _note(self, error: str) -> None:
+    def _record_error(self, error: str) -> None:
         if error != self._error:
             self._actions.say("move", "the mover failed, and will retry: %s", error, level=WARNING)
         self._error = error
 
     def close(self) -> None:
         """Stop the child, if there is one. A move can be interrupted at any point."""
-        child, self._child = self._child, None
+        child = self._child
+        self._child = None
         if child is not None:
             child.kill()
             self._loop.forget(child.stdout)

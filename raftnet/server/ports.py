@@ -9,7 +9,7 @@ from raftnet.wire.frames import encode_frame
 
 
 class ServerLinks:
-    """What is given leaves with `flush`, or at the end of the turn."""
+    """The port Links. Frames are sent by `flush`, or at the end of the turn."""
 
     def __init__(self, server: ServerInterface, peers: Peers) -> None:
         self.send = peers.send
@@ -27,7 +27,7 @@ class ServerLinks:
 
 
 class ServerDisk:
-    """The disk's thread, and the process that makes snapshots."""
+    """The port Disk: the thread that writes, and the process that makes snapshots."""
 
     def __init__(self, worker: DiskWorker, snapshots: SnapshotProcess) -> None:
         self.write = worker.write

@@ -1,7 +1,7 @@
-"""BackgroundThread: does beside the loop what would hold it up, one task after the other.
+"""BackgroundThread: runs tasks that would block the main loop, one after the other.
 
-Python lets one thread run at a time and changes between them every SWITCH_INTERVAL_S (server.py).
-So the loop hears and answers others as if it were alone, and only the task takes longer.
+Python runs one thread at a time, and switches between them every SWITCH_INTERVAL_S (server.py). So
+the loop reads and answers as if it were alone, and only the task takes longer.
 """
 
 import queue
@@ -13,7 +13,10 @@ from raftnet.node.ports import Task
 
 
 class BackgroundThread:
-    """Starts its thread with the first task. `wake` is called after each: a turn has to follow."""
+    """The port Background. Its thread starts with the first task.
+
+    `wake` is called after each task, because a turn of the loop must follow.
+    """
 
     def __init__(self, wake: Callable[[], None]) -> None:
         self._wake = wake
@@ -23,10 +26,11 @@ class BackgroundThread:
         self._is_started = False
 
     def run(self, work: Callable[[], object]) -> Task:
-        """Do this after all that was given before."""
+        """Queue `work` after all earlier tasks, and return a Task that shows when it is done."""
         if not self._is_started:
             self._is_started = True
-            # Python hears signals in the main thread: the system must not wake this one for them.
+            # Python handles signals in the main thread, so the system must not deliver them to the
+            # new one, which inherits this mask.
             mask = signal.pthread_sigmask(signal.SIG_BLOCK, (signal.SIGINT, signal.SIGTERM))
             threading.Thread(target=self._work, name="background", daemon=True).start()
             signal.pthread_sigmask(signal.SIG_SETMASK, mask)
@@ -35,16 +39,17 @@ class BackgroundThread:
         return task
 
     def close(self) -> None:
-        """End behind the task that is under way; nobody waits for that."""
+        """Let the thread end after the queued tasks. This does not wait for it."""
         self._tasks.put(None)
 
     def _work(self) -> None:
-        while (given := self._tasks.get()) is not None:
-            work, task = given
+        """Run the tasks in order, until `close` queues None."""
+        while (item := self._tasks.get()) is not None:
+            work, task = item
             try:
                 work()
             except BaseException as error:  # noqa: BLE001  # the loop raises it
                 task.error = error
             task.done = True
-            del given, work, task  # what they hold may be large
+            del item, work, task  # they may keep large objects alive
             self._wake()

@@ -1,24 +1,29 @@
-"""How many files and sockets a process may have open: as many as it needs, where the system allows
-that. For nodes and web processes."""
+"""Raises the limit on the open files and sockets of a node or a web process."""
 
 import resource
 
-_DESCRIPTORS_SURE = 8_192  # as many as the system's default lets every program have
+_DESCRIPTORS_SURE = 8_192  # the system's default lets every program have this many
 
 
 def allow_descriptors(wanted: int) -> int:
-    """How many files this process may have open; raised to `wanted` as far as that is possible."""
+    """Raise this process's limit on open files as close to `wanted` as the system allows.
+
+    Return the resulting limit, or `wanted` if there is no limit. The limit is never lowered.
+    """
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if soft == resource.RLIM_INFINITY:
         return wanted
-    # Where nothing is said to limit it, macOS refuses what is above a limit of the whole system.
-    for most in (wanted, min(wanted, _DESCRIPTORS_SURE)):
-        most = most if hard == resource.RLIM_INFINITY else min(most, hard)
-        if most <= soft:
+    # Even without a hard limit, macOS refuses a value above a system-wide one. So a smaller value
+    # is tried next.
+    for candidate in (wanted, min(wanted, _DESCRIPTORS_SURE)):
+        limit = candidate
+        if hard != resource.RLIM_INFINITY:
+            limit = min(candidate, hard)
+        if limit <= soft:
             break
         try:
-            resource.setrlimit(resource.RLIMIT_NOFILE, (most, hard))
+            resource.setrlimit(resource.RLIMIT_NOFILE, (limit, hard))
         except (OSError, ValueError):
             continue
-        return most
+        return limit
     return soft

@@ -16,6 +16,7 @@ def disk_id(directory: str) -> int:
 
 
 def _machine() -> bytes:
+    """Return an id of this machine: the boot id, which containers share, or else the host name."""
     try:
         with open("/proc/sys/kernel/random/boot_id", "rb") as file:
             return file.read().strip()

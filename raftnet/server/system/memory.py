@@ -1,15 +1,19 @@
-"""The memory of this process: how much it may use, and how much it does.
+"""The memory of this process: how much it may use, and how much it uses.
 
-A node should use half of what the system gives, by default: the other half is for the process that
-makes a snapshot, which holds the same queues and keys, and for a received snapshot that is built
-beside the old state. Linux tells what is in use; elsewhere nobody is asked, and nothing is refused.
+By default, a node may use half of the memory that the system allows it. The other half is for the
+process that makes a snapshot, which holds the same queues and keys, and for a received snapshot
+that is built beside the old state. Only Linux reports the usage; on other systems nothing is
+measured, and nothing is refused.
 
-In use is what is resident. But much of that may be free, and Python does not return it by itself:
-- The C library keeps what large objects had. malloc_trim returns it. The node stands still
-  meanwhile, 0.2 ms for each MB that was free. So that is done near the limit or when the state
-  shrinks, and then often, a little each time, for as long as queues are being drained.
+The usage is the resident memory. But much of that may be free, and Python does not return it to the
+system by itself:
+
+- The C library keeps the memory of freed large objects. malloc_trim returns it, and blocks the node
+  for 0.2 ms per free MB. So it is called only near the limit or when the state shrinks. Then it is
+  called often, returning a little each time, for as long as queues are being drained.
 - Small objects (512 bytes at most) lie in arenas of 1 MiB. One that stays, such as a dead letter,
-  holds its whole arena. New objects find room there. So what such objects had counts as free.
+  keeps its whole arena. New objects find room there, so the memory of freed small objects counts as
+  free.
 """
 
 import functools
@@ -22,56 +26,67 @@ from collections.abc import Iterator
 
 from raftnet.config import Config
 
-_SYSTEM_SHARE = 2  # a node uses one part in so many
-_BLOCK_BYTES = 64  # that a small object takes at least, on average
-_FREE_PARTS = 4  # one part in so many of what is resident may count as free, no more
-_MUCH_PARTS = 50  # one part in so many of what is resident is much to return at once
-_REST = 50  # returning memory takes time: so many times as long, none is
-_M_ARENA_MAX = -8  # of mallopt
+_SYSTEM_DIVISOR = 2  # a node uses this fraction of the available memory
+_BLOCK_BYTES = 64  # a low estimate of the average size of a small object
+_FREE_DIVISOR = 4  # at most this fraction of the resident memory may count as free
+_DRAINING_DIVISOR = 50  # if a trim returns this fraction of the resident memory, more will follow
+_PAUSE_FACTOR = 50  # the pause after a trim is this many times as long as the trim
+_M_ARENA_MAX = -8  # the parameter of mallopt for the number of arenas
 _STATM_BYTES = 200
 
 
 class ProcessMemory:
-    """What this process has in use."""
+    """Measures the memory that this process uses."""
 
     def __init__(self) -> None:
         self._statm = os.open("/proc/self/statm", os.O_RDONLY)  # open as long as the process
         self._page_bytes = os.sysconf("SC_PAGE_SIZE")
-        self._most_blocks = 0  # small objects, since little was in use
+        self._peak_blocks = 0  # the highest number of small objects since the usage was last low
         self._return_s = 0.0  # when memory may be returned again
-        self._is_draining = False  # much was free, the last time
+        self._is_draining = False  # whether the next trim will probably return much
 
     def in_use(self, near_bytes: int) -> int:
-        """Bytes. From `near_bytes` on it returns to the system what is free, and looks closely."""
+        """Return the bytes that this process uses.
+
+        Below `near_bytes`, this is just the resident memory. From there on, and while draining,
+        free memory is first returned to the system, and freed small objects are subtracted. A
+        caller that has freed much passes 0.
+        """
         resident = self._resident()
         if resident < near_bytes and not self._is_draining:
-            self._most_blocks = 0
+            self._peak_blocks = 0
             return resident
+
         began_s = time.monotonic()
         if began_s >= self._return_s:
             _call_c("malloc_trim", 0)
             ended_s = time.monotonic()
-            self._return_s = ended_s + _REST * (ended_s - began_s)
-            before, resident = resident, self._resident()
-            self._is_draining = (before - resident) * _MUCH_PARTS >= before
+            self._return_s = ended_s + _PAUSE_FACTOR * (ended_s - began_s)
+            before_trim = resident
+            resident = self._resident()
+            self._is_draining = (before_trim - resident) * _DRAINING_DIVISOR >= before_trim
         elif not near_bytes:
-            self._is_draining = True  # the caller has freed much: return it after the rest
+            self._is_draining = True  # the caller has freed much: return it after the pause
+
         blocks = sys.getallocatedblocks()
-        self._most_blocks = max(self._most_blocks, blocks)
-        free = (self._most_blocks - blocks) * _BLOCK_BYTES
-        return resident - min(free, resident // _FREE_PARTS)
+        self._peak_blocks = max(self._peak_blocks, blocks)
+        free_bytes = (self._peak_blocks - blocks) * _BLOCK_BYTES
+        return resident - min(free_bytes, resident // _FREE_DIVISOR)
 
     def _resident(self) -> int:
+        """Return the resident bytes. The second field of /proc/self/statm has them in pages."""
         return int(os.pread(self._statm, _STATM_BYTES, 0).split()[1]) * self._page_bytes
 
 
 def process_memory() -> ProcessMemory | None:
-    """None where the system does not tell."""
-    return ProcessMemory() if os.path.exists("/proc/self/statm") else None
+    """Return a ProcessMemory, or None if the system does not report the usage."""
+    if os.path.exists("/proc/self/statm"):
+        return ProcessMemory()
+    return None
 
 
 def _call_c(name: str, *arguments: int) -> None:
-    """A function of the C library, where that has it: only glibc does."""
+    """Call a function of the C library, if the library has it. Only glibc has those used here."""
     try:
         function = getattr(_c_library(), name, None)
     except OSError:  # no descriptor is left to import ctypes; the next call tries again
@@ -91,52 +106,61 @@ def _c_library() -> object:
 
 
 def limit_memory(config: Config, wanted_bytes: int | None) -> None:
-    """Give the node that limit, or its share of what the system gives, and fit what else takes much
-    memory to it."""
-    memory, raft, gateway, net = config.memory, config.raft, config.gateway, config.net
-    memory.limit_bytes = wanted_bytes or available_bytes() // _SYSTEM_SHARE
-    most = max(memory.limit_bytes // memory.buffers_divisor, memory.buffers_bytes_min)
-    raft.log_memory_bytes_max = min(raft.log_memory_bytes_max, most)
-    raft.uncommitted_bytes_max = min(raft.uncommitted_bytes_max, most)
-    gateway.waiting_bytes_max = min(gateway.waiting_bytes_max, most)
+    """Set the node's memory limit in `config`, and lower the limits of large buffers to fit it.
+
+    Without `wanted_bytes`, the limit is the node's share of the available memory.
+    """
+    memory = config.memory
+    memory.limit_bytes = wanted_bytes or available_bytes() // _SYSTEM_DIVISOR
+
+    buffer_bytes = max(memory.limit_bytes // memory.buffers_divisor, memory.buffers_bytes_min)
+    config.raft.log_memory_bytes_max = min(config.raft.log_memory_bytes_max, buffer_bytes)
+    config.raft.uncommitted_bytes_max = min(config.raft.uncommitted_bytes_max, buffer_bytes)
+    config.gateway.waiting_bytes_max = min(config.gateway.waiting_bytes_max, buffer_bytes)
     paging = config.paging
     paging.share_bytes = min(paging.share_bytes, memory.limit_bytes // paging.limit_divisor)
-    # Large frames may have half of it, and each that is allowed must find room.
-    net.buffer_bytes_max = min(
-        net.buffer_bytes_max,
-        max(memory.limit_bytes // memory.clients_divisor, 2 * config.wire.frame_bytes_max),
+    # Incoming frames may use half of the clients' buffers, and the largest allowed one must fit.
+    client_bytes = max(
+        memory.limit_bytes // memory.clients_divisor, 2 * config.wire.frame_bytes_max
     )
-    if resource.getrlimit(resource.RLIMIT_AS)[0] != resource.RLIM_INFINITY:
+    config.net.buffer_bytes_max = min(config.net.buffer_bytes_max, client_bytes)
+
+    address_space_limit, _ = resource.getrlimit(resource.RLIMIT_AS)
+    if address_space_limit != resource.RLIM_INFINITY:
         # Each thread would reserve 64 MiB of addresses, and most of it is never used.
         _call_c("mallopt", _M_ARENA_MAX, 1)
 
 
 def available_bytes(root: str = "/") -> int:
-    """The least of what the machine has, and of what its container and `ulimit` leave to this
-    process. `root`: where /proc and /sys are."""
-    found = [os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")]
+    """Return the machine's memory, or less if a container or `ulimit` limits this process.
+
+    `root` is the directory that contains /proc and /sys.
+    """
+    limits = [os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")]
     # In LXC only /proc/meminfo shows the container's limit; sysconf reports the host's memory.
-    found += [
-        int(total[1]) * 1024
-        for line in _lines(os.path.join(root, "proc/meminfo"))
-        if (total := re.fullmatch(r"MemTotal:\s*([1-9]\d*) kB", line))
-    ]
+    for line in _lines(os.path.join(root, "proc/meminfo")):
+        match = re.fullmatch(r"MemTotal:\s*([1-9]\d*) kB", line)
+        if match:
+            limits.append(int(match[1]) * 1024)
     for kind in (resource.RLIMIT_AS, resource.RLIMIT_DATA):
-        limit = resource.getrlimit(kind)[0]
-        if limit != resource.RLIM_INFINITY:
-            found.append(limit)
-    return min(found + list(_container_limits(root)))
+        soft_limit, _ = resource.getrlimit(kind)
+        if soft_limit != resource.RLIM_INFINITY:
+            limits.append(soft_limit)
+    limits.extend(_container_limits(root))
+    return min(limits)
 
 
 def _container_limits(root: str) -> Iterator[int]:
-    """Those of this process's control group and of all above it, in version 1 and 2."""
+    """Yield the memory limits of this process's control group and of all groups above it."""
     mounted = os.path.join(root, "sys/fs/cgroup")
     for line in _lines(os.path.join(root, "proc/self/cgroup")):
-        number, controllers, path = line.split(":", 2)
-        if "memory" in controllers.split(","):
-            top, names = os.path.join(mounted, "memory"), ["memory.limit_in_bytes"]
-        elif number == "0":
-            top, names = mounted, ["memory.max", "memory.high"]
+        hierarchy, controllers, path = line.split(":", 2)
+        if "memory" in controllers.split(","):  # cgroup version 1
+            top = os.path.join(mounted, "memory")
+            names = ["memory.limit_in_bytes"]
+        elif hierarchy == "0":  # cgroup version 2
+            top = mounted
+            names = ["memory.max", "memory.high"]
         else:
             continue
         # A container may see its own group as the topmost one, whatever the path says.
@@ -149,6 +173,7 @@ def _container_limits(root: str) -> Iterator[int]:
 
 
 def _lines(path: str) -> list[str]:
+    """Return the lines of a file, or an empty list if it cannot be read."""
     try:
         with open(path, encoding="utf-8", errors="replace") as file:
             return file.read().splitlines()
