@@ -1,8 +1,14 @@
-"""The rules for queue attributes, and the queue settings that some of them stand for."""
+"""The rules for queue attributes, and the queue settings that some of them stand for.
+
+*Attributes* are SQS's names and text values. *Settings* are raftnet's own configuration of a queue.
+MessageRetentionPeriod and RedrivePolicy are stored as settings, and the other attributes in a key
+(catalog.py). An attribute is *checked* if its value is in the normal form that `checked` returns.
+"""
 
 import json
 import re
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from typing import Any
 
@@ -11,8 +17,12 @@ from raftnet.web.http.limits import KIB, MIB
 from raftnet.web.sqs.errors import SqsError, shown
 from raftnet.wire.queuecommands import SETTING_DEFAULTS
 
-DELAY_S_MAX, WAIT_S_MAX, VISIBILITY_S_MAX = 900, 20, 12 * 3600
-RETENTION, REDRIVE, FIFO = "MessageRetentionPeriod", "RedrivePolicy", "FifoQueue"
+DELAY_S_MAX = 900
+WAIT_S_MAX = 20
+VISIBILITY_S_MAX = 12 * 3600
+RETENTION = "MessageRetentionPeriod"
+REDRIVE = "RedrivePolicy"
+FIFO = "FifoQueue"
 DEFAULTS = {
     "DelaySeconds": "0",
     "MaximumMessageSize": str(MIB),
@@ -27,11 +37,13 @@ FIFO_DEFAULTS = {
     "DeduplicationScope": "queue",
     "FifoThroughputLimit": "perQueue",
 }
-_NATIVE = Settings(SETTING_DEFAULTS)
+_NATIVE = Settings(SETTING_DEFAULTS)  # raftnet's own defaults
 _FIFO_SETTINGS = {"group_limit": 1, "dedup_window": 300}
-_FAIR_GROUP_LIMIT = 1_000
-_RECEIVES_DEFAULT, _RECEIVES_MAX = 10, 1_000
-_POLICY_LENGTH_MAX, _POLICY_BRACKETS_MAX = 8 * KIB, 500
+_FAIR_GROUP_LIMIT = 1_000  # for standard queues, whose groups only make delivery fairer
+_RECEIVES_DEFAULT = 10  # the default of maxReceiveCount in a RedrivePolicy
+_RECEIVES_MAX = 1_000
+_POLICY_LENGTH_MAX = 8 * KIB
+_POLICY_BRACKETS_MAX = 500
 _ARN = re.compile(r"arn:[^:]+:sqs:[^:]*:[^:]*:(.+)", re.DOTALL).fullmatch
 
 
@@ -41,8 +53,11 @@ def is_fifo(queue: str) -> bool:
 
 
 def checked(queue: str, given: dict[str, str]) -> dict[str, str]:
-    """Return the attributes in their normal form; "" removes a policy. Raises SqsError."""
-    found = {}
+    """Check the attributes, and return them in their normal form. Raises SqsError.
+
+    An empty policy is valid, and removes the queue's policy.
+    """
+    normalized = {}
     for name, value in given.items():
         if name not in _READERS:
             raise SqsError(
@@ -57,29 +72,34 @@ def checked(queue: str, given: dict[str, str]) -> dict[str, str]:
                 "create a queue whose name ends in .fifo",
             )
         try:
-            found[name] = _READERS[name](value)
+            normalized[name] = _READERS[name](value)
         except ValueError as error:
-            raise SqsError(
-                "InvalidParameterValue" if name == REDRIVE else "InvalidAttributeValue",
-                f"{name} cannot be {shown(value)}: {error}",
-            ) from None
-    return found
+            code = "InvalidAttributeValue"
+            if name == REDRIVE:
+                code = "InvalidParameterValue"
+            raise SqsError(code, f"{name} cannot be {shown(value)}: {error}") from None
+    return normalized
 
 
 def name_in_arn(arn: str) -> str:
     """Return the name of the queue with this ARN, or "" if it is not the ARN of a queue."""
-    return match[1] if (match := _ARN(arn)) else ""
+    match = _ARN(arn)
+    if match is None:
+        return ""
+    return match[1]
 
 
 def read_redrive(policy: str) -> tuple[str, int]:
-    """Return the dead-letter queue and the delivery limit of a RedrivePolicy; ("", 0) for none.
-    Raises ValueError."""
+    """Return the dead-letter queue and the delivery limit of a RedrivePolicy. Raises ValueError.
+
+    For an empty policy, return ("", 0).
+    """
     if not policy:
         return "", 0
-    found = _json_object(policy)
-    name = name_in_arn(str(found.pop("deadLetterTargetArn", "")))
-    receives = str(found.pop("maxReceiveCount", _RECEIVES_DEFAULT))
-    if not name or found:
+    unread_fields = _json_object(policy)
+    name = name_in_arn(str(unread_fields.pop("deadLetterTargetArn", "")))
+    receives = str(unread_fields.pop("maxReceiveCount", _RECEIVES_DEFAULT))
+    if not name or unread_fields:
         raise ValueError(
             "it must have only deadLetterTargetArn, the QueueArn of a queue, and maxReceiveCount"
         )
@@ -90,9 +110,15 @@ def read_redrive(policy: str) -> tuple[str, int]:
 
 
 def is_setting(queue: str, name: str, value: str) -> bool:
-    """Return whether a checked attribute is stored as settings. AWS lets a queue be its own
-    dead-letter queue, which has the effect of none, so that policy is stored like a text."""
-    return name == RETENTION or name == REDRIVE and read_redrive(value)[0] != queue
+    """Return whether a checked attribute is stored as settings, and not in the queue's key.
+
+    AWS lets a queue be its own dead-letter queue, which has the same effect as having none. Such a
+    RedrivePolicy is only stored in the key.
+    """
+    if name == REDRIVE:
+        dead_letter_queue, _ = read_redrive(value)
+        return dead_letter_queue != queue
+    return name == RETENTION
 
 
 def settings_of(queue: str, attributes: dict[str, str]) -> dict[str, Any]:
@@ -101,49 +127,62 @@ def settings_of(queue: str, attributes: dict[str, str]) -> dict[str, Any]:
     if RETENTION in attributes:
         settings |= {"ttl": int(attributes[RETENTION]), "expired": "drop"}
     if REDRIVE in attributes:
-        policy = attributes[REDRIVE] if is_setting(queue, REDRIVE, attributes[REDRIVE]) else ""
+        policy = attributes[REDRIVE]
+        if not is_setting(queue, REDRIVE, policy):
+            policy = ""  # the queue is its own dead-letter queue, which is the same as having none
         settings["dead_letter"], settings["delivery_limit"] = read_redrive(policy)
     return settings
 
 
 def initial_settings(queue: str, present: Settings, has_other_clients: bool) -> dict[str, Any]:
-    """Return the settings that a FIFO queue requires, and SQS's defaults for the settings that
-    nobody has configured. A queue that has other clients does not get the defaults."""
-    wanted = dict(_FIFO_SETTINGS) if is_fifo(queue) else {}
+    """Return the settings that CreateQueue gives a queue, whose current settings are `present`.
+
+    These are the settings that a FIFO queue requires, and SQS's defaults for the settings that
+    nobody has configured. A queue that non-SQS clients use does not get the defaults.
+    """
+    wanted: dict[str, Any] = {}
+    if is_fifo(queue):
+        wanted |= _FIFO_SETTINGS
     if has_other_clients:
         return wanted
     if not present["ttl"]:
         wanted |= settings_of(queue, {RETENTION: DEFAULTS[RETENTION]})
     if not present["dead_letter"] and present["delivery_limit"] == _NATIVE["delivery_limit"]:
-        wanted["delivery_limit"] = 0
-    return wanted if is_fifo(queue) else wanted | fair_settings(present)
+        wanted["delivery_limit"] = 0  # no limit
+    if not is_fifo(queue):
+        wanted |= fair_settings(present)
+    return wanted
 
 
 def fair_settings(present: Settings) -> dict[str, Any]:
-    """Return a standard queue's group limit, if the cluster has groups and none is configured."""
-    is_default = present.get("group_limit") == _NATIVE["group_limit"]
-    return {"group_limit": _FAIR_GROUP_LIMIT} if is_default else {}
+    """Return the setting that gives a standard queue its group limit.
+
+    The result is empty if the cluster has no groups, or if the queue's limit is not the default.
+    """
+    if present.get("group_limit") == _NATIVE["group_limit"]:
+        return {"group_limit": _FAIR_GROUP_LIMIT}
+    return {}
 
 
 def native_settings(present: Settings) -> dict[str, Any]:
-    """Return the defaults of all settings that the cluster knows."""
+    """Return raftnet's defaults for the settings in `present`, which the cluster knows."""
     return {name: value for name, value in _NATIVE.by_name().items() if name in present}
 
 
 def attributes_of(settings: dict[str, Any], arn_of: Callable[[str], str]) -> dict[str, str]:
-    """Return the attributes that are stored as settings."""
-    found = {}
+    """Return the attributes that these settings stand for. `arn_of` returns a queue's ARN."""
+    attributes = {}
     if settings.get("ttl"):
-        found[RETENTION] = str(max(1, round(settings["ttl"])))
+        attributes[RETENTION] = str(max(1, round(settings["ttl"])))
     if settings.get("dead_letter") and settings["delivery_limit"]:
-        found[REDRIVE] = json.dumps(
+        attributes[REDRIVE] = json.dumps(
             {
                 "deadLetterTargetArn": arn_of(settings["dead_letter"]),
                 "maxReceiveCount": settings["delivery_limit"],
             },
             separators=(",", ":"),
         )
-    return found
+    return attributes
 
 
 def is_same(name: str, first: str, second: str) -> bool:
@@ -157,12 +196,14 @@ def is_same(name: str, first: str, second: str) -> bool:
 
 
 def _integer(least: int, most: int, text: str, subject: str = "it") -> str:
+    """Return an integer from `least` to `most`, without leading zeros. Errors name `subject`."""
     if not (re.fullmatch("[0-9]{1,18}", text) and least <= int(text) <= most):
         raise ValueError(f"{subject} must be an integer from {least} to {most}")
     return str(int(text))
 
 
 def _word(words: tuple[str, ...], text: str) -> str:
+    """Return the one of `words` that equals the text, ignoring case."""
     for word in words:
         if word.lower() == text.lower():
             return word
@@ -170,33 +211,37 @@ def _word(words: tuple[str, ...], text: str) -> str:
 
 
 def _json_object(text: str) -> dict[str, Any]:
-    # The depth at which the parser fails depends on its caller, and a stored policy is read again.
+    """Parse a policy, which must be a JSON object."""
+    # Limit the nesting here. The depth at which the parser itself fails depends on the depth of
+    # the stack, and a stored policy must be readable again from any caller.
     if text.count("[") + text.count("{") > _POLICY_BRACKETS_MAX:
         raise ValueError(f"it must have at most {_POLICY_BRACKETS_MAX} lists and objects")
-    try:
-        found = json.loads(text) if len(text) <= _POLICY_LENGTH_MAX else None
-    except ValueError:
-        found = None
-    if not isinstance(found, dict):
+    parsed = None
+    if len(text) <= _POLICY_LENGTH_MAX:
+        with suppress(ValueError):
+            parsed = json.loads(text)
+    if not isinstance(parsed, dict):
         raise ValueError(  # noqa: TRY004
             f"it must be a JSON object of at most {_POLICY_LENGTH_MAX} characters"
         )
-    return found
+    return parsed
 
 
-def _policy(read: Callable[[str], object], text: str) -> str:
+def _policy(check: Callable[[str], object], text: str) -> str:
+    """Return a policy unchanged, if it is empty or `check` accepts it."""
     if text:
-        read(text)
+        check(text)
     return text
 
 
-def _unencrypted(off: str, text: str) -> str:
-    if text.lower() != off:
+def _unencrypted(off_value: str, text: str) -> str:
+    """Accept only `off_value`, with which an attribute turns encryption off."""
+    if text.lower() != off_value:
         raise ValueError(
             "raftnet does not encrypt data on disk; omit the attribute, and encrypt "
             "the nodes' disks"
         )
-    return off
+    return off_value
 
 
 _boolean = partial(_word, ("true", "false"))

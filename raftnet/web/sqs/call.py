@@ -27,16 +27,18 @@ _NAME_BYTES_MAX = WireConfig().queue_name_bytes_max
 
 @dataclass(slots=True)
 class Call:
-    """A parsed request. An operation may set `told`, which is passed on to its Response."""
+    """A parsed request, and the objects that its operation works with."""
 
-    service: Service  # of the request's token
+    service: Service  # the service that uses the request's token
     catalog: Catalog
     repeats: Repeats
     request: Request
     fields: Fields
-    key_id: str  # empty if the cluster has no tokens
+    key_id: str  # the access key id; empty if the cluster has no tokens
     is_https: bool
-    keep_client: Callable[[], object] = bool  # keeps `client` open while the current task runs
+    # Keeps `client` open while the current task runs. The default does nothing.
+    keep_client: Callable[[], object] = bool
+    # An operation may set this callback to learn whether its answer arrived (see `Response.told`).
     told: Callable[[bool], Awaitable[None]] | None = None
 
     @property
@@ -46,46 +48,58 @@ class Call:
 
     @property
     def prefix(self) -> bytes:
-        """The prefix to which the request's token is limited."""
-        return self.service.grant.prefix if self.service.grant else b""
+        """The prefix to which the request's token is limited; empty if there is none."""
+        if self.service.grant:
+            return self.service.grant.prefix
+        return b""
 
     @property
     def invocation_id(self) -> str:
         """The id that an SDK sends with every attempt of one call, or "" if there is none."""
-        headers = self.request.headers  # the second name is that of the SDK for PHP
-        found = headers.get("amz-sdk-invocation-id") or headers.get("aws-sdk-invocation-id", "")
-        return found if is_identifier(found) else ""
+        headers = self.request.headers
+        # The SDK for PHP uses the second header.
+        value = headers.get("amz-sdk-invocation-id") or headers.get("aws-sdk-invocation-id", "")
+        if is_identifier(value):
+            return value
+        return ""
 
     @property
     def shard(self) -> int:
         """The shard of the queue in QueueUrl, QueueName or SourceArn; 0 if there is none."""
         try:
-            name = self.fields.optional("QueueName", str) or name_in_arn(
-                self.fields.optional("SourceArn", str) or ""
-            )
-            return shard_of(
-                self.client, to_bytes(self.allowed(name) if name else self.queue_name())
-            )
+            name = self.fields.optional("QueueName", str)
+            if not name:
+                name = name_in_arn(self.fields.optional("SourceArn", str) or "")
+            if name:
+                return shard_of(self.client, to_bytes(self.allowed(name)))
+            return shard_of(self.client, to_bytes(self.queue_name()))
         except SqsError:
             return 0
 
     def queue_name(self) -> str:
         """Return the name at the end of the field QueueUrl. Raises SqsError."""
         url = self.fields.required("QueueUrl", str).rstrip("/")
-        match = _AFTER_ACCOUNT(url)  # ACCOUNT/a/b is the queue "a/b", never the queue "b"
-        name = match[1] if match else url.rpartition("/")[2]
-        if len(name) > 3 * _NAME_BYTES_MAX:  # decoding megabytes of escapes would be slow
+        match = _AFTER_ACCOUNT(url)
+        if match:
+            name = match[1]  # ACCOUNT/a/b is the queue "a/b", never the queue "b"
+        else:
+            _, _, name = url.rpartition("/")
+        # An escaped byte has 3 characters. Decoding megabytes of escapes would be slow.
+        if len(name) > 3 * _NAME_BYTES_MAX:
             raise not_found(name)
         return self.allowed(unquote(name, errors="surrogateescape"))
 
     async def queue(self) -> tuple[str, Record]:
-        """Return the name and the recent attributes of the queue in QueueUrl. Raises SqsError."""
+        """Return the name and the cached record of the queue in QueueUrl. Raises SqsError."""
         name = self.queue_name()
         return name, await self.catalog.recent(self.client, name)
 
     def allowed(self, name: str) -> str:
-        """Return the name, or raise SqsError if it cannot exist or is outside the token's prefix.
-        The nodes check the prefix too, but all tokens share the catalog's cache."""
+        """Return a queue name, or raise SqsError if it is invalid or outside the token's prefix.
+
+        The nodes check the prefix too, but they would not see a read from the catalog's cache,
+        which all tokens share.
+        """
         if not is_name(name):
             raise not_found(name)
         data = to_bytes(name)
@@ -101,15 +115,17 @@ class Call:
     def url_of(self, name: str) -> str:
         """Return a queue's URL, at the address that the client has used."""
         headers = self.request.headers
-        is_https = self.is_https or headers.get("x-forwarded-proto") == "https"
-        return (
-            f"{'https' if is_https else 'http'}://{headers.get('host', 'localhost')}/{ACCOUNT}/"
-            f"{quote(to_bytes(name), safe='')}"
-        )
+        scheme = "http"
+        if self.is_https or headers.get("x-forwarded-proto") == "https":
+            scheme = "https"
+        host = headers.get("host", "localhost")
+        escaped_name = quote(to_bytes(name), safe="")
+        return f"{scheme}://{host}/{ACCOUNT}/{escaped_name}"
 
     def arn_of(self, name: str) -> str:
         """Return a queue's ARN, in the region that the client has named."""
-        return f"arn:aws:sqs:{scope_of(self.request)[0]}:{ACCOUNT}:{printable(to_bytes(name))}"
+        region, _ = scope_of(self.request)
+        return f"arn:aws:sqs:{region}:{ACCOUNT}:{printable(to_bytes(name))}"
 
 
 def is_name(text: str) -> bool:

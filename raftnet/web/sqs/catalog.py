@@ -1,7 +1,8 @@
 """Which queues exist for SQS, and the key QUEUE/sqs that stores a queue's attributes and tags.
 
-A queue exists if it has that key, holds messages, or is a topic. Without the key it has the default
-attributes. MessageRetentionPeriod and RedrivePolicy are settings of the queue, and not in the key.
+The value of that key is the queue's *record*. A queue exists if it has a record, holds messages, or
+is a topic. Without a record it has the default attributes. MessageRetentionPeriod and RedrivePolicy
+are settings of the queue, and not in the record.
 """
 
 import json
@@ -26,6 +27,7 @@ from raftnet.wire.queueresults import Description
 
 CACHE_S = 1.0
 _CACHED_MAX = 1_000
+_DEDUP_PREFIX_LENGTH_MAX = 8
 
 
 @dataclass(frozen=True)
@@ -39,10 +41,10 @@ class Record:
     # The cluster keeps the deduplication ids of a queue that is deleted while a consumer waits.
     # The next FIFO queue of that name puts this text before its ids, so that they are all new.
     dedup_prefix: str = ""
-    needs_group_limit: bool = False  # it was created on a cluster that had no groups yet
+    needs_group_limit: bool = False  # the queue was created before the cluster had groups
 
     def number(self, name: str) -> int:
-        """Return a numeric attribute."""
+        """Return the value of a numeric attribute, or its default if it was not set."""
         return int(self.attributes.get(name) or attributes.DEFAULTS[name])
 
 
@@ -51,7 +53,7 @@ class Entry(NamedTuple):
 
     name: str
     record: Record | None  # None if the key is absent, or holds something else
-    version: int  # of the key; 0 if it is absent
+    version: int  # the key's version; 0 if the key is absent
     description: Description
 
     @property
@@ -69,12 +71,13 @@ class Catalog:
     """Reads and changes the records. All tokens share it, and each uses its own client."""
 
     def __init__(self) -> None:
-        self._cache: dict[str, tuple[Record, float]] = {}  # with the time at which it expires
-        self._deleting: list[str] = []
+        self._cache: dict[str, tuple[Record, float]] = {}  # by queue: its record and its expiry
+        self._deleting: list[str] = []  # the queues whose DeleteQueue is running
 
     async def recent(self, client: AsyncClient, name: str) -> Record:
         """Return a queue's record, at most CACHE_S old. Raises SqsError if there is no queue."""
-        cache, now = self._cache, clock()
+        cache = self._cache  # `store` may replace the dict while the lookup is in flight
+        now = clock()
         record, expires = cache.get(name, (None, 0.0))
         if name in self._deleting:
             raise not_found(name)
@@ -90,7 +93,10 @@ class Catalog:
 
     @contextmanager
     def deleting(self, name: str) -> Iterator[None]:
-        """Hide a queue from `recent`. A message sent after its purge would keep it in existence."""
+        """Hide a queue from `recent` while it is being deleted.
+
+        Otherwise a message that is sent after the purge would keep the queue in existence.
+        """
         self._deleting.append(name)
         try:
             yield
@@ -100,8 +106,11 @@ class Catalog:
     async def store(
         self, client: AsyncClient, entry: Entry, record: Record | None, settings: dict[str, Any]
     ) -> bool:
-        """Write or delete a queue's key, and change its settings, in one transaction. Returns False
-        and changes nothing if the key has changed since `entry` was read."""
+        """Store a queue's record and change its settings, in one transaction.
+
+        If `record` is None, the queue's keys are deleted. Return False, and change nothing, if the
+        record's key has changed since `entry` was read.
+        """
         if not all(name in entry.settings for name in settings):
             raise SqsError(
                 "UnsupportedOperation",
@@ -110,30 +119,35 @@ class Catalog:
                 "upgrade raftnet on all nodes",
             )
         key = _key_of(entry.name)
-        may_write = key is not None and (entry.record is not None or not entry.version)
+        holds_other_data = entry.record is None and entry.version != 0
+        may_write = key is not None and not holds_other_data
         operations: list[dict] = []
         if record is not None:
             if not may_write:
-                reason = "holds other data" if key else f"would be over {TEXT_BYTES_MAX} bytes long"
+                reason = "holds other data"
+                if key is None:
+                    reason = f"would be over {TEXT_BYTES_MAX} bytes long"
                 raise invalid(
                     f"cannot store the attributes of {shown(entry.name)}, because the "
                     f"key QUEUE/sqs {reason}: use another queue name"
                 )
             operations.append({"put": key, "value": json.dumps(asdict(record))})
-            # The cluster lists an empty queue only if it has settings.
+            # The cluster lists an empty queue only if it has settings, so set one to its own value.
             if not settings and not entry.description.configured:
                 settings = {"delivery_limit": entry.settings["delivery_limit"]}
         elif may_write:
             operations.append({"delete": key})
-            if len(to_bytes(moves := moves_key(entry.name))) <= TEXT_BYTES_MAX:
-                operations.append({"delete": moves})
+            tasks_key = moves_key(entry.name)
+            if len(to_bytes(tasks_key)) <= TEXT_BYTES_MAX:
+                operations.append({"delete": tasks_key})
         if settings:
             operations.append({"configure": entry.name, "settings": settings})
+        conditions: list[dict] = []
+        if key:
+            conditions.append({"kv": key, "version": entry.version})
         try:
             if operations:
-                await client.execute(
-                    operations, [{"kv": key, "version": entry.version}] if key else []
-                )
+                await client.execute(operations, conditions)
         except StateRefusedError as error:
             if error.status != Status.CONFLICT:
                 raise
@@ -146,31 +160,27 @@ class Catalog:
         """Set the group limit that CreateQueue could not set, if the cluster has groups by now."""
         entry = await read_entry(client, name)
         if entry.record and entry.record.needs_group_limit and "group_limit" in entry.settings:
-            await self.store(
-                client,
-                entry,
-                replace(entry.record, needs_group_limit=False),
-                attributes.fair_settings(entry.settings),
-            )
+            record = replace(entry.record, needs_group_limit=False)
+            await self.store(client, entry, record, attributes.fair_settings(entry.settings))
 
 
 async def lookup(client: AsyncClient, name: str) -> Record | None:
     """Return a queue's current record, or None if the queue does not exist."""
-    record = _read_record(name, await _item_of(client, name))
+    record = _parse_record(name, await _read_key(client, name))
     if record is None and _is_in_use(await client.queue(name).describe()):
-        return Record()
+        return Record()  # the default attributes
     return record
 
 
 async def read_entry(client: AsyncClient, name: str) -> Entry:
     """Read a queue's key, counts and settings."""
-    item = await _item_of(client, name)
-    return Entry(
-        name,
-        _read_record(name, item),
-        item.version if item else 0,
-        await client.queue(name).describe(),
-    )
+    item = await _read_key(client, name)
+    record = _parse_record(name, item)
+    version = 0
+    if item:
+        version = item.version
+    description = await client.queue(name).describe()
+    return Entry(name, record, version, description)
 
 
 def moves_key(name: str) -> str:
@@ -185,38 +195,48 @@ def not_found(name: str) -> SqsError:
     )
 
 
-def _is_in_use(found: Description) -> bool:
-    return bool(found.ready or found.delayed or found.leased or found.behind or found.subscribers)
+def _is_in_use(queue: Description) -> bool:
+    """Return whether a queue holds messages or is a topic."""
+    return bool(queue.ready or queue.delayed or queue.leased or queue.behind or queue.subscribers)
 
 
 def _key_of(name: str) -> str | None:
+    """Return the key of a queue's record, or None if the queue's name is too long for one."""
     key = reservedkeys.SQS_QUEUE.key(name)
-    return key if len(to_bytes(key)) <= TEXT_BYTES_MAX else None
+    if len(to_bytes(key)) > TEXT_BYTES_MAX:
+        return None
+    return key
 
 
-async def _item_of(client: AsyncClient, name: str) -> KeyItem | None:
+async def _read_key(client: AsyncClient, name: str) -> KeyItem | None:
+    """Read the key of a queue's record. Return None if there is no such key."""
     key = _key_of(name)
-    return await client.kv_get(key) if key else None
+    if key is None:
+        return None
+    return await client.kv_get(key)
 
 
-def _read_record(name: str, item: KeyItem | None) -> Record | None:
-    """Parse a key's value. Any program can write the key, so it is checked like a request."""
+def _parse_record(name: str, item: KeyItem | None) -> Record | None:
+    """Return the record in a queue's key, or None if the key is absent or holds other data.
+
+    Any program can write the key, so its value is checked like a request.
+    """
     if item is None:
         return None
     try:
-        found = read_fields(item.value)
-        prefix = found.optional("dedup_prefix", str) or ""
-        if None in (found.optional("attributes", dict), found.optional("tags", dict)) or (
-            len(prefix) > 8 or not prefix.isascii()
-        ):
+        fields = read_fields(item.value)
+        prefix = fields.optional("dedup_prefix", str) or ""
+        if fields.optional("attributes", dict) is None or fields.optional("tags", dict) is None:
+            return None
+        if len(prefix) > _DEDUP_PREFIX_LENGTH_MAX or not prefix.isascii():
             return None
         return Record(
-            attributes.checked(name, found.mapping("attributes", str)),
-            found.mapping("tags", str),
-            found.required("created", int),
-            found.required("modified", int),
+            attributes.checked(name, fields.mapping("attributes", str)),
+            fields.mapping("tags", str),
+            fields.required("created", int),
+            fields.required("modified", int),
             prefix,
-            bool(found.optional("needs_group_limit", bool)),
+            bool(fields.optional("needs_group_limit", bool)),
         )
     except SqsError:
         return None
