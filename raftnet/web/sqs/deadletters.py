@@ -1,7 +1,9 @@
 """ListDeadLetterSourceQueues, and message move tasks.
 
-A task is a series of redrives by the web process that started it. The key QUEUE/sqs-moves has a
-queue's recent tasks, the newest first, so that every web process can list and cancel them.
+A *task* moves the messages of a dead-letter queue back to their sources, or to another queue. It is
+a series of redrives, or *steps*, by the web process that started it. The key QUEUE/sqs-moves has a
+queue's recent tasks, the newest first, so that every web process can list and cancel them. A task
+is stored in the JSON form in which SQS lists it, plus the time of its last progress.
 """
 
 import asyncio
@@ -26,10 +28,15 @@ from raftnet.web.sqs.fields import Object, read_fields
 from raftnet.wire.commands import Status
 
 SILENCE_S_MAX = 60.0  # a task that has stored no progress for this long has lost its process
-_TASKS_MAX, _KEEP_S, _RATE_MAX = 10, 14 * 86_400, 500
+_TASKS_MAX = 10  # how many tasks are stored for a queue
+_KEEP_S = 14 * 86_400  # the time to live of their key
+_RATE_MAX = 500  # messages per second
 _STEP_MAX = MachineConfig().redrive_count_max
-_MOVED, _TO_MOVE = "ApproximateNumberOfMessagesMoved", "ApproximateNumberOfMessagesToMove"
-_RATE, _UPDATED = "MaxNumberOfMessagesPerSecond", "updated"
+# Fields of a task.
+_MOVED = "ApproximateNumberOfMessagesMoved"
+_TO_MOVE = "ApproximateNumberOfMessagesToMove"
+_RATE = "MaxNumberOfMessagesPerSecond"
+_UPDATED = "updated"  # the Unix time of its last progress; never shown to clients
 _LOG = logging.getLogger(__name__)
 _RUNNING: set[asyncio.Task[None]] = set()  # the event loop has only weak references
 
@@ -37,14 +44,16 @@ _RUNNING: set[asyncio.Task[None]] = set()  # the event loop has only weak refere
 async def list_source_queues(call: Call) -> Object:
     """Return the URLs of the queues whose RedrivePolicy names this one."""
     name, _ = await call.queue()
-    return {"queueUrls": []} | await queues.page_of(
+    page = await queues.page_of(
         call, "queueUrls", lambda after: queues.sources_of(call, name, after)
     )
+    return {"queueUrls": []} | page  # this answer has the field even if there are no queues
 
 
 async def start_task(call: Call) -> Object:
     """Begin to move the messages that a dead-letter queue holds now."""
-    source, target = await _queue_in(call, "SourceArn"), ""
+    source = await _queue_in(call, "SourceArn")
+    target = ""  # without a target, each message returns to the queue that it came from
     task: Object = {"SourceArn": call.arn_of(source)}
     if call.fields.optional("DestinationArn", str):
         target = await _queue_in(call, "DestinationArn")
@@ -54,20 +63,19 @@ async def start_task(call: Call) -> Object:
                 "DestinationArn must be another queue of the same type (FIFO or "
                 f"standard), not {shown(target)}"
             )
-    if rate := call.fields.number(_RATE, 1, _RATE_MAX, 0):
+    rate = call.fields.number(_RATE, 1, _RATE_MAX, default=0)
+    if rate:
         task[_RATE] = rate
-    if not [name async for page in queues.sources_of(call, source, b"") for name in page]:
+    is_dead_letter_queue = False
+    async for names in queues.sources_of(call, source, after=b""):
+        if names:
+            is_dead_letter_queue = True
+    if not is_dead_letter_queue:
         raise invalid(
             f"{shown(source)} is not a dead-letter queue: give a SourceArn that is in "
             "the RedrivePolicy of a queue"
         )
-    # A retry by the SDK gets the same handle, and so finds its task.
-    task_id = uuid.uuid5(uuid.NAMESPACE_OID, call.invocation_id or str(uuid.uuid4()))
-    handle = base64.b64encode(
-        json.dumps(
-            {"taskId": str(task_id), "sourceArn": task["SourceArn"]}, separators=(",", ":")
-        ).encode()
-    ).decode()
+    handle = _task_handle(call, task["SourceArn"])
     counts = await call.client.queue(source).describe()
     task |= {
         "TaskHandle": handle,
@@ -79,7 +87,7 @@ async def start_task(call: Call) -> Object:
     }
 
     def add(tasks: list[Object]) -> list[Object]:
-        if any(each["TaskHandle"] == handle for each in tasks):
+        if any(stored["TaskHandle"] == handle for stored in tasks):  # this call is a retry
             return tasks
         if tasks and tasks[0]["Status"] == "RUNNING":
             raise invalid(
@@ -89,7 +97,8 @@ async def start_task(call: Call) -> Object:
         return [task, *tasks[: _TASKS_MAX - 1]]
 
     async def begin() -> None:
-        if (await _update(call, source, add))[0] is task:
+        tasks = await _update_tasks(call, source, add)
+        if tasks[0] is task:  # this call has added the task, and not an earlier attempt
             running = asyncio.create_task(_run(call, source, target, task))
             _RUNNING.add(running)
             running.add_done_callback(_RUNNING.discard)
@@ -98,20 +107,26 @@ async def start_task(call: Call) -> Object:
     return {"TaskHandle": handle}
 
 
+def _task_handle(call: Call, source_arn: str) -> str:
+    """Return the handle of a new task. An SDK's retry gets the same one, and so finds its task."""
+    task_id = uuid.uuid5(uuid.NAMESPACE_OID, call.invocation_id or str(uuid.uuid4()))
+    text = json.dumps({"taskId": str(task_id), "sourceArn": source_arn}, separators=(",", ":"))
+    return base64.b64encode(text.encode()).decode()
+
+
 async def list_tasks(call: Call) -> Object:
     """Return the recent tasks of a queue, the newest first."""
     source = await _queue_in(call, "SourceArn")
-    tasks, _ = await _read(call, source)
-    return {
-        "Results": [
-            {
-                name: value
-                for name, value in task.items()
-                if name != _UPDATED and (name != "TaskHandle" or task["Status"] == "RUNNING")
-            }
-            for task in tasks[: call.fields.number("MaxResults", 1, _TASKS_MAX, 1)]
-        ]
-    }
+    tasks, _ = await _read_tasks(call, source)
+    limit = call.fields.number("MaxResults", 1, _TASKS_MAX, default=1)
+    results = []
+    for task in tasks[:limit]:
+        result = dict(task)
+        del result[_UPDATED]
+        if task["Status"] != "RUNNING":
+            del result["TaskHandle"]
+        results.append(result)
+    return {"Results": results}
 
 
 async def cancel_task(call: Call) -> Object:
@@ -124,9 +139,8 @@ async def cancel_task(call: Call) -> Object:
             f"{shown(handle)} is not a task handle: use the TaskHandle that "
             "StartMessageMoveTask returned"
         ) from None
-    task = await _change(
-        call, await _queue_in(call, "SourceArn", arn), handle, {"Status": "CANCELLED"}
-    )
+    source = await _queue_in(call, "SourceArn", arn)
+    task = await _change_task(call, source, handle, {"Status": "CANCELLED"})
     if task is None:
         raise SqsError(
             "ResourceNotFoundException",
@@ -138,8 +152,13 @@ async def cancel_task(call: Call) -> Object:
 
 
 async def _queue_in(call: Call, field: str, arn: str = "") -> str:
-    """Return the name of the existing queue whose ARN is given, or else is in the field."""
-    name = name_in_arn(arn := arn or call.fields.required(field, str))
+    """Return the name of the queue with this ARN, which is by default the request's `field`.
+
+    Raises SqsError unless the queue exists.
+    """
+    if not arn:
+        arn = call.fields.required(field, str)
+    name = name_in_arn(arn)
     if not name:
         raise invalid(f"{field} must be the QueueArn of a queue, not {shown(arn)}")
     if not is_name(name) or await lookup(call.client, call.allowed(name)) is None:
@@ -154,17 +173,20 @@ async def _queue_in(call: Call, field: str, arn: str = "") -> str:
 async def _run(call: Call, source: str, target: str, task: Object) -> None:
     """Move the messages step by step, until the stored task is no longer running."""
 
-    async def is_running(changes: Object, progress: int | None = None) -> bool:
-        stored = await _change(call, source, task["TaskHandle"], changes, progress)
+    async def update(changes: Object, progress: int | None = None) -> bool:
+        """Update the stored task, and return whether it is still running."""
+        stored = await _change_task(call, source, task["TaskHandle"], changes, progress)
         return stored is not None and stored["Status"] == "RUNNING"
 
     call.keep_client()
-    rate, moved = task.get(_RATE), 0
+    rate = task.get(_RATE)
+    moved = 0
     try:
-        while await is_running({}):
+        while await update(changes={}):  # only checks that the task has not been cancelled
             count, changes = await _step(call, source, target, task[_TO_MOVE] - moved, rate)
             moved += count
-            if await is_running(changes, moved) and rate:
+            is_running = await update(changes, progress=moved)
+            if is_running and rate:
                 await asyncio.sleep(count / rate)
     except (RaftnetError, SqsError) as error:
         _LOG.warning("the message move task of %s has stopped: %s", shown(source), error)
@@ -173,84 +195,106 @@ async def _run(call: Call, source: str, target: str, task: Object) -> None:
 async def _step(
     call: Call, source: str, target: str, left: int, rate: int | None
 ) -> tuple[int, Object]:
-    """Move some of the messages that are left. Returns their number, and the task's new status."""
+    """Move up to `left` messages, and no more than `rate`, with one redrive.
+
+    Return the number of moved messages, and the changes to the task's status. The changes are empty
+    if the task continues.
+    """
     try:
         if target and await lookup(call.client, target) is None:
             return 0, _failed("AWS.SimpleQueueService.NonExistentQueue")
-        count = await call.client.queue(source).redrive(target, min(rate or _STEP_MAX, left))
+        limit = min(rate or _STEP_MAX, left)
+        count = await call.client.queue(source).redrive(target, limit)
     except RaftnetError as error:
         return 0, _failed(str(error))
-    if count.in_vain and not count:
+    if count.in_vain and not count:  # messages were examined, but none could be moved
         return 0, _failed("CouldNotDetermineMessageSource")
-    return count, {} if 0 < count < left else {"Status": "COMPLETED"}
+    if 0 < count < left:
+        return count, {}
+    return count, {"Status": "COMPLETED"}
 
 
 def _failed(reason: str) -> Object:
+    """Return the fields that mark a task as failed."""
     return {"Status": "FAILED", "FailureReason": reason}
 
 
 # --- the stored tasks
 
 
-async def _change(
+async def _change_task(
     call: Call, source: str, handle: str, changes: Object, moved: int | None = None
 ) -> Object | None:
-    """Apply the changes to a task if it is running, and store its progress. Returns the task."""
+    """Change the stored task with this handle. Return it, or None if there is no such task.
+
+    `changes` apply only if the task is running. `moved`, the number of messages moved so far, is
+    stored in any case, unless it is None.
+    """
 
     def changed(task: Object) -> Object:
-        progress = {} if moved is None else {_MOVED: moved, _UPDATED: time.time()}
-        return task | progress | (changes if task["Status"] == "RUNNING" else {})
+        if task["TaskHandle"] != handle:
+            return task
+        if moved is not None:
+            task = task | {_MOVED: moved, _UPDATED: time.time()}
+        if task["Status"] == "RUNNING":
+            task = task | changes
+        return task
 
-    tasks = await _update(
-        call,
-        source,
-        lambda tasks: [changed(task) if task["TaskHandle"] == handle else task for task in tasks],
-    )
-    return next((task for task in tasks if task["TaskHandle"] == handle), None)
+    tasks = await _update_tasks(call, source, lambda tasks: [changed(task) for task in tasks])
+    for task in tasks:
+        if task["TaskHandle"] == handle:
+            return task
+    return None
 
 
-async def _update(
+async def _update_tasks(
     call: Call, source: str, change: Callable[[list[Object]], list[Object]]
 ) -> list[Object]:
-    """Store and return the changed tasks. Repeats if another change wins."""
+    """Apply `change` to a queue's list of tasks, and store and return the result.
+
+    If another request writes the list in the meantime, start again with the new list.
+    """
+    key = moves_key(source)
     while True:
-        tasks, version = await _read(call, source)
-        if (changed := change(tasks)) == tasks:
+        tasks, version = await _read_tasks(call, source)
+        changed = change(tasks)
+        if changed == tasks:
             return tasks
+        put = {"put": key, "value": json.dumps({"tasks": changed}), "ttl": _KEEP_S}
+        if_unchanged = {"kv": key, "version": version}
         try:
-            await call.client.execute(
-                [
-                    {
-                        "put": moves_key(source),
-                        "value": json.dumps({"tasks": changed}),
-                        "ttl": _KEEP_S,
-                    }
-                ],
-                [{"kv": moves_key(source), "version": version}],
-            )
+            await call.client.execute([put], [if_unchanged])
             return changed
         except StateRefusedError as error:
             if error.status != Status.CONFLICT:
                 raise
 
 
-async def _read(call: Call, source: str) -> tuple[list[Object], int]:
-    """Return a queue's tasks, and the version of their key. Any program can write that key."""
+async def _read_tasks(call: Call, source: str) -> tuple[list[Object], int]:
+    """Return a queue's tasks, and the version of their key, which is 0 if the key is absent.
+
+    Any program can write that key, so this raises SqsError if it holds other data.
+    """
     item = await call.client.kv_get(moves_key(source))
     if item is None:
         return [], 0
     with suppress(SqsError):
-        found = read_fields(item.value).required("tasks", list)
-        if all(
-            isinstance(task, dict)
-            and {"TaskHandle", "Status"} <= task.keys()
-            and isinstance(task.get(_UPDATED), float)
-            for task in found
-        ):
-            if found[0]["Status"] == "RUNNING" and time.time() > found[0][_UPDATED] + SILENCE_S_MAX:
-                found[0] |= _failed("its web process has stopped: start another task")
-            return found, item.version
+        tasks = read_fields(item.value).required("tasks", list)
+        if all(_is_task(task) for task in tasks):
+            newest = tasks[0]
+            if newest["Status"] == "RUNNING" and time.time() > newest[_UPDATED] + SILENCE_S_MAX:
+                newest.update(_failed("its web process has stopped: start another task"))
+            return tasks, item.version
     raise invalid(
         f"the key {shown(moves_key(source))} holds other data than message move tasks: "
         "delete it, or use `raftnet redrive`"
+    )
+
+
+def _is_task(value: object) -> bool:
+    """Return whether a JSON value has the fields that every stored task has."""
+    return (
+        isinstance(value, dict)
+        and {"TaskHandle", "Status"} <= value.keys()
+        and isinstance(value.get(_UPDATED), float)
     )

@@ -1,4 +1,8 @@
-"""The SQS operations on queues: create, list, describe, change, tag, purge and delete."""
+"""The SQS operations on queues: create, list, describe, change, tag, purge and delete.
+
+A queue's *record* has its attributes and tags, and is stored in a key. An `Entry` is that record
+together with the queue's counts and settings (catalog.py).
+"""
 
 import asyncio
 import re
@@ -23,9 +27,14 @@ from raftnet.wire.commands import Status
 from raftnet.wire.fields import TEXT_BYTES_MAX
 
 _NAME = re.compile(r"(?=.{1,80}\Z)[A-Za-z0-9_-]+(\.fifo)?").fullmatch
+# A NextToken is the last listed name, in hexadecimal.
 _TOKEN = re.compile(rf"(?:[0-9a-f]{{2}}){{1,{TEXT_BYTES_MAX}}}").fullmatch
-_LISTED_MAX, _PAGE = 1_000, 100
-_TAGS_MAX, _TAG_KEY_MAX, _TAG_VALUE_MAX = 50, 128, 256
+_LISTED_MAX = 1_000  # the most queues in one answer
+_PAGE = 100  # how many names are read from the cluster at a time
+_TAGS_MAX = 50
+_TAG_KEY_MAX = 128
+_TAG_VALUE_MAX = 256
+# The attributes that can be read, but not set.
 _REPORTED = (
     "ApproximateNumberOfMessages",
     "ApproximateNumberOfMessagesNotVisible",
@@ -46,50 +55,58 @@ async def create_queue(call: Call) -> Object:
             "QueueName must have 1 to 80 ASCII letters, digits, hyphens and underscores, "
             f"and may end in .fifo, but it is {shown(name)}"
         )
-    name, given = call.allowed(name), call.fields.mapping("Attributes", str)
-    if (given.get(FIFO, "").lower() == "true") != is_fifo(name):
+    name = call.allowed(name)
+    given = call.fields.mapping("Attributes", str)
+    has_fifo_attribute = given.get(FIFO, "").lower() == "true"
+    if has_fifo_attribute != is_fifo(name):
         raise invalid(
             "a FIFO queue needs both a name that ends in .fifo and the attribute "
             "FifoQueue=true: give both or neither"
         )
     given = attributes.checked(name, given)
     given.pop(FIFO, None)
-    tags = _with_tags(Record(), call.fields.mapping("tags", str)).tags
+    tags = _with_tags(Record(), call.fields.mapping("tags", str)).tags  # checks the tags
     await _check_dead_letter_queue(call, name, given)
-    while True:
+    while True:  # repeats if another request changes the record in the meantime
         entry = await read_entry(call.client, name)
         if entry.record is not None and entry.description.configured:
             _check_same(call, entry, given)
             break
         is_shared = await _has_other_clients(call, entry)
         settings = attributes.initial_settings(name, entry.settings, is_shared)
-        record = _with_tags(_with_attributes(name, _record_of(entry), given), tags)
+        record = _with_attributes(name, _record_or_new(entry), given)
+        record = _with_tags(record, tags)
         if not is_shared and "group_limit" not in entry.settings:
             record = replace(record, needs_group_limit=True)
         if is_fifo(name) and not entry.exists and entry.description.dedup_ids:
             record = replace(record, dedup_prefix=secrets.token_hex(4))
-        if await call.catalog.store(
-            call.client, entry, record, settings | attributes.settings_of(name, given)
-        ):
+        settings |= attributes.settings_of(name, given)
+        if await call.catalog.store(call.client, entry, record, settings):
             break
     return {"QueueUrl": call.url_of(name)}
 
 
 async def _has_other_clients(call: Call, entry: Entry) -> bool:
-    """Return whether clients use the queue without its key, and may rely on its settings."""
-    knows_waiters = "group_limit" in entry.settings  # both came with state version 4
-    if entry.exists or not entry.description.waiting or not knows_waiters:
-        return entry.exists and entry.record is None
-    # A ReceiveMessage may still be waiting at a queue that was deleted.
-    return any(
-        waiter.consumer.partition(b" ")[0] != b"sqs"
-        for waiter in await call.client.queue(entry.name).waiters()
-    )
+    """Return whether clients use the queue without a record, and so may rely on its settings."""
+    if entry.exists:
+        return entry.record is None
+    can_list_waiters = "group_limit" in entry.settings  # both came with state version 4
+    if not entry.description.waiting or not can_list_waiters:
+        return False
+    # SQS's own consumers do not count: a ReceiveMessage may still be waiting at a deleted queue.
+    for waiter in await call.client.queue(entry.name).waiters():
+        first_word, _, _ = waiter.consumer.partition(b" ")
+        if first_word != b"sqs":
+            return True
+    return False
 
 
 def _check_same(call: Call, entry: Entry, given: dict[str, str]) -> None:
+    """Raise SqsError unless the existing queue has the given values of these attributes."""
     present = _attributes_of(call, entry)
-    as_reported = attributes.attributes_of(attributes.settings_of(entry.name, given), call.arn_of)
+    # Attributes that are stored as settings are compared in the form in which they are reported.
+    given_settings = attributes.settings_of(entry.name, given)
+    as_reported = attributes.attributes_of(given_settings, call.arn_of)
     for name, value in (given | as_reported).items():
         if not attributes.is_same(name, value, present.get(name, "")):
             raise SqsError(
@@ -101,6 +118,7 @@ def _check_same(call: Call, entry: Entry, given: dict[str, str]) -> None:
 
 
 async def _check_dead_letter_queue(call: Call, name: str, given: dict[str, str]) -> None:
+    """Raise SqsError if a RedrivePolicy in `given` names a missing queue or one of another type."""
     target, _ = attributes.read_redrive(given.get(REDRIVE, ""))
     if target in ("", name):
         return
@@ -125,14 +143,19 @@ async def get_queue_url(call: Call) -> Object:
 
 async def list_queues(call: Call) -> Object:
     """Return the URLs of up to 1,000 queues, sorted by name."""
-    prefix = (call.fields.optional("QueueNamePrefix", str) or "").encode("utf-8", "surrogatepass")
-    return await page_of(call, "QueueUrls", lambda after: _existing(call, prefix, after))
+    prefix_text = call.fields.optional("QueueNamePrefix", str) or ""
+    prefix = prefix_text.encode("utf-8", "surrogatepass")
+    return await page_of(call, "QueueUrls", lambda after: _existing_names(call, prefix, after))
 
 
 async def page_of(call: Call, field: str, names_after: Callable[[bytes], _Pages]) -> Object:
-    """Return the answer to a listing of queues, whose URLs are in `field` unless there are none."""
+    """Return the answer to a listing of queues, according to its MaxResults and NextToken.
+
+    `names_after(name)` yields pages of the sorted queue names that follow `name`. The answer has
+    their URLs in `field`, which is left out if there are none.
+    """
     fields = call.fields
-    limit = fields.number("MaxResults", 1, _LISTED_MAX, _LISTED_MAX)
+    limit = fields.number("MaxResults", 1, _LISTED_MAX, default=_LISTED_MAX)
     token = fields.optional("NextToken", str) or ""
     if token and not _TOKEN(token):
         raise invalid(f"NextToken must come from an earlier listing, but it is {shown(token)}")
@@ -142,47 +165,58 @@ async def page_of(call: Call, field: str, names_after: Callable[[bytes], _Pages]
             names += page
             if len(names) > limit:
                 break
-    found: Object = {}
+    answer: Object = {}
     if names:
-        found[field] = [call.url_of(as_text(name)) for name in names[:limit]]
+        answer[field] = [call.url_of(as_text(name)) for name in names[:limit]]
     if len(names) > limit and fields.optional("MaxResults", int) is not None:
-        found["NextToken"] = names[limit - 1].hex()
-    return found
+        answer["NextToken"] = names[limit - 1].hex()
+    return answer
 
 
-async def _existing(call: Call, prefix: bytes, after: bytes) -> _Pages:
-    """Yield pages of the names that start with `prefix` and follow `after`."""
+async def _existing_names(call: Call, prefix: bytes, after: bytes) -> _Pages:
+    """Yield pages of the names of existing queues that start with `prefix` and follow `after`."""
     if len(prefix) > TEXT_BYTES_MAX:
         return
-    if after < prefix:  # the cluster lists only the names after the one that it is given
+    if after < prefix:
+        # Skip to the prefix. The cluster lists only the names after the one that it is given, so a
+        # queue whose name equals the prefix is looked up separately.
         after = prefix
-        if prefix.startswith(call.prefix) and await _exists(call, prefix, 0):
+        if prefix.startswith(call.prefix) and await _exists(call, prefix, ready=0):
             yield [prefix]
     while True:
         rows, after = await queues_page(call.client, after, _PAGE, prefix)
-        rows = [row for row in rows if row[0].startswith(prefix)]
-        found = await asyncio.gather(*[_exists(call, *row) for row in rows])
-        yield [name for (name, _), exists in zip(rows, found, strict=True) if exists]
+        rows = [(name, ready) for name, ready in rows if name.startswith(prefix)]
+        verdicts = await asyncio.gather(*[_exists(call, name, ready) for name, ready in rows])
+        yield [name for (name, _), exists in zip(rows, verdicts, strict=True) if exists]
         if not after or not after.startswith(prefix):
             return
 
 
 async def _exists(call: Call, name: bytes, ready: int) -> bool:
-    return bool(ready) or await lookup(call.client, as_text(name)) is not None
+    """Return whether SQS clients see a queue that is known to have `ready` ready messages."""
+    if ready:
+        return True
+    return await lookup(call.client, as_text(name)) is not None
 
 
 async def sources_of(call: Call, target: str, after: bytes) -> _Pages:
-    """Yield pages of the names after `after` whose RedrivePolicy names the target. They are all on
-    the target's shard."""
+    """Yield pages of the names, after `after`, of the queues whose dead-letter queue is `target`.
+
+    Only the target's shard is searched, because those queues are all on it.
+    """
 
     async def is_source(name: bytes) -> bool:
-        settings = Settings((await call.client.queue(as_text(name)).describe()).settings)
+        description = await call.client.queue(as_text(name)).describe()
+        settings = Settings(description.settings)
         return bool(settings["delivery_limit"]) and settings["dead_letter"] == target
 
     while True:
-        rows, after = await queues_page(call.client, after, _PAGE, b"", to_bytes(target))
-        found = await asyncio.gather(*[is_source(name) for name, _ in rows])
-        yield [name for (name, _), is_one in zip(rows, found, strict=True) if is_one]
+        rows, after = await queues_page(
+            call.client, after, _PAGE, prefix=b"", beside=to_bytes(target)
+        )
+        names = [name for name, _ in rows]
+        verdicts = await asyncio.gather(*[is_source(name) for name in names])
+        yield [name for name, verdict in zip(names, verdicts, strict=True) if verdict]
         if not after:
             return
 
@@ -196,16 +230,20 @@ async def get_queue_attributes(call: Call) -> Object:
                 "InvalidAttributeName",
                 f"a queue has no attribute {shown(name)}: request All to see its attributes",
             )
-    await call.service.acks.settled(shard=call.shard)
-    found = _attributes_of(call, await _entry(call))
+    await call.service.acks.settled(shard=call.shard)  # pending acknowledgements change the counts
+    values = _attributes_of(call, await _existing_entry(call))
     if "All" not in names:
-        found = {name: found[name] for name in names if name in found}
-    return {"Attributes": found} if found else {}
+        values = {name: values[name] for name in names if name in values}
+    if not values:
+        return {}
+    return {"Attributes": values}
 
 
 def _attributes_of(call: Call, entry: Entry) -> dict[str, str]:
-    record, counts = entry.record or Record(), entry.description
-    reported = (
+    """Return all attributes of a queue, including the defaults and the read-only ones."""
+    record = entry.record or Record()
+    counts = entry.description
+    reported = (  # in the order of _REPORTED
         counts.ready + counts.behind,
         counts.leased,
         counts.delayed,
@@ -213,13 +251,13 @@ def _attributes_of(call: Call, entry: Entry) -> dict[str, str]:
         record.modified,
         call.arn_of(entry.name),
     )
-    return (
-        attributes.DEFAULTS
-        | (attributes.FIFO_DEFAULTS if is_fifo(entry.name) else {})
-        | record.attributes
-        | attributes.attributes_of(entry.settings, call.arn_of)
-        | dict(zip(_REPORTED, map(str, reported), strict=True))
-    )
+    values = dict(attributes.DEFAULTS)
+    if is_fifo(entry.name):
+        values |= attributes.FIFO_DEFAULTS
+    values |= record.attributes
+    values |= attributes.attributes_of(entry.settings, call.arn_of)
+    values |= dict(zip(_REPORTED, map(str, reported), strict=True))
+    return values
 
 
 async def set_queue_attributes(call: Call) -> Object:
@@ -235,6 +273,10 @@ async def set_queue_attributes(call: Call) -> Object:
 
 
 def _with_attributes(queue: str, record: Record, given: dict[str, str]) -> Record:
+    """Return the record with the given attributes, and with a new modification time.
+
+    Attributes that are empty, or are stored as settings, are left out.
+    """
     stored = {
         name: value
         for name, value in (record.attributes | given).items()
@@ -248,8 +290,10 @@ def _with_attributes(queue: str, record: Record, given: dict[str, str]) -> Recor
 
 async def list_queue_tags(call: Call) -> Object:
     """Return a queue's tags."""
-    tags = ((await _entry(call)).record or Record()).tags
-    return {"Tags": tags} if tags else {}
+    entry = await _existing_entry(call)
+    if entry.record is None or not entry.record.tags:
+        return {}
+    return {"Tags": entry.record.tags}
 
 
 async def tag_queue(call: Call) -> Object:
@@ -257,7 +301,7 @@ async def tag_queue(call: Call) -> Object:
     tags = call.fields.mapping("Tags", str)
     if not tags:
         raise missing("Tags")
-    return await _update(call, lambda record: _with_tags(record, tags), {})
+    return await _update(call, lambda record: _with_tags(record, tags), given={})
 
 
 async def untag_queue(call: Call) -> Object:
@@ -265,16 +309,16 @@ async def untag_queue(call: Call) -> Object:
     keys = set(call.fields.texts("TagKeys"))
     if not keys:
         raise missing("TagKeys")
-    return await _update(
-        call,
-        lambda record: replace(
-            record, tags={key: value for key, value in record.tags.items() if key not in keys}
-        ),
-        {},
-    )
+
+    def without_tags(record: Record) -> Record:
+        remaining = {key: value for key, value in record.tags.items() if key not in keys}
+        return replace(record, tags=remaining)
+
+    return await _update(call, without_tags, given={})
 
 
 def _with_tags(record: Record, added: dict[str, str]) -> Record:
+    """Return the record with these tags added. Raises SqsError if the tags exceed a limit."""
     tags = record.tags | added
     if len(tags) > _TAGS_MAX:
         raise invalid(f"a queue can have at most {_TAGS_MAX} tags, not {len(tags)}: remove some")
@@ -291,15 +335,16 @@ def _with_tags(record: Record, added: dict[str, str]) -> Record:
 
 
 async def purge_queue(call: Call) -> Object:
-    """Remove all messages, including those in flight. A FIFO queue forgets its deduplication ids
-    too, because ids expire when their window is shortened."""
-    entry = await _entry(call)
+    """Remove all messages, including those in flight, and a FIFO queue's deduplication ids."""
+    entry = await _existing_entry(call)
     await call.client.queue(entry.name).purge(leased=True)
     if is_fifo(entry.name) and (entry.description.configured or entry.description.dedup_ids):
+        # Ids expire when their window is shortened. So set the window to 0, and then restore it.
+        window = entry.settings["dedup_window"]
         await call.client.execute(
             [
-                {"configure": entry.name, "settings": {"dedup_window": window}}
-                for window in (0, entry.settings["dedup_window"])
+                {"configure": entry.name, "settings": {"dedup_window": 0}},
+                {"configure": entry.name, "settings": {"dedup_window": window}},
             ]
         )
     return {}
@@ -307,7 +352,7 @@ async def purge_queue(call: Call) -> Object:
 
 async def delete_queue(call: Call) -> Object:
     """Remove a queue's subscriptions, messages, settings and key."""
-    entry = await _entry(call)
+    entry = await _existing_entry(call)
     if entry.description.subscribers:
         raise SqsError(
             "UnsupportedOperation",
@@ -320,10 +365,13 @@ async def delete_queue(call: Call) -> Object:
 
 
 async def _remove(call: Call, entry: Entry) -> None:
-    """Remove the key last, so that a retry finds the queue, and a concurrent CreateQueue cannot
-    leave a key without settings."""
+    """Remove a queue's subscriptions, then its messages and settings, and then its key.
+
+    The key is last so that a retry still finds the queue, and so that a concurrent CreateQueue
+    cannot leave a key without settings.
+    """
     queue = call.client.queue(entry.name)
-    if "group_limit" in entry.settings:  # topics also came with state version 4
+    if "group_limit" in entry.settings:  # the cluster has topics: both came with state version 4
         for topic, _ in await call.client.subscriptions(queue=entry.name):
             await queue.unsubscribe(topic)
     while True:
@@ -334,8 +382,9 @@ async def _remove(call: Call, entry: Entry) -> None:
         except StateRefusedError as error:
             if error.status != Status.IN_USE:
                 raise
-            settings = attributes.native_settings(entry.settings)  # a consumer waits
-        if await call.catalog.store(call.client, entry, None, settings):
+            # A waiting consumer prevents the deletion, so reset the queue's settings instead.
+            settings = attributes.native_settings(entry.settings)
+        if await call.catalog.store(call.client, entry, None, settings):  # deletes the key
             return
         entry = await read_entry(call.client, entry.name)
 
@@ -343,7 +392,7 @@ async def _remove(call: Call, entry: Entry) -> None:
 # --- reading and changing a queue's record
 
 
-async def _entry(call: Call) -> Entry:
+async def _existing_entry(call: Call) -> Entry:
     """Return the current state of the queue in QueueUrl. Raises SqsError if there is none."""
     entry = await read_entry(call.client, call.queue_name())
     if not entry.exists:
@@ -351,16 +400,21 @@ async def _entry(call: Call) -> Entry:
     return entry
 
 
-def _record_of(entry: Entry) -> Record:
+def _record_or_new(entry: Entry) -> Record:
+    """Return the queue's record, or a new one if it has none."""
     now = int(time.time())
     return entry.record or Record(created=now, modified=now)
 
 
 async def _update(call: Call, change: Callable[[Record], Record], given: dict[str, str]) -> Object:
-    """Store the changed record and the settings of `given`. Repeats if another change wins."""
+    """Apply `change` to the record of the queue in QueueUrl, and return an empty answer.
+
+    The settings that the attributes in `given` stand for are stored together with the record. If
+    another request changes the record in the meantime, start again.
+    """
     while True:
-        entry = await _entry(call)
-        if await call.catalog.store(
-            call.client, entry, change(_record_of(entry)), attributes.settings_of(entry.name, given)
-        ):
+        entry = await _existing_entry(call)
+        record = change(_record_or_new(entry))
+        settings = attributes.settings_of(entry.name, given)
+        if await call.catalog.store(call.client, entry, record, settings):
             return {}
