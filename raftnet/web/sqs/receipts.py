@@ -1,7 +1,9 @@
 """DeleteMessage, ChangeMessageVisibility, and their batches. A receipt handle is ID:DELIVERY.
 
-On a standard queue, a receipt works until its message is delivered again. Most receipts are on
-time, so the ordinary command is sent first, and a SETTLE only for those that it finds stale.
+On a standard queue, a receipt works until its message is delivered again, even if its lease has
+expired. Only the command SETTLE accepts such a *late* receipt; to ACK and EXTEND it is *stale*.
+Most receipts are on time, so the ordinary command is sent first, and a SETTLE only for the receipts
+that this finds stale.
 """
 
 from collections import defaultdict
@@ -22,15 +24,16 @@ from raftnet.web.sqs.fields import Fields, Object, batch_result
 from raftnet.wire.queueresults import Outcome
 from raftnet.wire.receives import Settle
 
-_Receipt = tuple[int, int]
+_Receipt = tuple[int, int]  # message id, delivery number
 _Outcomes = dict[str, Object | SqsError]  # by the Id of the entry
+# Sends one command for some receipts, and returns the outcome of each.
 _Send = Callable[[list[_Receipt]], Awaitable[list[Outcome]]]
 _REASON = "ChangeMessageVisibility to 0"
 
 
 async def delete_message(call: Call) -> Object:
     """Acknowledge one message."""
-    return _only(await _delete(call, {"": call.fields}))
+    return _single_result(await _delete(call, {"": call.fields}))
 
 
 async def delete_message_batch(call: Call) -> Object:
@@ -40,15 +43,19 @@ async def delete_message_batch(call: Call) -> Object:
 
 async def change_message_visibility(call: Call) -> Object:
     """Change when the lease of one message ends."""
-    return _only(await _change(call, {"": call.fields}))
+    return _single_result(await _change_visibility(call, {"": call.fields}))
 
 
 async def change_message_visibility_batch(call: Call) -> Object:
     """Change when the leases of up to 10 messages end."""
-    return batch_result(await _change(call, call.fields.entries()))
+    return batch_result(await _change_visibility(call, call.fields.entries()))
 
 
 async def _delete(call: Call, entries: dict[str, Fields]) -> _Outcomes:
+    """Acknowledge the message of each entry, and return each entry's result or error.
+
+    A stale receipt is an error only on a FIFO queue, and only if its message still exists.
+    """
     name, _ = await call.queue()
     outcomes: _Outcomes = {entry_id: {} for entry_id in entries}
     receipts: dict[str, _Receipt] = {}
@@ -57,12 +64,12 @@ async def _delete(call: Call, entries: dict[str, Fields]) -> _Outcomes:
             receipts[entry_id] = _read_receipt(entry)
         except SqsError as error:
             outcomes[entry_id] = error
-    stale = await _stale(call.service.joined.ack, receipts)
+    stale = await _send_and_find_stale(call.service.joined.ack, receipts)
     if not is_fifo(name):
-        await _stale(_settler(call, name, None), stale)
+        await _send_and_find_stale(_settler(call, name, lease_ms=None), stale)
         return outcomes
     for entry_id, (message_id, _) in stale.items():
-        if await _remains(call, name, message_id):
+        if await _message_remains(call, name, message_id):
             outcomes[entry_id] = invalid(
                 "the ReceiptHandle has expired, so the message was not deleted: use a longer "
                 "VisibilityTimeout, or extend it with ChangeMessageVisibility"
@@ -70,58 +77,76 @@ async def _delete(call: Call, entries: dict[str, Fields]) -> _Outcomes:
     return outcomes
 
 
-async def _stale(send: _Send, receipts: dict[str, _Receipt]) -> dict[str, _Receipt]:
-    """Send a command for the receipts, if there are any, and return those that were stale."""
-    found = await send(list(receipts.values())) if receipts else []
+async def _send_and_find_stale(send: _Send, receipts: dict[str, _Receipt]) -> dict[str, _Receipt]:
+    """Send a command for the receipts, if there are any. Return the stale ones, by entry Id."""
+    if not receipts:
+        return {}
+    outcomes = await send(list(receipts.values()))
     return {
         entry_id: receipt
-        for (entry_id, receipt), outcome in zip(receipts.items(), found, strict=True)
+        for (entry_id, receipt), outcome in zip(receipts.items(), outcomes, strict=True)
         if outcome == Outcome.STALE
     }
 
 
 def _settler(call: Call, name: str, lease_ms: int | None) -> _Send:
-    reason = _REASON.encode() if lease_ms == 0 else b""
+    """Return a function that sends a SETTLE for receipts of the queue `name`.
+
+    A `lease_ms` of None acknowledges the messages, 0 returns them, and more extends their leases.
+    """
+    reason = b""
+    if lease_ms == 0:
+        reason = _REASON.encode()
     return lambda receipts: settle(call.client, Settle(to_bytes(name), receipts, lease_ms, reason))
 
 
-async def _remains(call: Call, name: str, message_id: int) -> bool:
-    """Return whether a message is still in its queue or has become a dead letter. Otherwise its
-    receipt is stale because it was deleted, perhaps by an earlier attempt of this call."""
+async def _message_remains(call: Call, name: str, message_id: int) -> bool:
+    """Return whether a message is still in its queue or has become a dead letter.
+
+    Otherwise its receipt is stale because the message was deleted, perhaps by an earlier attempt of
+    this call.
+    """
     queue = call.client.queue(name)
     if await _holds(queue, message_id):
         return True
-    dead_letter = Settings((await queue.describe()).settings)["dead_letter"]
-    return (
-        bool(dead_letter)
-        and to_bytes(dead_letter).startswith(call.prefix)
-        and await _holds(call.client.queue(dead_letter), message_id)
-    )
+    description = await queue.describe()
+    dead_letter = Settings(description.settings)["dead_letter"]
+    if not dead_letter or not to_bytes(dead_letter).startswith(call.prefix):
+        return False  # there is no dead-letter queue that the token may read
+    return await _holds(call.client.queue(dead_letter), message_id)
 
 
 async def _holds(queue: AsyncQueue, message_id: int) -> bool:
-    return bool((await queue.inspect(1, id=message_id, preview=1))[1])
+    """Return whether the queue holds the message with this id."""
+    _, messages = await queue.inspect(1, id=message_id, preview=1)
+    return bool(messages)
 
 
-async def _change(call: Call, entries: dict[str, Fields]) -> _Outcomes:
+async def _change_visibility(call: Call, entries: dict[str, Fields]) -> _Outcomes:
+    """Set the visibility timeout of each entry's message. Return each entry's result or error."""
     name, _ = await call.queue()
     outcomes: _Outcomes = {entry_id: {} for entry_id in entries}
     by_timeout: dict[int, dict[str, _Receipt]] = defaultdict(dict)
     for entry_id, entry in entries.items():
         try:
             receipt = _read_receipt(entry)
-            by_timeout[entry.number("VisibilityTimeout", 0, VISIBILITY_S_MAX)][entry_id] = receipt
+            timeout_s = entry.number("VisibilityTimeout", 0, VISIBILITY_S_MAX)
+            by_timeout[timeout_s][entry_id] = receipt
         except SqsError as error:
             outcomes[entry_id] = error
     for timeout_s, receipts in by_timeout.items():
-        late = _settler(call, name, 1000 * timeout_s)
-        # A NACK would end the receipt, so it is only for an older cluster, or another queue's URL.
-        first, second = (
-            (partial(call.client.extend, lease_s=timeout_s), late)
-            if timeout_s
-            else (late, partial(call.client.nack, delay_s=0.0, reason=_REASON))
-        )
-        for entry_id in await _stale(second, await _stale(first, receipts)):
+        send_settle = _settler(call, name, lease_ms=1000 * timeout_s)
+        if timeout_s:
+            send_extend = partial(call.client.extend, lease_s=timeout_s)
+            stale = await _send_and_find_stale(send_extend, receipts)
+            stale = await _send_and_find_stale(send_settle, stale)
+        else:
+            # A NACK would end the receipt, so SETTLE is tried first. The NACK is only for an older
+            # cluster, or for a request with another queue's URL.
+            send_nack = partial(call.client.nack, delay_s=0.0, reason=_REASON)
+            stale = await _send_and_find_stale(send_settle, receipts)
+            stale = await _send_and_find_stale(send_nack, stale)
+        for entry_id in stale:
             outcomes[entry_id] = invalid(
                 "the ReceiptHandle has expired, or its message was deleted: change the visibility "
                 "before the timeout ends"
@@ -130,9 +155,11 @@ async def _change(call: Call, entries: dict[str, Fields]) -> _Outcomes:
 
 
 def _read_receipt(entry: Fields) -> _Receipt:
+    """Return the receipt in an entry's ReceiptHandle. Raises SqsError."""
     handle = entry.required("ReceiptHandle", str)
     with suppress(MalformedError):
-        if all(receipt := parse_receipt(handle)):  # ids and deliveries start at 1
+        receipt = parse_receipt(handle)
+        if all(receipt):  # ids and deliveries start at 1
             return receipt
     raise SqsError(
         "ReceiptHandleIsInvalid",
@@ -141,7 +168,8 @@ def _read_receipt(entry: Fields) -> _Receipt:
     )
 
 
-def _only(outcomes: _Outcomes) -> Object:
+def _single_result(outcomes: _Outcomes) -> Object:
+    """Return the result of a request that is not a batch, or raise its error."""
     (outcome,) = outcomes.values()
     if isinstance(outcome, SqsError):
         raise outcome

@@ -1,7 +1,8 @@
 """Repeats: recent answers of ReceiveMessage, so that a retry gets the same messages.
 
-Attempts of one call run one after another. Their messages go back to the queue only when every
-attempt has ended and no answer has arrived. Answers are kept in this web process only.
+An *attempt* is one HTTP request. The attempts of one *call* share an id, and run one after another.
+Their messages go back to the queue only when every attempt has ended and no answer has arrived at
+the client. Answers are kept in this web process only.
 """
 
 import asyncio
@@ -16,7 +17,7 @@ from raftnet.web.http.limits import KIB, MIB
 
 BYTES_MAX = 32 * MIB
 _MESSAGE_BYTES = KIB  # the memory of a kept message, besides its data
-_SWEEP_S = 60.0  # between two searches for expired answers
+_SWEEP_S = 60.0  # the interval at which expired answers are removed
 Key = tuple[str, str, str]  # access key id, queue, and the id that the attempts share
 
 
@@ -25,21 +26,24 @@ class Receive:
     """One call of ReceiveMessage, with all of its attempts."""
 
     key: Key | None  # None if the client sends no id
-    turn: asyncio.Lock = field(default_factory=asyncio.Lock)
+    turn: asyncio.Lock = field(default_factory=asyncio.Lock)  # held by the attempt that leases
     messages: list[Received] = field(default_factory=list)
     leased_ms: int = 0  # when the messages were leased, by this machine's clock
-    attempts: int = 0  # in flight
+    attempts: int = 0  # how many attempts are in flight
     has_arrived: bool = False  # an answer with these messages has reached the client's machine
 
 
 class _Answer(NamedTuple):
-    """The answer of a finished call. Its messages are pickled, because a busy process keeps tens of
-    thousands, and the garbage collector would spend a quarter of the time on their objects."""
+    """The answer of a finished call.
+
+    Its messages are pickled, because a busy process keeps tens of thousands, and the garbage
+    collector would spend a quarter of the time on their objects.
+    """
 
     messages: bytes
     leased_ms: int
-    size: int
-    expires: float  # by `clock`
+    size: int  # the estimated memory, in bytes
+    expires: float  # a time of `clock`
 
 
 class Repeats:
@@ -48,7 +52,7 @@ class Repeats:
     def __init__(self) -> None:
         self._running: dict[Key, Receive] = {}
         self._kept: OrderedDict[Key, _Answer] = OrderedDict()  # oldest first
-        self._bytes = 0
+        self._bytes = 0  # the total size of the kept answers
         self._sweep_timer: asyncio.TimerHandle | None = None
 
     def begin(self, key: Key | None) -> Receive:
@@ -56,35 +60,46 @@ class Repeats:
         if key is None:
             receive = Receive(None)
         else:
-            receive = self._running[key] = self._running.get(key) or self._restore(key)
+            receive = self._running.get(key) or self._restore(key)
+            self._running[key] = receive
         receive.attempts += 1
         return receive
 
     def end(self, receive: Receive, arrived: bool, keep_s: float) -> list[Received]:
-        """End an attempt. Returns the messages to give back, which no client has received."""
+        """End an attempt, and return the messages that must go back to the queue.
+
+        `arrived` says whether this attempt's answer reached the client. After the call's last
+        attempt, an answer that has arrived is kept for `keep_s`. If none has arrived, the call's
+        messages are returned.
+        """
         receive.attempts -= 1
-        receive.has_arrived |= arrived
+        if arrived:
+            receive.has_arrived = True
         if receive.attempts:
             return []
         if receive.key is not None:
             del self._running[receive.key]
             if receive.has_arrived and receive.messages:
                 self._keep(receive.key, receive, keep_s)
-        return [] if receive.has_arrived else receive.messages
+        if receive.has_arrived:
+            return []
+        return receive.messages
 
     def _keep(self, key: Key, receive: Receive, keep_s: float) -> None:
-        size = sum(len(each.message.data) + _MESSAGE_BYTES for each in receive.messages)
+        """Keep a call's answer for retries, and drop the oldest answers beyond BYTES_MAX."""
+        size = sum(len(received.message.data) + _MESSAGE_BYTES for received in receive.messages)
         self._kept[key] = _Answer(
             pickle.dumps(receive.messages), receive.leased_ms, size, clock() + keep_s
         )
         self._bytes += size
         while self._bytes > BYTES_MAX:
-            self._forget(next(iter(self._kept)))
+            oldest_key = next(iter(self._kept))
+            self._forget(oldest_key)
         if self._sweep_timer is None:
             self._plan_sweep()
 
     def _restore(self, key: Key) -> Receive:
-        """Return the call of a kept answer, or else a new call."""
+        """Return the call with this key: with its kept answer if that is still valid, else new."""
         if key not in self._kept:
             return Receive(key)
         answer = self._forget(key)
@@ -98,6 +113,7 @@ class Repeats:
         )
 
     def _forget(self, key: Key) -> _Answer:
+        """Remove a kept answer, and return it."""
         answer = self._kept.pop(key)
         self._bytes -= answer.size
         return answer
@@ -109,7 +125,8 @@ class Repeats:
         """Free the memory of expired answers."""
         self._sweep_timer = None
         now = clock()
-        for key in [key for key, answer in self._kept.items() if answer.expires <= now]:
+        expired_keys = [key for key, answer in self._kept.items() if answer.expires <= now]
+        for key in expired_keys:
             self._forget(key)
         if self._kept:
             self._plan_sweep()
