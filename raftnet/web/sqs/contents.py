@@ -22,12 +22,19 @@ _TYPE = re.compile(r"(?=.{1,256}\Z)(String|Number|Binary)(\..+)?").fullmatch
 _NUMBER = re.compile(
     r"(?=.{1,256}\Z)[+-]?([0-9]+(\.[0-9]*)?|\.[0-9]+)([eE][+-]?[0-9]{1,4})?"
 ).fullmatch
-_DIGITS_MAX, _NUMBER_MIN, _NUMBER_MAX = 38, Decimal("1e-128"), Decimal("1e126")
+# The limits of a Number attribute: its significant digits, and its magnitude.
+_DIGITS_MAX = 38
+_NUMBER_MIN = Decimal("1e-128")
+_NUMBER_MAX = Decimal("1e126")
 
 
 def checked_text(text: str, subject: str, code: str = "InvalidParameterValue") -> str:
-    """Return the text, or raise SqsError if it has a character that SQS does not allow."""
-    if match := _FORBIDDEN(text):
+    """Return the text, or raise SqsError if it has a character that SQS does not allow.
+
+    `subject` names the text in the error, and `code` is the error's code.
+    """
+    match = _FORBIDDEN(text)
+    if match:
         raise SqsError(
             code,
             f"{subject} has the character U+{ord(match[0]):04X}, which SQS does "
@@ -37,12 +44,14 @@ def checked_text(text: str, subject: str, code: str = "InvalidParameterValue") -
 
 
 def as_text(body: bytes) -> str | None:
-    """Return a message's body as text, or None if SQS does not allow it."""
+    """Return a message's body as text, or None if it is empty or not text that SQS allows."""
     try:
         text = body.decode()
     except UnicodeDecodeError:
         return None
-    return text if text and not _FORBIDDEN(text) else None
+    if not text or _FORBIDDEN(text):
+        return None
+    return text
 
 
 def read_attributes(message: Fields) -> dict[str, Attribute]:
@@ -67,38 +76,47 @@ def as_stored(attributes: Mapping[str, Attribute]) -> dict[str, Attribute]:
 
 def as_sent(attributes: Mapping[str, Attribute]) -> dict[str, Attribute]:
     """Return the attributes of an envelope with the names that they were sent with."""
-    return {
-        sent if "%" in name and _NAME(sent := unquote(name)) else name: attribute
-        for name, attribute in attributes.items()
-    }
+    decoded = {}
+    for name, attribute in attributes.items():
+        if "%" in name:
+            unquoted = unquote(name)
+            if _NAME(unquoted):  # any client can enqueue an envelope, with any names
+                name = unquoted
+        decoded[name] = attribute
+    return decoded
 
 
 def read_trace_header(message: Fields) -> str:
-    """Return the only system attribute that can be sent, or "". Raises SqsError."""
-    found = ""
+    """Return the AWSTraceHeader of a message that is sent, or "" if it has none.
+
+    This is the only system attribute that can be sent. Raises SqsError.
+    """
+    header = ""
     for name, value in message.mapping("MessageSystemAttributes", dict).items():
         if name != TRACE_HEADER or value.get("DataType") != "String":
             raise invalid(
                 f"MessageSystemAttributes can only have {TRACE_HEADER}, with the "
                 f"DataType String; use MessageAttributes for {shown(name)}"
             )
-        found = str(_read_attribute(name, Fields(value)).value)
-    if len(found) > _TRACE_HEADER_LENGTH_MAX:
+        header = str(_read_attribute(name, Fields(value)).value)
+    if len(header) > _TRACE_HEADER_LENGTH_MAX:
         raise invalid(
             f"{TRACE_HEADER} can have at most {_TRACE_HEADER_LENGTH_MAX} characters, not "
-            f"{len(found)}"
+            f"{len(header)}"
         )
-    return found
+    return header
 
 
 def trace_header_in(headers: Mapping[str, str]) -> str:
     """Return the trace header of an HTTP request, or "" if it has none that can be stored."""
-    found = headers.get("x-amzn-trace-id", "")
-    is_valid = len(found) <= _TRACE_HEADER_LENGTH_MAX and found.isascii() and found.isprintable()
-    return found if is_valid else ""
+    header = headers.get("x-amzn-trace-id", "")
+    if len(header) <= _TRACE_HEADER_LENGTH_MAX and header.isascii() and header.isprintable():
+        return header
+    return ""
 
 
 def _read_attribute(name: str, fields: Fields) -> Attribute:
+    """Check the JSON form of a message attribute, and return the attribute. Raises SqsError."""
     subject = f"the attribute {name}"
     data_type = checked_text(fields.optional("DataType", str) or "", subject)
     if not _TYPE(data_type):
@@ -107,15 +125,20 @@ def _read_attribute(name: str, fields: Fields) -> Attribute:
             f"with a dot and a label, not {shown(data_type)}"
         )
     is_binary = data_type.startswith("Binary")
-    wanted, other = ("BinaryValue", "StringValue") if is_binary else ("StringValue", "BinaryValue")
-    text = fields.optional(wanted, str)
-    others = (
-        fields.optional(other, str),
+    if is_binary:
+        value_field = "BinaryValue"
+        unused_field = "StringValue"
+    else:
+        value_field = "StringValue"
+        unused_field = "BinaryValue"
+    text = fields.optional(value_field, str)
+    other_values = (
+        fields.optional(unused_field, str),
         fields.texts("StringListValues"),
         fields.texts("BinaryListValues"),
     )
-    if not text or any(others):
-        raise invalid(f"{subject} must have a {wanted} that is not empty, and no other value")
+    if not text or any(other_values):
+        raise invalid(f"{subject} must have a {value_field} that is not empty, and no other value")
     if is_binary:
         try:
             return Attribute(data_type, base64.b64decode(text, validate=True))
@@ -130,13 +153,16 @@ def _read_attribute(name: str, fields: Fields) -> Attribute:
 
 
 def _is_number(text: str) -> bool:
+    """Return whether the text is a number within the limits of a Number attribute."""
     match = _NUMBER(text)
     if match is None:
         return False
-    digits = match[1].replace(".", "").strip("0")
-    return not digits or (
-        len(digits) <= _DIGITS_MAX and _NUMBER_MIN <= Decimal(text).copy_abs() <= _NUMBER_MAX
-    )
+    significant_digits = match[1].replace(".", "").strip("0")  # match[1] has no sign or exponent
+    if not significant_digits:  # the number is zero
+        return True
+    if len(significant_digits) > _DIGITS_MAX:
+        return False
+    return _NUMBER_MIN <= Decimal(text).copy_abs() <= _NUMBER_MAX
 
 
 def attribute_object(attribute: Attribute) -> Object:
@@ -149,12 +175,14 @@ def attribute_object(attribute: Attribute) -> Object:
 
 def attributes_size(attributes: Mapping[str, Attribute]) -> int:
     """Return the bytes that attributes count towards the size of their message."""
-    return sum(
-        len(name.encode())
-        + len(data_type.encode())
-        + len(value.encode() if isinstance(value, str) else value)
-        for name, (data_type, value) in attributes.items()
-    )
+    size = 0
+    for name, (data_type, value) in attributes.items():
+        size += len(name.encode()) + len(data_type.encode())
+        if isinstance(value, str):
+            size += len(value.encode())
+        else:
+            size += len(value)
+    return size
 
 
 def content_id(body: bytes) -> str:

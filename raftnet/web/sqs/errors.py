@@ -14,7 +14,7 @@ NEEDS_SECRET = (
     "the cluster has a secret, and this web process cannot check SQS signatures "
     "without it: restart the web process with --secret FILE"
 )
-# Codes of the older Query protocol, which SDKs still show to programs, if they differ.
+# The error codes that differ in the older Query protocol. SDKs still show those to programs.
 _QUERY_CODES = {
     "QueueDoesNotExist": "AWS.SimpleQueueService.NonExistentQueue",
     "QueueNameExists": "QueueAlreadyExists",
@@ -30,6 +30,7 @@ _QUERY_CODES = {
         )
     },
 }
+# The HTTP status of each error code, unless it is 400. SDKs retry the last three.
 _STATUSES = {
     "ResourceNotFoundException": 404,
     "AccessDenied": 403,
@@ -40,8 +41,8 @@ _STATUSES = {
     "RequestTimeout": 408,
     "InternalFailure": 500,
     "ServiceUnavailable": 503,
-}  # SDKs retry the last three
-_OF_HTTP_STATUS = {
+}
+_CODE_OF_HTTP_STATUS = {
     400: "InvalidParameterValue",
     401: "InvalidClientTokenId",
     403: "AccessDenied",
@@ -64,7 +65,9 @@ class SqsError(Problem):
 
     def response(self) -> Response:
         """Return the error in the JSON protocol."""
-        fault = "Sender" if self.status < 500 else "Receiver"
+        fault = "Sender"
+        if self.status >= 500:
+            fault = "Receiver"
         body = json.dumps({"__type": f"com.amazonaws.sqs#{self.code}", "message": str(self)})
         return Response(
             self.status.value,
@@ -79,27 +82,35 @@ def invalid(text: str) -> SqsError:
 
 
 def shown(value: object) -> str:
-    """Return the start of a user's value, safe for any terminal."""
-    if isinstance(value, list | dict):
-        return "a list" if isinstance(value, list) else "an object"
-    if isinstance(value, str) and len(value) > _SHOWN_MAX:
+    """Return a user's value for an error message: shortened, and safe for any terminal."""
+    if isinstance(value, list):
+        return "a list"
+    if isinstance(value, dict):
+        return "an object"
+    if not isinstance(value, str):
+        return json.dumps(value)[:_SHOWN_MAX]
+    if len(value) > _SHOWN_MAX:
         return ascii(value[:_SHOWN_MAX]) + "..."
-    return ascii(value) if isinstance(value, str) else json.dumps(value)[:_SHOWN_MAX]
+    return ascii(value)
 
 
 def of_problem(problem: Problem) -> SqsError:
-    """Convert a refusal of the HTTP server, the guard or the token check."""
+    """Return the SQS error for a refusal by the HTTP server, cross-site guard or token check."""
     if isinstance(problem, SqsError):
         return problem
-    return SqsError(_OF_HTTP_STATUS.get(problem.status, "ServiceUnavailable"), str(problem))
+    code = _CODE_OF_HTTP_STATUS.get(problem.status, "ServiceUnavailable")
+    return SqsError(code, str(problem))
 
 
 def of_library(error: RaftnetError, has_token: bool) -> SqsError:
-    """Convert an error of the client library."""
-    if not has_token and (
-        isinstance(error, PinError)
-        or (isinstance(error, RefusedError) and error.code == ErrorCode.UNAUTHENTICATED)
-    ):
+    """Return the SQS error for an error of the client library.
+
+    `has_token` says whether the request was authenticated with a token.
+    """
+    wants_credentials = isinstance(error, PinError) or (
+        isinstance(error, RefusedError) and error.code == ErrorCode.UNAUTHENTICATED
+    )
+    if wants_credentials and not has_token:
         return SqsError("InvalidSecurity", NEEDS_SECRET)
     if is_too_old(error):
         return SqsError("UnsupportedOperation", str(error))
@@ -108,7 +119,8 @@ def of_library(error: RaftnetError, has_token: bool) -> SqsError:
     if isinstance(error, RefusedError) and error.code == ErrorCode.MOVED:
         return invalid(str(error))  # a RedrivePolicy names a queue of another shard
     problem = problem_of(error)
-    if problem.status == 504:  # without the advice about an Idempotency-Key
+    if problem.status == 504:
+        # The problem's own text recommends an Idempotency-Key, which SQS does not have.
         return SqsError("ServiceUnavailable", str(error))
     return of_problem(problem)
 

@@ -27,8 +27,9 @@ _AUTHORIZATION = re.compile(
 ).fullmatch
 _TIME = re.compile(r"[0-9]{8}T[0-9]{6}Z").fullmatch
 _SPACES = re.compile(r"[ \t]+")
-_MUST_SIGN = ("host", "x-amz-target")  # or a recorded request could be given another meaning
-_HOW = "`raftnet token url NAME --aws ENDPOINT` prints the access key of a token"
+# Unless these headers are signed, a recorded request could be given another meaning.
+_MUST_SIGN = ("host", "x-amz-target")
+_KEY_ADVICE = "`raftnet token url NAME --aws ENDPOINT` prints the access key of a token"
 
 
 class Signature(NamedTuple):
@@ -37,7 +38,7 @@ class Signature(NamedTuple):
     key_id: str
     scope: str  # DAY/REGION/sqs/aws4_request
     time: str
-    headers: str  # the signed ones, separated by semicolons
+    headers: str  # the names of the signed headers, separated by semicolons
     value: str
 
     def text_to_sign(self, request: Request) -> bytes:
@@ -73,16 +74,18 @@ def read_signature(head: Request, now_s: float) -> Signature:
     if not authorization.startswith(ALGORITHM):
         raise SqsError(
             "MissingAuthenticationToken",
-            f"the request must be signed with AWS Signature Version 4: {_HOW}",
+            f"the request must be signed with AWS Signature Version 4: {_KEY_ADVICE}",
         )
-    match, time = _AUTHORIZATION(authorization), head.headers.get("x-amz-date", "")
+    match = _AUTHORIZATION(authorization)
+    time = head.headers.get("x-amz-date", "")
     if match is None:
         raise _incomplete(
             f"the Authorization header must be `{ALGORITHM} Credential=KEY/DAY/"
             "REGION/sqs/aws4_request, SignedHeaders=NAMES, Signature=HEX`"
         )
     names = match["headers"].split(";")
-    if not set(_MUST_SIGN) <= set(names) or len(set(names)) < len(names):
+    distinct_names = set(names)
+    if not distinct_names.issuperset(_MUST_SIGN) or len(distinct_names) < len(names):
         raise _incomplete(
             "SignedHeaders must name each header once, and include " + " and ".join(_MUST_SIGN)
         )
@@ -105,7 +108,9 @@ def read_signature(head: Request, now_s: float) -> Signature:
 def scope_of(head: Request) -> tuple[str, str]:
     """Return the region and the service that a request names, without checking anything."""
     match = _CREDENTIAL.search(head.headers.get("authorization", ""))
-    return (match["region"], match["service"]) if match else (AWS_REGION, _SERVICE)
+    if match is None:
+        return AWS_REGION, _SERVICE
+    return match["region"], match["service"]
 
 
 def mismatch() -> SqsError:
@@ -113,7 +118,8 @@ def mismatch() -> SqsError:
     return SqsError(
         "SignatureDoesNotMatch",
         "the signature is wrong: check the access key id and "
-        "the secret access key, and that no proxy changes the path or the Host header; " + _HOW,
+        "the secret access key, and that no proxy changes the path or the Host header; "
+        + _KEY_ADVICE,
     )
 
 
@@ -122,11 +128,12 @@ def unknown_key() -> SqsError:
     return SqsError(
         "InvalidClientTokenId",
         "the access key id is mistyped, or its token is "
-        f"revoked, expired or from another cluster: {_HOW}",
+        f"revoked, expired or from another cluster: {_KEY_ADVICE}",
     )
 
 
 def _read_time(text: str) -> float:
+    """Return the Unix time in the header X-Amz-Date. Raises SqsError."""
     try:
         if _TIME(text):
             return datetime.fromisoformat(text).timestamp()
@@ -138,15 +145,20 @@ def _read_time(text: str) -> float:
 def _canonical_path(path: str) -> str:
     """Return the path as SDKs sign it: without empty or dot segments, and encoded a second time."""
     normal = posixpath.normpath("/" + path.lstrip("/"))
-    return quote(normal.rstrip("/") + "/" if path.endswith("/") else normal)
+    if path.endswith("/"):  # `normpath` removes a final slash, but SDKs keep it
+        normal = normal.rstrip("/") + "/"
+    return quote(normal)
 
 
 def _canonical_query(query: str) -> str:
-    pairs = [
-        [quote(unquote_to_bytes(part), safe="") for part in item.partition("=")[::2]]
-        for item in query.split("&")
-        if item
-    ]
+    """Return the query as SDKs sign it: with uniform percent-encoding, and sorted."""
+    pairs = []
+    for item in query.split("&"):
+        if item:
+            name, _, value = item.partition("=")
+            encoded_name = quote(unquote_to_bytes(name), safe="")
+            encoded_value = quote(unquote_to_bytes(value), safe="")
+            pairs.append((encoded_name, encoded_value))
     return "&".join(f"{name}={value}" for name, value in sorted(pairs))
 
 
