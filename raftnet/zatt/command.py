@@ -1,4 +1,4 @@
-"""What `zattd` does: a raftnet node runs as the settings say, and serves zatt's own clients too."""
+"""The work of `zattd`: runs a raftnet node from zatt's settings, also for zatt's own clients."""
 
 import os
 import shlex
@@ -16,13 +16,14 @@ from raftnet.storage.defaultpaths import directory_name
 from raftnet.wire.address import parse_address
 from raftnet.zatt import settings
 
-# A request is a map in MessagePack; a frame of raftnet begins with 0.
+# The first byte tells the protocols apart. A zatt request is a MessagePack map, which begins with
+# one of these bytes, and a raftnet frame begins with 0.
 ZATT = Foreign("zatt", frozenset({*range(0x80, 0x90), 0xDE, 0xDF}), "raftnet.zatt.helper")
-_OF_ZATT = ("state", "log", "compact")  # files of a node of zatt
+_ZATT_FILES = ("state", "log", "compact")  # the files in which an original zatt node keeps its data
 
 
 def run(words: list[str]) -> NoReturn:
-    """Run a node until it is stopped. `words`: the command line behind `zattd`."""
+    """Run a node until it is stopped. `words` are the arguments of `zattd`."""
     parser = settings.parser()
     try:
         words = meant_words(words, lambda: names_of(parser))
@@ -33,40 +34,53 @@ def run(words: list[str]) -> NoReturn:
         _check_options(plan.options)
     except MalformedError as error:
         parser.error(str(error))
-    secrets = [option for option in plan.options if option.startswith("--secret=")]
-    if not (plan.insecure or secrets or is_loopback(parse_address(plan.address)[0])):
+    secret_options = [option for option in plan.options if option.startswith("--secret=")]
+    if not (plan.insecure or secret_options or _is_on_loopback(plan.address)):
         parser.error(
             f"{plan.address} is not a loopback address, so this node needs a secret: run "
             "`raftnet secret new FILE` once and add --secret FILE on every node, or add "
             '--insecure (or "insecure": true in the configuration file) if you trust '
             "everyone who can reach the node"
         )
-    if any(os.path.isfile(os.path.join(plan.storage, name)) for name in _OF_ZATT):
+    if any(os.path.isfile(os.path.join(plan.storage, name)) for name in _ZATT_FILES):
         print(
             f"zattd: {plan.storage} contains zatt data, which this node neither reads nor "
             f"changes. To import it once the cluster is running: {CLIENT_COMMAND} zatt import "
-            f"{shlex.join([plan.storage, '-s', plan.address, *secrets])}",
+            f"{shlex.join([plan.storage, '-s', plan.address, *secret_options])}",
             file=sys.stderr,
         )
-    run_node(
-        [
-            plan.address,
-            *(["--cluster", ",".join(plan.founders)] if len(plan.founders) > 1 else []),
-            "--data",
-            os.path.join(plan.storage, directory_name(plan.address)),
-            *(["--insecure"] if plan.insecure else []),
-            *plan.options,
-        ],
-        True,
-        ZATT,
-    )
+    is_installed = True  # run as the command `raftnet node`, and not as node.py
+    run_node(_node_arguments(plan), is_installed, ZATT)
+
+
+def _is_on_loopback(address: str) -> bool:
+    host, _ = parse_address(address)
+    return is_loopback(host)
+
+
+def _node_arguments(plan: settings.Plan) -> list[str]:
+    """Return the arguments of `raftnet node` for the planned node."""
+    arguments = [plan.address]
+    if len(plan.founders) > 1:
+        arguments += ["--cluster", ",".join(plan.founders)]
+    arguments += ["--data", os.path.join(plan.storage, directory_name(plan.address))]
+    if plan.insecure:
+        arguments.append("--insecure")
+    return arguments + plan.options
 
 
 def _check_options(options: list[str]) -> None:
-    """Those of a node, typed or in the file: the node would complain of what nobody has typed."""
-    names = option_names() if options else {}
+    """Raise MalformedError for an option that `raftnet node` does not have.
+
+    The options come from the command line or the configuration file. The node would refuse them
+    too, but its error would describe a command line that nobody has typed.
+    """
+    if not options:
+        return
+    names = option_names()
     for word in options:
-        option = word.partition("=")[0]
+        option, _, _ = word.partition("=")
+        # An option may be abbreviated.
         if option.startswith("--") and not any(name.startswith(option) for name in names):
             raise MalformedError(
                 f"{option.strip('-')!r} is not an option of zattd or raftnet "

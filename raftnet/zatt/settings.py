@@ -1,15 +1,17 @@
-"""What `zattd` is told: by its command line, the file of `--config`, and the environment, in this
-order. Out of it come the arguments of a node.
+"""Reads the settings of `zattd`, and turns them into the plan for a node.
 
-The file is JSON, in either of the forms that zatt's documents have:
+The settings come from three *layers*. In order of precedence, these are the command line, the file
+of `--config`, and the environment. The file is JSON, in either of the forms that zatt documents:
 
     {"address": ["127.0.0.1", 5254], "cluster": [["127.0.0.1", 5254], ["127.0.0.1", 5255]]}
     {"cluster": {"0": ["127.0.0.1", 5254], "1": ["127.0.0.1", 5255]}}
 
-Rules: the second form leaves open which node this is, and so does one file for all nodes. Its id
-says so, or its address and port, or the port alone; else it is the only one on this machine. Of the
-three, the first that says anything of this counts.
-Any other name in the file is an option of `raftnet node`. Raises MalformedError with what to do.
+The second form does not say which node to start, and neither does a file that all nodes share. The
+node is then chosen by its id, by its address and port, or by its port alone. Failing that, it is
+the only listed node on this machine. An id counts only if no higher layer gives an address or port.
+
+Any other name in the file is an option of `raftnet node`. Invalid settings raise a MalformedError
+that says what to do.
 """
 
 import argparse
@@ -31,18 +33,21 @@ from raftnet.security import SECRET_VARIABLE
 from raftnet.server.configfile import read_founder, read_object
 from raftnet.wire.address import format_address, parse_address
 
-HOST, PORT = "127.0.0.1", 5254
+# The defaults.
+HOST = "127.0.0.1"
+PORT = 5254
 STORAGE = "zatt.persist"
-_CONFIG_NAME = "conf"  # in the storage, read where nobody names a file
-_ON = ("1", "true", "yes", "on")
+_CONFIG_NAME = "conf"  # this file in the storage directory is read if no other file is named
+_ON = ("1", "true", "yes", "on")  # the values with which an environment variable is true
 _DEBUG = ("--log-level", "debug")
-# A comma before a bracket, which the examples of zatt's documents have; or a whole text.
+# Matches a comma before a closing bracket, which JSON forbids but zatt's examples have. It also
+# matches each whole string, as group 1, so that the commas inside strings are kept.
 _LAST_COMMA = re.compile(rb'("(?:[^"\\]|\\.)*"?)|,(?=\s*[\]}])')
 
 
 @dataclass
 class Layer:
-    """What one of the three says. None, or empty: nothing."""
+    """The settings from one source. A value is None or empty if the source does not set it."""
 
     node_id: str | None = None
     host: str | None = None
@@ -50,31 +55,31 @@ class Layer:
     storage: str | None = None
     debug: bool | None = None
     insecure: bool | None = None
-    members: dict[str, str] = field(default_factory=dict)  # addresses by id, or by place from 0
+    members: dict[str, str] = field(default_factory=dict)  # addresses by id, or by index from 0
     secrets: list[str] = field(default_factory=list)  # paths, the newest first
-    has_ids: bool = False
-    has_own: bool = False  # this node is among them
-    others: list[str] = field(default_factory=list)  # more options of a node
+    has_ids: bool = False  # the keys of `members` are ids, and not indexes
+    has_own: bool = False  # `members` includes this node, and not only the remote ones
+    others: list[str] = field(default_factory=list)  # further options of `raftnet node`
 
     @property
     def says_which(self) -> bool:
-        """Whether it tells which node this is."""
+        """Whether the layer identifies the node to start, by an id, a host or a port."""
         return (self.node_id, self.host, self.port) != (None, None, None)
 
 
 class Plan(NamedTuple):
-    """A node."""
+    """The node to start."""
 
     address: str
-    founders: list[str]
+    founders: list[str]  # the addresses of the cluster's first members, including this node
     storage: str
     insecure: bool
-    options: list[str]
+    options: list[str]  # further arguments of `raftnet node`
 
 
 def parser() -> argparse.ArgumentParser:
-    """Of zattd's command line."""
-    made = RepeatWarningParser(
+    """Return the parser of zattd's command line."""
+    command_parser = RepeatWarningParser(
         prog="zattd",
         formatter_class=argparse.RawDescriptionHelpFormatter,
         description="Run a raftnet node for programs written for zatt. Accepts the command line\n"
@@ -83,7 +88,7 @@ def parser() -> argparse.ArgumentParser:
         "the command line and in the configuration file.\n\n"
         "examples:\n  zattd -c zatt.conf --id 0\n  zattd -s storage --port 5254",
     )
-    add = made.add_argument
+    add = command_parser.add_argument
     add(
         "-c",
         "--config",
@@ -132,7 +137,7 @@ def parser() -> argparse.ArgumentParser:
         "non-loopback address without --secret, and allow zatt's original client even with "
         "--secret",
     )
-    return made
+    return command_parser
 
 
 def read(
@@ -141,50 +146,64 @@ def read(
     environment: Mapping[str, str],
     say: Callable[[str], None] | None = None,
 ) -> Plan:
-    """The node that all three describe. `others`: words that zatt does not know."""
+    """Combine the command line, the configuration file and the environment into a plan.
+
+    `others` are the arguments that zattd's parser does not know, which are passed on to the node.
+    `say` prints a warning. Raises MalformedError.
+    """
     say = say or _say
-    typed = Layer(
-        arguments.id,
-        *_place(arguments.address, arguments.port),
-        arguments.storage,
-        arguments.debug or None,
-        arguments.insecure or None,
-        _remotes(
-            arguments.remote_address, arguments.remote_port, "--remote-address", "--remote-port"
-        ),
-        arguments.secret,
-    )
-    around = _of_environment(environment)
-    saved = _of_file(
+    from_arguments = _read_arguments(arguments)
+    from_environment = _read_environment(environment)
+    from_file = _read_file(
         arguments.config or environment.get("ZATT_PATH_CONF"),
-        around.storage or STORAGE,
-        bool(typed.members or around.members),
-        say,
+        storage=from_environment.storage or STORAGE,
+        has_remotes=bool(from_arguments.members or from_environment.members),
+        say=say,
     )
-    layers = (typed, saved, around)
-    first = next((each for each in layers if each.says_which), typed)
-    members = next((each for each in layers if each.members), typed)
-    if first.node_id is not None:
-        address = _of_id(saved.members, first.node_id, first)
+
+    # Each setting comes from the first layer that has it.
+    layers = (from_arguments, from_file, from_environment)
+    identifying_layer = next((layer for layer in layers if layer.says_which), from_arguments)
+    members_layer = next((layer for layer in layers if layer.members), from_arguments)
+    if identifying_layer.node_id is not None:
+        address = _address_of_id(from_file.members, identifying_layer.node_id, identifying_layer)
     else:
-        address = _own(
-            members,
-            next((each.host for each in layers if each.host is not None), None),
-            next((each.port for each in layers if each.port is not None), None),
-        )
-    storage = next((each.storage for each in layers if each.storage), STORAGE)
-    insecure = next((each.insecure for each in layers if each.insecure is not None), False)
-    secrets = next((each.secrets for each in layers if each.secrets), [])
-    # The last value of an option counts, so the environment comes first.
-    options = [
-        *(_DEBUG if around.debug and saved.debug is None else ()),
-        *saved.others,
-        *(_DEBUG if saved.debug or typed.debug else ()),
-        *others,
-        *(f"--secret={path}" for path in secrets),
-    ]
-    return Plan(
-        address, sorted({address, *members.members.values()}), read_path(storage), insecure, options
+        host = next((layer.host for layer in layers if layer.host is not None), None)
+        port = next((layer.port for layer in layers if layer.port is not None), None)
+        address = _own_address(members_layer, host, port)
+    storage = from_arguments.storage or from_file.storage or from_environment.storage or STORAGE
+    secrets = from_arguments.secrets or from_file.secrets or from_environment.secrets
+    insecure = next((layer.insecure for layer in layers if layer.insecure is not None), False)
+
+    # The node uses the last value of an option, so the environment comes first.
+    options: list[str] = []
+    if from_environment.debug and from_file.debug is None:
+        options += _DEBUG
+    options += from_file.others
+    if from_file.debug or from_arguments.debug:
+        options += _DEBUG
+    options += others
+    options += [f"--secret={path}" for path in secrets]
+
+    founders = sorted({address, *members_layer.members.values()})
+    return Plan(address, founders, read_path(storage), insecure, options)
+
+
+def _read_arguments(arguments: argparse.Namespace) -> Layer:
+    """Return the settings from the command line."""
+    host, port = _host_and_port(arguments.address, arguments.port)
+    remotes = _remotes(
+        arguments.remote_address, arguments.remote_port, "--remote-address", "--remote-port"
+    )
+    return Layer(
+        node_id=arguments.id,
+        host=host,
+        port=port,
+        storage=arguments.storage,
+        debug=arguments.debug or None,  # an absent flag leaves the choice to the other layers
+        insecure=arguments.insecure or None,
+        members=remotes,
+        secrets=arguments.secret,
     )
 
 
@@ -195,117 +214,163 @@ def _say(text: str) -> None:
 # --- which node this is
 
 
-def _place(address: object, port: int | None) -> tuple[str | None, int | None]:
-    """(host, port), as far as they are said. The address may have a port too."""
+def _host_and_port(address: object, port: int | None) -> tuple[str | None, int | None]:
+    """Return the host and the port from an address and a port setting; None for a missing one.
+
+    The address may be a host alone. If it includes a port, `port` takes precedence over that.
+    """
     if not address:
         return None, port
     if isinstance(address, str) and address.count(":") != 1 and not address.startswith("["):
-        host = address  # alone; more colons: IPv6
+        host = address  # a host without a port; with several colons, it is an IPv6 address
     else:
-        host, its_port = parse_address(read_founder(address))
-        port = its_port if port is None else port
-    return HOST if host == "localhost" else host, port
+        host, included_port = parse_address(read_founder(address))
+        if port is None:
+            port = included_port
+    if host == "localhost":
+        host = HOST
+    return host, port
 
 
-def _of_id(members: Mapping[str, str], node_id: str, beside: Layer) -> str:
-    found = members.get(node_id)
-    if found is None:
+def _address_of_id(members: Mapping[str, str], node_id: str, layer: Layer) -> str:
+    """Return the address of the member with this id.
+
+    Raises MalformedError if there is no such member, or if `layer`, which has given the id, also
+    gives a different host or port.
+    """
+    address = members.get(node_id)
+    if address is None:
         raise MalformedError(
             f"the configuration file has no node with id {node_id}: "
             f"{_listed(members) or 'it lists no nodes'}"
         )
-    host, port = parse_address(found)
-    if beside.host not in (None, host) or beside.port not in (None, port):
+    host, port = parse_address(address)
+    if layer.host not in (None, host) or layer.port not in (None, port):
         raise MalformedError(
-            f"node {node_id} has the address {found}, but a different address or "
+            f"node {node_id} has the address {address}, but a different address or "
             "port was also specified: omit either the id or the address and port"
         )
-    return found
+    return address
 
 
-def _own(given: Layer, host: str | None, port: int | None) -> str:
-    members = given.members
-    usual = _address(HOST if host is None else host, PORT if port is None else port)
-    if host is not None and port is not None or not given.has_own:
-        return usual
-    fitting = [
-        each
-        for each in members.values()
-        if host in (None, parse_address(each)[0]) and port in (None, parse_address(each)[1])
-    ]
-    if usual in fitting:
-        return usual
-    if len(fitting) > 1:
-        fitting = [each for each in fitting if _is_here(parse_address(each)[0])]
-    if len(fitting) == 1:
-        return fitting[0]
-    if not given.has_ids and (host, port) != (None, None):
-        return usual  # zatt adds the node itself to such a list
+def _own_address(layer: Layer, host: str | None, port: int | None) -> str:
+    """Return the address of the node to start, if no id was given.
+
+    A missing host or port is taken from the matching member in `layer`, or else from the defaults.
+    Raises MalformedError if the settings do not identify one node.
+    """
+    members = layer.members
+    default_address = _address_with_defaults(host, port)
+    is_complete = host is not None and port is not None
+    if is_complete or not layer.has_own:
+        return default_address
+
+    matching: list[tuple[str, str]] = []  # each member's address, and its host
+    for address in members.values():
+        member_host, member_port = parse_address(address)
+        if host in (None, member_host) and port in (None, member_port):
+            matching.append((address, member_host))
+    candidates = [address for address, _ in matching]
+    if default_address in candidates:
+        return default_address
+    if len(candidates) > 1:
+        candidates = [address for address, member_host in matching if _is_here(member_host)]
+    if len(candidates) == 1:
+        return candidates[0]
+    if not layer.has_ids and (host is not None or port is not None):
+        return default_address  # zatt adds the node itself to a list without ids
     raise MalformedError(
         f"cannot tell which node to start ({_listed(members)}): add --id, or --address and --port"
     )
 
 
+def _address_with_defaults(host: str | None, port: int | None) -> str:
+    if host is None:
+        host = HOST
+    if port is None:
+        port = PORT
+    return _address(host, port)
+
+
 def _listed(members: Mapping[str, str]) -> str:
+    """Return the members' ids and addresses, for an error message."""
     return ", ".join(f"{name} is {address}" for name, address in members.items())
 
 
 def _is_here(host: str) -> bool:
-    """Whether this machine has that address."""
+    """Return whether the host is an address of this machine, by trying to bind a socket to it."""
     try:
-        family, kind, protocol, _, where = socket.getaddrinfo(host, 0, type=socket.SOCK_STREAM)[0]
+        family, kind, protocol, _, address = socket.getaddrinfo(host, 0, type=socket.SOCK_STREAM)[0]
         with socket.socket(family, kind, protocol) as sock:
-            sock.bind(where)
+            sock.bind(address)
     except (OSError, UnicodeError):
         return False
     return True
 
 
 def _address(host: str, port: int) -> str:
-    """One machine has several names, and the list is compared as text."""
-    found = format_address(HOST if host == "localhost" else host, port)
-    return format_address(*parse_address(found))
+    """Return HOST:PORT in its normal spelling. Raises MalformedError.
+
+    One machine has several names, but the list of members is compared as text.
+    """
+    if host == "localhost":
+        host = HOST
+    host, port = parse_address(format_address(host, port))
+    return format_address(host, port)
 
 
 def _remotes(hosts: list[str], ports: list[int], host_name: str, port_name: str) -> dict[str, str]:
+    """Pair the remote nodes' hosts and ports, and return the addresses by their index from "0".
+
+    `host_name` and `port_name` name the two options or variables in an error.
+    """
     if len(hosts) != len(ports):
         raise MalformedError(
             f"got {len(hosts)} {host_name} and {len(ports)} {port_name} values: "
             "each remote node needs one of each"
         )
     return {
-        str(place): _address(host, port)
-        for place, (host, port) in enumerate(zip(hosts, ports, strict=True))
+        str(index): _address(host, port)
+        for index, (host, port) in enumerate(zip(hosts, ports, strict=True))
     }
 
 
 # --- the environment
 
 
-def _of_environment(environment: Mapping[str, str]) -> Layer:
-    def listed(name: str) -> list[str]:
-        return [each.strip() for each in environment.get(name, "").split(",") if each.strip()]
+def _read_environment(environment: Mapping[str, str]) -> Layer:
+    """Return the settings from the environment variables."""
 
-    remotes = _remotes(
-        listed("ZATT_REMOTE_ADDRESS"),
-        [_port("ZATT_REMOTE_PORT", each) for each in listed("ZATT_REMOTE_PORT")],
-        "ZATT_REMOTE_ADDRESS",
-        "ZATT_REMOTE_PORT",
-    )
-    text = environment.get("ZATT_PORT")
-    port = _port("ZATT_PORT", text) if text else None
+    def comma_list(name: str) -> list[str]:
+        return [item.strip() for item in environment.get(name, "").split(",") if item.strip()]
+
+    remote_hosts = comma_list("ZATT_REMOTE_ADDRESS")
+    remote_ports = [_port("ZATT_REMOTE_PORT", text) for text in comma_list("ZATT_REMOTE_PORT")]
+    remotes = _remotes(remote_hosts, remote_ports, "ZATT_REMOTE_ADDRESS", "ZATT_REMOTE_PORT")
+    port = None
+    port_text = environment.get("ZATT_PORT")
+    if port_text:
+        port = _port("ZATT_PORT", port_text)
+    host, port = _host_and_port(environment.get("ZATT_ADDRESS"), port)
+    secrets = []
+    secret = environment.get(SECRET_VARIABLE)
+    if secret:
+        secrets.append(secret)
     return Layer(
-        environment.get("ZATT_ID") or None,
-        *_place(environment.get("ZATT_ADDRESS"), port),
-        environment.get("ZATT_STORAGE") or None,
-        environment.get("ZATT_DEBUG", "").lower() in _ON,
-        environment.get("ZATT_INSECURE", "").lower() in _ON,
-        remotes,
-        [secret] if (secret := environment.get(SECRET_VARIABLE)) else [],
+        node_id=environment.get("ZATT_ID") or None,
+        host=host,
+        port=port,
+        storage=environment.get("ZATT_STORAGE") or None,
+        debug=environment.get("ZATT_DEBUG", "").lower() in _ON,
+        insecure=environment.get("ZATT_INSECURE", "").lower() in _ON,
+        members=remotes,
+        secrets=secrets,
     )
 
 
 def _port(name: str, value: object) -> int:
+    """Return the port in an integer or a string of digits. `name` names the setting in an error."""
+    # The length is limited because `int` refuses very long strings.
     if isinstance(value, str) and value.isdecimal() and len(value) < 100:
         return int(value)
     if not isinstance(value, int) or isinstance(value, bool):
@@ -316,17 +381,26 @@ def _port(name: str, value: object) -> int:
 # --- the file
 
 
-def _of_file(path: str | None, storage: str, has_others: bool, say: Callable[[str], None]) -> Layer:
-    """`has_others`: other nodes are named elsewhere, so the node is not alone without the file."""
-    named = path is not None
-    path = read_path(path) if path else os.path.join(storage, _CONFIG_NAME)
+def _read_file(
+    path: str | None, storage: str, has_remotes: bool, say: Callable[[str], None]
+) -> Layer:
+    """Return the settings from the file at `path`, or by default from the one in `storage`.
+
+    The default file may be missing. A named file may be missing only if another layer lists remote
+    nodes (`has_remotes`), because the node would otherwise start alone.
+    """
+    is_named = path is not None
+    if path:
+        path = read_path(path)
+    else:
+        path = os.path.join(storage, _CONFIG_NAME)
     try:
         with open(path, "rb") as file:
             text = file.read()
     except FileNotFoundError:
-        if not named:
+        if not is_named:
             return Layer()
-        if not has_others:
+        if not has_remotes:
             raise MalformedError(
                 f"{path}: no such file; correct the path, or omit -c to run a single node"
             ) from None
@@ -335,32 +409,42 @@ def _of_file(path: str | None, storage: str, has_others: bool, say: Callable[[st
     except OSError as error:
         raise MalformedError(f"{path}: {error.strerror}") from error
     try:
-        return _of_settings(read_json(_LAST_COMMA.sub(rb"\1", text), say, read_object))
+        without_last_commas = _LAST_COMMA.sub(rb"\1", text)
+        return _layer_of_json(read_json(without_last_commas, say, read_object))
     except MalformedError as error:
         raise MalformedError(f"{path}: {error}") from error
 
 
-def _of_settings(settings: object) -> Layer:
+def _layer_of_json(settings: object) -> Layer:
+    """Check the parsed contents of a configuration file, and return them as a layer."""
     if not isinstance(settings, dict):
         raise MalformedError('expected a JSON object such as {"cluster": ...}')
-    node_id, address, port = (settings.pop(name, None) for name in ("id", "address", "port"))
-    found = Layer(
-        None if node_id is None else str(node_id),
-        *_place(address, None if port is None else _port('"port"', port)),
-    )
+    node_id = settings.pop("id", None)
+    if node_id is not None:
+        node_id = str(node_id)
+    port = settings.pop("port", None)
+    if port is not None:
+        port = _port('"port"', port)
+    host, port = _host_and_port(settings.pop("address", None), port)
+    layer = Layer(node_id, host, port)
+
     for name, value in settings.items():
         if name == "cluster":
-            found.members, found.has_own = _read_members(value), True
-            found.has_ids = isinstance(value, dict)
+            layer.members = _read_members(value)
+            layer.has_own = True
+            layer.has_ids = isinstance(value, dict)
         elif name == "storage":
             if not isinstance(value, str):
                 raise MalformedError(
                     '"storage" must be the path of a directory, not ' + shown(value)
                 )
-            found.storage = value
+            layer.storage = value
         elif name == "secret" and value is not None:
-            found.secrets = value if isinstance(value, list) else [value]
-            if not all(isinstance(path, str) for path in found.secrets):
+            if isinstance(value, list):
+                layer.secrets = value
+            else:
+                layer.secrets = [value]
+            if not all(isinstance(path, str) for path in layer.secrets):
                 raise MalformedError(
                     '"secret" must be the path of a secret file, or a list of '
                     f"paths with the newest first, not {shown(value)}"
@@ -368,19 +452,26 @@ def _of_settings(settings: object) -> Layer:
         elif name in ("debug", "insecure"):
             if not isinstance(value, bool):
                 raise MalformedError(f"{shown(name)} must be true or false, not {shown(value)}")
-            setattr(found, name, value)
-        elif value is True:
-            found.others.append(f"--{name.replace('_', '-')}")
-        elif isinstance(value, (str, int, float)) and value is not False:
-            found.others.append(f"--{name.replace('_', '-')}={value}")
-        elif value not in (None, False):
-            raise MalformedError(
-                f"{shown(name)} must be a string, a number, true or false, not {shown(value)}"
-            )
-    return found
+            setattr(layer, name, value)
+        elif value is not None and value is not False:
+            layer.others.append(_node_option(name, value))
+    return layer
+
+
+def _node_option(name: str, value: object) -> str:
+    """Return a setting from the file as an option of `raftnet node`. True stands for a flag."""
+    option = f"--{name.replace('_', '-')}"
+    if value is True:
+        return option
+    if isinstance(value, (str, int, float)):
+        return f"{option}={value}"
+    raise MalformedError(
+        f"{shown(name)} must be a string, a number, true or false, not {shown(value)}"
+    )
 
 
 def _read_members(value: object) -> dict[str, str]:
+    """Return the addresses in the setting "cluster": by id, or by index if it is a list."""
     if isinstance(value, str):
         value = read_addresses(value)
     if not isinstance(value, (dict, list)):
@@ -388,8 +479,15 @@ def _read_members(value: object) -> dict[str, str]:
             '"cluster" must list the nodes, as [["127.0.0.1", 5254], ...] or '
             '{"0": ["127.0.0.1", 5254], ...}'
         )
-    pairs = value.items() if isinstance(value, dict) else enumerate(value)
-    found = {str(name): _address(*parse_address(read_founder(each))) for name, each in pairs}
-    if len(set(found.values())) < len(found) and isinstance(value, dict):
-        raise MalformedError(f"two nodes have the same address: {_listed(found)}")
-    return found
+    if isinstance(value, dict):
+        nodes = value
+    else:
+        nodes = dict(enumerate(value))
+    members = {}
+    for name, node in nodes.items():
+        host, port = parse_address(read_founder(node))
+        members[str(name)] = _address(host, port)
+    has_duplicates = len(set(members.values())) < len(members)
+    if has_duplicates and isinstance(value, dict):
+        raise MalformedError(f"two nodes have the same address: {_listed(members)}")
+    return members

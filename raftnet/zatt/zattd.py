@@ -8,7 +8,8 @@ from typing import NoReturn
 
 def main() -> NoReturn:
     """Run a node until it is stopped."""
-    # As in node.py: even the imports take a moment.
+    # Exit quietly on a signal until the node installs its own handlers, as node.py does, because
+    # even the imports take a while.
     for number in (signal.SIGINT, signal.SIGTERM):
         signal.signal(number, lambda number, frame: os._exit(0))
     from raftnet.loading import permanent_objects
@@ -17,7 +18,7 @@ def main() -> NoReturn:
         with permanent_objects():
             from raftnet.zatt.command import run
     except ModuleNotFoundError as error:
-        if error.name not in ("fcntl", "resource", "termios"):
+        if error.name not in ("fcntl", "resource", "termios"):  # the modules that Windows lacks
             raise
         sys.exit(
             "zattd: a node requires Linux, macOS or WSL; only the client library raftnet.zatt "
