@@ -1,7 +1,7 @@
-"""What a node of zatt has kept, into a cluster.
+"""Imports the dictionary of an original zatt node into a cluster.
 
-Rules: each key is set whole or not at all. Whatever happens, the import can be repeated: what is
-there already is left alone.
+Each key is set completely or not at all. The import can be repeated after any failure, because keys
+that are already there are left alone.
 """
 
 from collections.abc import Mapping
@@ -12,55 +12,73 @@ from raftnet.errors import MalformedError, StateRefusedError
 from raftnet.wire.commands import Status
 from raftnet.zatt import cluster, stored
 
-_REFUSED = (TypeError, ValueError, OverflowError, MalformedError)
-_ABSENT = {"absent": True}
+_CANNOT_STORE = (TypeError, ValueError, OverflowError, MalformedError)
+_ABSENT = {"absent": True}  # the condition that a key does not exist
 
 
 class Imported(NamedTuple):
-    """What became of each key."""
+    """The keys of an import, by their outcome."""
 
     written: list[object]
-    same: list[object]  # had this value
-    kept: list[object]  # had another value, and has it still
-    refused: dict[object, str]  # cannot be stored, and why
+    same: list[object]  # the cluster already had the key, with the same value
+    kept: list[object]  # the cluster had the key with another value, which was not overwritten
+    refused: dict[object, str]  # the keys that cannot be stored, each with the reason
 
 
 def import_all(client: Client, data: Mapping[Any, Any], overwrite: bool) -> Imported:
-    """Set these keys; with `overwrite` also those that are there with another value."""
-    done = Imported([], [], [], {})
-    wanted: dict[bytes, bytes] = {}
-    keys: dict[bytes, object] = {}
+    """Store the keys of `data` in the cluster, and return the outcome of each.
+
+    A key that exists with another value is changed only with `overwrite`.
+    """
+    result = Imported(written=[], same=[], kept=[], refused={})
+    to_write: dict[bytes, bytes] = {}  # the encoded values, by the name of the stored key
+    keys: dict[bytes, object] = {}  # the dictionary's keys, by the same names
     for key, value in data.items():
         try:
-            name, its = stored.key_name(key), stored.value_data(value)
-            if len(its) > stored.VALUE_BYTES_MAX:
+            name = stored.key_name(key)
+            encoded = stored.value_data(value)
+            if len(encoded) > stored.VALUE_BYTES_MAX:
                 raise MalformedError(
-                    f"the value is too large: {len(its)} bytes (maximum: {stored.VALUE_BYTES_MAX})"
+                    f"the value is too large: {len(encoded)} bytes "
+                    f"(maximum: {stored.VALUE_BYTES_MAX})"
                 )
-        except _REFUSED as error:
-            done.refused[key] = str(error)
+        except _CANNOT_STORE as error:
+            result.refused[key] = str(error)
         else:
-            wanted[name], keys[name] = its, key
-    for name, _, its in client.kv_list(stored.PREFIX):
-        if name in wanted and (its == wanted[name] or not overwrite):
-            (done.same if its == wanted.pop(name) else done.kept).append(keys[name])
+            to_write[name] = encoded
+            keys[name] = key
+
+    for name, _, existing in client.kv_list(stored.PREFIX):
+        if name not in to_write:
+            continue
+        if existing == to_write[name]:
+            del to_write[name]
+            result.same.append(keys[name])
+        elif not overwrite:
+            del to_write[name]
+            result.kept.append(keys[name])
+
     try:
-        cluster.put_all(client, wanted, only_new=not overwrite)
-        done.written.extend(keys[name] for name in wanted)
+        cluster.put_all(client, to_write, only_new=not overwrite)
+        result.written.extend(keys[name] for name in to_write)
     except StateRefusedError as error:
         if error.status != Status.CONFLICT:
             raise
-        # Somebody writes at the same time: one key after the other.
-        for name, its in wanted.items():
-            _put(client, name, its, keys[name], done)
-    return done
+        # Another client has created one of the keys in the meantime, so write them one by one.
+        for name, encoded in to_write.items():
+            _put_if_absent(client, name, encoded, keys[name], result)
+    return result
 
 
-def _put(client: Client, name: bytes, data: bytes, key: object, done: Imported) -> None:
+def _put_if_absent(client: Client, name: bytes, data: bytes, key: object, result: Imported) -> None:
+    """Store `data` under `name` unless that exists, and add `key` to its list in `result`."""
     try:
         client.kv_put(name, data, condition=_ABSENT)
-        done.written.append(key)
+        result.written.append(key)
     except StateRefusedError as error:
         if error.status != Status.CONFLICT:
             raise
-        (done.same if error.value == data else done.kept).append(key)
+        if error.value == data:
+            result.same.append(key)
+        else:
+            result.kept.append(key)

@@ -1,13 +1,14 @@
-"""The persist directory of a node of zatt: what its dictionary has.
+"""Reads the dictionary from the storage directory of an original zatt node, which has these files:
 
-    compact     MessagePack: {"count", "term", "data": the dictionary as it was once}
-    log         5 bytes, an array's head with zeros behind it, then what followed:
+    compact     MessagePack: {"count", "term", "data": a snapshot of the dictionary}
+    log         the header of a MessagePack array, padded with zeros to 5 bytes, and then each
+                change since the snapshot:
                 {"term", "data": {"action": "change" or "delete", "key", "value"}}
-    state       JSON: term and vote, which nobody needs any more
+    state       JSON: the term and the vote, which the import does not need
 
-Rules: nothing is written here. A small dictionary has no `compact` yet. zatt counts the whole log
-as committed when it starts, so it is taken whole. An empty file, and a `compact` without a `log`,
-are what is left of a copy that failed: zatt writes neither.
+This module writes nothing. A small dictionary has no `compact` yet. zatt treats its whole log as
+committed when it starts, so the whole log is applied here too. zatt never writes an empty file, or
+a `compact` without a `log`, so these are the remains of a failed copy, and count as damage.
 """
 
 import os
@@ -17,61 +18,83 @@ from raftnet.errors import MalformedError
 from raftnet.zatt import messagepack
 from raftnet.zatt.stored import CLUSTER
 
-_COMPACT, _LOG = "compact", "log"
-_HEAD_BYTES = 5
+_COMPACT = "compact"
+_LOG = "log"
+_HEAD_BYTES = 5  # the size of the log's header
 _ACTIONS = ("change", "delete")
 
 
 class Persisted(NamedTuple):
-    """What was read."""
+    """The dictionary that was read from a storage directory."""
 
     data: dict[Any, Any]  # without the key `cluster`
-    damage: str  # what could not be read, and where; "": nothing
+    damage: str  # describes the damage in the log; "" if there is none
 
 
 def read(directory: str) -> Persisted:
-    """Raises MalformedError where no dictionary is there, or its oldest part is damaged."""
-    if os.path.isfile(directory):  # one of the two was named
+    """Return the dictionary in a storage directory, with the log applied up to any damage.
+
+    Raises MalformedError if the directory has no zatt data, or if its `compact` is damaged.
+    """
+    if os.path.isfile(directory):  # the user has named one of the files
         directory = os.path.dirname(directory)
-    compact, log = (_content(directory, name) for name in (_COMPACT, _LOG))
+    compact = _read_file(directory, _COMPACT)
+    log = _read_file(directory, _LOG)
     if compact is None and log is None:
-        inner = [
-            name
-            for name in _folders(directory)
-            if os.path.exists(os.path.join(directory, name, _LOG))
-        ]
-        raise MalformedError(
-            f"{directory} contains no zatt data: expected a directory with a file named {_COMPACT} "
-            f"or {_LOG}" + (f", such as {os.path.join(directory, inner[0])}" if inner else "")
-        )
+        raise MalformedError(_no_data_text(directory))
     data: dict[Any, Any] = {}
     if compact is not None:
-        path = os.path.join(directory, _COMPACT)
-        try:
-            found = messagepack.unpack(compact)
-        except MalformedError as error:
-            raise MalformedError(
-                f"{path} is damaged: {error}; import another node's directory instead"
-            ) from error
-        if not isinstance(found, dict) or not isinstance(found.get("data"), dict):
-            raise MalformedError(
-                f"{path} contains no dictionary; import another node's directory instead"
-            )
-        data |= found["data"]
-    damage = "the file is missing" if log is None else _replay(log, data)
+        data = _unpack_snapshot(compact, os.path.join(directory, _COMPACT))
+    if log is None:
+        damage = "the file is missing"
+    else:
+        damage = _replay(log, data)
     data.pop(CLUSTER, None)
-    return Persisted(data, damage and f"{os.path.join(directory, _LOG)} is damaged: {damage}")
+    if damage:
+        damage = f"{os.path.join(directory, _LOG)} is damaged: {damage}"
+    return Persisted(data, damage)
 
 
-def _folders(directory: str) -> list[str]:
+def _no_data_text(directory: str) -> str:
+    """Return the error text for a directory without zatt data.
+
+    If a subdirectory has a log, the text suggests that subdirectory.
+    """
+    text = (
+        f"{directory} contains no zatt data: expected a directory with a file named {_COMPACT} "
+        f"or {_LOG}"
+    )
+    for name in _list_directory(directory):
+        if os.path.exists(os.path.join(directory, name, _LOG)):
+            return text + f", such as {os.path.join(directory, name)}"
+    return text
+
+
+def _unpack_snapshot(compact: bytes, path: str) -> dict[Any, Any]:
+    """Return the dictionary in the contents of the file `compact`. Raises MalformedError."""
+    try:
+        snapshot = messagepack.unpack(compact)
+    except MalformedError as error:
+        raise MalformedError(
+            f"{path} is damaged: {error}; import another node's directory instead"
+        ) from error
+    if not isinstance(snapshot, dict) or not isinstance(snapshot.get("data"), dict):
+        raise MalformedError(
+            f"{path} contains no dictionary; import another node's directory instead"
+        )
+    return snapshot["data"]
+
+
+def _list_directory(directory: str) -> list[str]:
+    """Return the sorted names in a directory, or none if it cannot be read."""
     try:
         return sorted(os.listdir(directory))
     except OSError:
         return []
 
 
-def _content(directory: str, name: str) -> bytes | None:
-    """None: there is no such file."""
+def _read_file(directory: str, name: str) -> bytes | None:
+    """Return the contents of a file, or None if it does not exist. Raises MalformedError."""
     path = os.path.join(directory, name)
     try:
         with open(path, "rb") as file:
@@ -83,40 +106,49 @@ def _content(directory: str, name: str) -> bytes | None:
 
 
 def _replay(log: bytes, data: dict[Any, Any]) -> str:
-    """Make the changes of the log; gives what is wrong with it, up to which all are made."""
-    count = _count(log[:_HEAD_BYTES])
+    """Apply the log's changes to `data`, up to the first damaged entry.
+
+    Return a description of the damage, or "" if the whole log was applied.
+    """
+    count = _entry_count(log[:_HEAD_BYTES])
     if count is None:
         return "the file does not start like a zatt log"
-    at = _HEAD_BYTES
+    offset = _HEAD_BYTES
     for number in range(1, count + 1):
         try:
-            entry, end = messagepack.unpack_from(log, at)
-            _change(entry, data)
+            entry, end = messagepack.unpack_from(log, offset)
+            _apply_entry(entry, data)
         except MalformedError as error:
-            return f"entry {number} of {count}, at byte {at}: {error}"
-        at = end
+            return f"entry {number} of {count}, at byte {offset}: {error}"
+        offset = end
     return ""
 
 
-def _count(head: bytes) -> int | None:
-    """How many entries follow."""
+def _entry_count(head: bytes) -> int | None:
+    """Return the number of entries that a log's header announces, or None if it is invalid."""
     if len(head) < _HEAD_BYTES:
         return None
-    if 0x90 <= head[0] <= 0x9F:
-        return head[0] & 0x0F
-    return {0xDC: int.from_bytes(head[1:3], "big"), 0xDD: int.from_bytes(head[1:5], "big")}.get(
-        head[0]
-    )
+    mark = head[0]
+    if 0x90 <= mark <= 0x9F:  # a short array, with the count in the low 4 bits
+        return mark & 0x0F
+    if mark == 0xDC:  # an array with a 16-bit count
+        return int.from_bytes(head[1:3], "big")
+    if mark == 0xDD:  # an array with a 32-bit count
+        return int.from_bytes(head[1:5], "big")
+    return None
 
 
-def _change(entry: object, data: dict[Any, Any]) -> None:
-    change = entry.get("data") if isinstance(entry, dict) else None
+def _apply_entry(entry: object, data: dict[Any, Any]) -> None:
+    """Apply one entry of the log to `data`. Raises MalformedError if it is not an update."""
+    change = None
+    if isinstance(entry, dict):
+        change = entry.get("data")
     if not isinstance(change, dict) or change.get("action") not in _ACTIONS or "key" not in change:
         raise MalformedError("the entry is not a dictionary update")
     key = change["key"]
     if isinstance(key, (list, dict)):
-        return  # a tuple as a key, which zatt has lost too
+        return  # the key was a tuple, which zatt itself cannot read back either
     if change["action"] == "delete":
-        data.pop(key, None)  # perhaps again
+        data.pop(key, None)  # the log may delete a key twice
     else:
         data[key] = change.get("value")

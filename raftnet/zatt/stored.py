@@ -1,4 +1,4 @@
-"""How a zatt dictionary lies among a cluster's keys, so that others can read it there too.
+"""The form in which a zatt dictionary is stored in a cluster's keys, where any client can read it.
 
 | in the dictionary | key | value |
 |---|---|---|
@@ -7,8 +7,9 @@
 | d["=7"] = None | zatt/==7 | null |
 | d["raw"] = b"\\0\\1" | zatt/raw | C1, then MessagePack |
 
-Rules: a value is JSON wherever JSON gives the same back. Plain text that others have put there is
-read as text. The key `cluster` names the members and is stored nowhere. No I/O.
+Here a *key* is a key of the dictionary, and its *name* is the cluster's key that stores it. A value
+is stored as JSON if it can be read back from JSON unchanged. Plain text that another client has
+stored is read as a string. The key `cluster` lists the members, and is not stored. No I/O.
 """
 
 import json
@@ -25,23 +26,27 @@ CLUSTER = "cluster"  # this key is not stored
 PREFIX = ZATT_PREFIX
 KEY_BYTES_MAX = WireConfig().queue_name_bytes_max - len(PREFIX)
 VALUE_BYTES_MAX = WireConfig().message_bytes_max
-_OTHER = "="  # before a key that is no text, and once more before a text with it
-_PACKED = b"\xc1"  # begins neither a text nor a value of MessagePack
+_ESCAPE = "="  # precedes a key that is not a string, or is a string that starts with this character
+_PACKED = b"\xc1"  # precedes a value in MessagePack; neither UTF-8 nor MessagePack begins with it
 _INT = re.compile(r"-?\d+")
 _Pair = tuple[object, object]
 
 
 def key_name(key: object) -> bytes:
-    """Where a key is stored. Raises TypeError for what zatt takes for none, MalformedError for one
-    that is too long."""
+    """Return the name under which a key is stored.
+
+    Raises TypeError if zatt does not allow such a key, and MalformedError if the key is too long.
+    """
     if isinstance(key, str):
-        text = _OTHER + key if key.startswith(_OTHER) else key
+        text = key
+        if key.startswith(_ESCAPE):
+            text = _ESCAPE + key
     elif key is None:
-        text = _OTHER + "null"
+        text = _ESCAPE + "null"
     elif isinstance(key, bytes):
-        text = _OTHER + "x" + key.hex()
+        text = _ESCAPE + "x" + key.hex()
     elif isinstance(key, (int, float)) and not math.isnan(key):
-        text = _OTHER + _number_text(key)
+        text = _ESCAPE + _number_text(key)
     else:
         raise TypeError(f"a key must be a string or a number, not {key!r:.80}")
     name = text.encode()
@@ -54,72 +59,92 @@ def key_name(key: object) -> bytes:
 
 
 def _number_text(number: float) -> str:
-    """The same for numbers that are equal, as 1, 1.0 and True are one key of a dict."""
-    if isinstance(number, float) and (
-        not number.is_integer() or not messagepack.INT_MIN <= number < messagepack.INT_MAX
-    ):
-        return repr(float(number))
-    messagepack.pack(int(number))  # OverflowError
+    """Return the text of a numeric key.
+
+    Equal numbers have the same text, because 1, 1.0 and True are the same key of a dict.
+    """
+    if isinstance(number, float):
+        fits_integer = number.is_integer() and messagepack.INT_MIN <= number < messagepack.INT_MAX
+        if not fits_integer:
+            return repr(float(number))
+    messagepack.pack(int(number))  # raises OverflowError if the integer is out of zatt's range
     return str(int(number))
 
 
 def key_of(name: bytes) -> object:
-    """The key that is stored there. Raises MalformedError where somebody else's is."""
+    """Return the key that is stored under a name.
+
+    Raises MalformedError if `key_name` cannot have made the name, as when another client has.
+    """
     try:
         text = name[len(PREFIX) :].decode()
-        if not text.startswith(_OTHER):
-            if text != CLUSTER:
-                return text
-        elif key_name(key := _other_key(text[1:])) == name:
-            return key
+        if text.startswith(_ESCAPE):
+            key = _parse_escaped_key(text[1:])
+            if key_name(key) == name:  # each key has only one valid spelling
+                return key
+        elif text != CLUSTER:
+            return text
     except (ValueError, OverflowError, TypeError):
         pass
     raise MalformedError(f"{name!r} is not a valid key of a zatt dictionary")
 
 
-def _other_key(text: str) -> object:
-    if text.startswith(_OTHER):
+def _parse_escaped_key(text: str) -> object:
+    """Return the key whose name has this text after _ESCAPE. Raises ValueError."""
+    if text.startswith(_ESCAPE):
         return text
     if text == "null":
         return None
     if text.startswith("x"):
         return bytes.fromhex(text[1:])
-    return int(text) if _INT.fullmatch(text) else float(text)
+    if _INT.fullmatch(text):
+        return int(text)
+    return float(text)
 
 
 def value_data(value: object) -> bytes:
-    """The bytes of a value. Raises TypeError, OverflowError or UnicodeEncodeError for what zatt
-    cannot carry."""
+    """Return the bytes in which a value is stored.
+
+    Raises TypeError, OverflowError or UnicodeEncodeError if zatt cannot store such a value.
+    """
     if _is_json(value, messagepack.DEPTH_MAX):
         return json.dumps(value, ensure_ascii=False).encode()
     return _PACKED + messagepack.pack(value)
 
 
 def _is_json(value: object, depth: int) -> bool:
-    """Whether JSON gives the same back. What nobody can carry is left to MessagePack to refuse."""
+    """Return whether a value can be stored as JSON and read back unchanged.
+
+    `depth` is the number of levels that may still be nested. For a value that cannot be stored at
+    all, return False, so that MessagePack raises the error.
+    """
     if isinstance(value, str) or value is None or isinstance(value, bool):
         return True
     if isinstance(value, int):
         return messagepack.INT_MIN <= value <= messagepack.INT_MAX
     if isinstance(value, float):
-        return value - value == 0  # neither infinite nor no number
+        return value - value == 0  # false for infinity and NaN
     if not depth:
         return False
     if isinstance(value, dict):
-        for key, its in value.items():
-            if not isinstance(key, str) or not _is_json(its, depth - 1):
+        for key, item in value.items():
+            if not isinstance(key, str) or not _is_json(item, depth - 1):
                 return False
         return True
     if isinstance(value, (list, tuple)):
-        for its in value:
-            if not _is_json(its, depth - 1):
+        for item in value:
+            if not _is_json(item, depth - 1):
                 return False
         return True
     return False
 
 
 def read_value(data: bytes) -> object:
-    """The value that these bytes are."""
+    """Return the value in a stored key's bytes.
+
+    Bytes that are neither MessagePack nor JSON are returned as a string if they are UTF-8, and
+    otherwise unchanged. Damaged MessagePack is also returned unchanged.
+    """
     if data.startswith(_PACKED):
         try:
             return messagepack.unpack(data[1:])
@@ -136,17 +161,18 @@ def read_value(data: bytes) -> object:
 
 
 def read_all(listed: Iterable[tuple[bytes, int, bytes]]) -> dict[object, object]:
-    """The dictionary, without the key `cluster`, out of (key, version, value) as stored."""
-    found: dict[object, object] = {}
+    """Return the dictionary, without `cluster`, from stored rows of (name, version, bytes)."""
+    dictionary: dict[object, object] = {}
     for name, _, data in listed:
         try:
-            found[key_of(name)] = read_value(data)
+            dictionary[key_of(name)] = read_value(data)
         except MalformedError:
-            continue  # somebody else's
-    return found
+            continue  # another client has stored a name that belongs to no key
+    return dictionary
 
 
 def encode_all(entries: Mapping[object, object] | Iterable[_Pair]) -> dict[bytes, bytes]:
-    """Keys and values as they are stored; raises as `key_name` and `value_data`."""
-    pairs = entries.items() if isinstance(entries, Mapping) else entries
-    return {key_name(key): value_data(value) for key, value in pairs}
+    """Return the bytes of each value by its key's name. Raises like `key_name` and `value_data`."""
+    if isinstance(entries, Mapping):
+        entries = entries.items()
+    return {key_name(key): value_data(value) for key, value in entries}
