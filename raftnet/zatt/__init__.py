@@ -19,12 +19,14 @@ __all__ = ["DistributedDict", "refresh_policies"]
 
 
 def __getattr__(name: str) -> object:
-    """Loaded when it is asked for: a node needs neither."""
+    """Import the names in `__all__` on first use, because a node needs neither of them."""
     if name not in __all__:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     from raftnet.zatt.client import distributedDict, refresh_policies
 
-    return refresh_policies if name == "refresh_policies" else distributedDict.DistributedDict
+    if name == "refresh_policies":
+        return refresh_policies
+    return distributedDict.DistributedDict
 
 
 def __dir__() -> list[str]:

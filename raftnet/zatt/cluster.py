@@ -1,8 +1,9 @@
-"""The cluster behind the dictionaries of a program.
+"""The clients through which a program's dictionaries reach their cluster, and their requests.
 
-Rules: all dictionaries that were given the same node share a client, as programs make one for every
-page that they show. Where no node answers, ConnectionRefusedError is raised at once, which programs
-of zatt catch. Any number of threads may call.
+A *place* is a node's (host, port), as zatt's programs give it. All dictionaries with the same place
+share a client, because programs create a dictionary for every page that they serve. If no node
+answers, ConnectionRefusedError is raised at once, because programs written for zatt catch that.
+These functions are thread-safe.
 """
 
 import atexit
@@ -28,24 +29,30 @@ from raftnet.wire.frames import Kind
 from raftnet.wire.requests import NO_CLUSTER, NodeStatus, decode_status
 from raftnet.zatt.diagnostic import Diagnostic, Node, describe, members_of
 
-_CONNECT_S, _CONNECT_S_MAX = 1.0, 10.0  # on a usual network, and on a slow one
-_AT_ONCE = 1_000  # keys in one request
-_AT_ONCE_BYTES = 1 << 20  # and how large it is, unless one key alone is larger
-_ADD, _DELETE = "add", "delete"
-_WAS_ELSEWHERE: dict[int, str] = {
+_CONNECT_S = 1.0  # the time that a node has to answer at first, on a usual network
+_CONNECT_S_MAX = 10.0  # that time on a slow network
+_BATCH_KEYS = 1_000  # the most keys in one request
+_BATCH_BYTES = 1 << 20  # the maximum size of a request, unless a single value is larger
+_ADD = "add"
+_DELETE = "delete"
+# Why a node cannot be added with its current data directory.
+_CANNOT_JOIN: dict[int, str] = {
     ErrorCode.REMOVED: "was removed from its cluster",
     ErrorCode.NOT_EMPTY: "already has data",
 }
 
 Result = TypeVar("Result")
-Place = tuple[str, int]  # (address, port), as programs have it
+Place = tuple[str, int]  # host, port
 
 # By the address or URL that was given: the cluster id, and the client.
 _clients: dict[str | Endpoint, tuple[bytes, Client]] = {}
 
 
 class UrlPlace(tuple[str, int]):
-    """The first address of a URL. The rest is in `endpoint`, so printing it shows no token."""
+    """The place of a URL's first node.
+
+    The rest of the URL is in `endpoint`, so printing the place shows no token.
+    """
 
     endpoint: Endpoint
 
@@ -65,33 +72,44 @@ def place_of(addr: str, port: int | None) -> Place:
 
 
 def _key_of(place: Place) -> str | Endpoint:
-    return place.endpoint if isinstance(place, UrlPlace) else address_of(place)
+    """Return the key of a place in `_clients`."""
+    if isinstance(place, UrlPlace):
+        return place.endpoint
+    return address_of(place)
 
 
 def address_of(place: Place) -> str:
-    """host:port; raises MalformedError."""
+    """Return a place as HOST:PORT. Raises MalformedError if it is not a valid address."""
     host, port = place
-    found = format_address("127.0.0.1" if host == "localhost" else host, port)
-    parse_address(found)
-    return found
+    if host == "localhost":
+        host = "127.0.0.1"
+    address = format_address(host, port)
+    parse_address(address)  # only as a check
+    return address
 
 
 def _refuse(text: str) -> None:
-    raise ConnectionRefusedError(errno.ECONNREFUSED, text.partition("; retrying")[0])
+    """Raise ConnectionRefusedError. A client calls this when it can reach no node."""
+    reason, _, _ = text.partition("; retrying")  # the exception ends the retries
+    raise ConnectionRefusedError(errno.ECONNREFUSED, reason)
 
 
 def connect(place: Place) -> Client:
-    """The client for the cluster of the node there, which answers."""
+    """Return the shared client for the cluster of the node at this place.
+
+    Raises ConnectionRefusedError if the node does not answer.
+    """
     key = _key_of(place)
     endpoint = endpoint_of(key)
     status = _first_status(endpoint)
-    known, client = _clients.get(key, (NO_CLUSTER, None))
-    if client is None or status.cluster_id not in (known, NO_CLUSTER):
-        # A client keeps to the cluster that it met first, and this may be a new one.
-        old, client = client, Client(endpoint, nobody=_refuse)
+    known_cluster_id, client = _clients.get(key, (NO_CLUSTER, None))
+    if client is None or status.cluster_id not in (known_cluster_id, NO_CLUSTER):
+        # A client is bound to the first cluster that it meets, and the node may be in a new one.
+        old_client = client
+        client = Client(endpoint, nobody=_refuse)
         _clients[key] = status.cluster_id, client
-        if old is not None:
-            old.close()
+        if old_client is not None:
+            old_client.close()
     client.learn(status)
     return client
 
@@ -99,34 +117,35 @@ def connect(place: Place) -> Client:
 def _first_status(endpoint: Endpoint) -> NodeStatus:
     """Return the status of the first server that answers, or raise the last one's error."""
     servers = endpoint.servers
-    for start in range(len(servers) - 1):
+    for index, server in enumerate(servers[:-1]):
         with contextlib.suppress(ConnectionRefusedError, RefusedError):
-            return _status(endpoint.only(servers[start]), servers[start + 1 :])
-    return _status(endpoint.only(servers[-1]), ())
+            return _status(endpoint.only(server), rivals=servers[index + 1 :])
+    return _status(endpoint.only(servers[-1]), rivals=())
 
 
 def _status(node: Endpoint, rivals: tuple[str, ...]) -> NodeStatus:
+    """Return a node's status. If the node is unreachable, one of the `rivals` may answer instead.
+
+    Raises ConnectionRefusedError if there is no answer.
+    """
+    deadline = clock() + _CONNECT_S_MAX
     try:
-        return decode_status(
-            ask_node(
-                node,
-                Kind.STATUS,
-                b"",
-                Kind.STATUS_REPLY,
-                clock() + _CONNECT_S_MAX,
-                _CONNECT_S,
-                rivals,
-            )
-        )
+        reply = ask_node(node, Kind.STATUS, b"", Kind.STATUS_REPLY, deadline, _CONNECT_S, rivals)
+        return decode_status(reply)
     except NoAnswerError as error:
         raise ConnectionRefusedError(errno.ECONNREFUSED, str(error)) from error
 
 
 def call(place: Place, ask: Callable[[Client], Result]) -> Result:
-    """What the cluster of that node gives."""
-    found = _clients.get(_key_of(place))
+    """Call `ask` with the client for this place, and return its result.
+
+    If the node turns out to be in a different cluster by now, call it again with a new client.
+    """
+    _, client = _clients.get(_key_of(place), (NO_CLUSTER, None))
     try:
-        return ask(connect(place) if found is None else found[1])
+        if client is None:
+            client = connect(place)
+        return ask(client)
     except RefusedError as error:
         if not is_elsewhere(error):
             raise
@@ -134,8 +153,11 @@ def call(place: Place, ask: Callable[[Client], Result]) -> Result:
 
 
 def is_elsewhere(error: Exception) -> bool:
-    """Whether the node is in another cluster than the client knew: it was erased and started anew,
-    or taken in there. A new client knows that one."""
+    """Return whether an error means that the node is in a different cluster than the client.
+
+    This happens if the node was erased and started again, or was added to that other cluster. A new
+    client can use the other cluster.
+    """
     return isinstance(error, RefusedError) and error.code == ErrorCode.WRONG_CLUSTER
 
 
@@ -149,72 +171,83 @@ def _close_all() -> None:
 
 
 def take(client: Client, name: bytes) -> bytes | None:
-    """Remove a key, and give the value that it had then; None where it is absent."""
-    while (found := client.kv_get(name)) is not None:
+    """Delete a key, and return the value that it had at that moment, or None if it is absent."""
+    while True:
+        item = client.kv_get(name)
+        if item is None:
+            return None
         try:
-            if client.kv_delete(name, {"version": found.version}) is not None:
-                return found.value
-        except StateRefusedError:  # it has another value by now
+            if client.kv_delete(name, {"version": item.version}) is not None:
+                return item.value
+        except StateRefusedError:  # the key has changed since it was read
             continue
-    return None
 
 
 def put_all(client: Client, entries: Mapping[bytes, bytes], only_new: bool = False) -> None:
-    """Set the keys, many with one request; each request is done as a whole or not at all. With
-    `only_new`, raises StateRefusedError for one with a key that is there."""
-    for part in _parts(entries):
-        client.execute(
-            [{"put": name, "value": entries[name]} for name in part],
-            [{"kv": name, "absent": True} for name in part] if only_new else None,
-        )
+    """Set the keys in batches. Each batch is one transaction.
+
+    With `only_new`, raise StateRefusedError at the first batch that has an existing key.
+    """
+    for names in _batches(entries):
+        puts = [{"put": name, "value": entries[name]} for name in names]
+        conditions = None
+        if only_new:
+            conditions = [{"kv": name, "absent": True} for name in names]
+        client.execute(puts, conditions)
 
 
 def delete_all(client: Client, names: list[bytes]) -> None:
-    """Remove the keys, many with one request."""
-    for part in _parts(dict.fromkeys(names, b"")):
-        client.execute([{"delete": name} for name in part])
+    """Delete the keys in batches."""
+    for batch in _batches(dict.fromkeys(names, b"")):
+        client.execute([{"delete": name} for name in batch])
 
 
-def _parts(entries: Mapping[bytes, bytes]) -> Iterator[list[bytes]]:
-    part: list[bytes] = []
+def _batches(entries: Mapping[bytes, bytes]) -> Iterator[list[bytes]]:
+    """Yield the names of the entries in lists that each fit into one request."""
+    batch: list[bytes] = []
     size = 0
     for name, data in entries.items():
-        if part and (len(part) == _AT_ONCE or size + len(data) > _AT_ONCE_BYTES):
-            yield part
-            part, size = [], 0
-        part.append(name)
-        size += len(data) + 2 * len(name)
-    if part:
-        yield part
+        if batch and (len(batch) == _BATCH_KEYS or size + len(data) > _BATCH_BYTES):
+            yield batch
+            batch = []
+            size = 0
+        batch.append(name)
+        size += len(data) + 2 * len(name)  # a condition may repeat the name
+    if batch:
+        yield batch
 
 
 # --- the members
 
 
 def members(client: Client) -> list[Node]:
-    """What the key `cluster` has now."""
+    """Return the current value of the key `cluster`: [host, port] of each member."""
     return members_of(client.members())
 
 
 def configure(client: Client, action: str, place: Place) -> dict[str, Any]:
-    """Add or delete a member, as zatt's clients ask for it; `success` is False where there was
-    nothing to do. Raises RefusedError with the reason where it cannot be done."""
+    """Add or delete the member at this place, and return the result in zatt's form.
+
+    `success` in the result is False if there was nothing to do. Raises RefusedError, with the
+    reason, if the change is not possible.
+    """
     if action not in (_ADD, _DELETE):
         raise MalformedError(f"action must be {_ADD!r} or {_DELETE!r}, not {action!r}")
     address = address_of(place)
-    is_member = any(each.address == address for each in client.members())
-    if is_member == (action == _ADD):
+    is_member = any(member.address == address for member in client.members())
+    should_be_member = action == _ADD
+    if is_member == should_be_member:
         return {"type": "result", "success": False}
     if action == _ADD:
         try:
             client.add(address)
         except RefusedError as error:
-            if error.code not in _WAS_ELSEWHERE:
+            if error.code not in _CANNOT_JOIN:
                 raise
-            # The client's advice is the command line of a node that serves no zatt client.
+            # Replace the error's advice, which would start a node that serves no zatt clients.
             raise RefusedError(
                 error.code,
-                f"{address} {_WAS_ELSEWHERE[error.code]}: stop it, "
+                f"{address} {_CANNOT_JOIN[error.code]}: stop it, "
                 "start it with a new data directory, and add it again",
             ) from error
     else:
@@ -223,7 +256,7 @@ def configure(client: Client, action: str, place: Place) -> dict[str, Any]:
 
 
 def diagnose(client: Client, place: Place) -> Diagnostic:
-    """What the node there says of itself."""
+    """Return the status of the node at this place, in zatt's form."""
     address = address_of(place)
     try:
         return describe(client.status(address), client.statistics(address))

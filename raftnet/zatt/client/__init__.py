@@ -1,4 +1,4 @@
-"""What programs import from `zatt.client`, under the same names."""
+"""The replacement for the package `zatt.client`, with the same names."""
 
 from raftnet.zatt.client.distributedDict import DistributedDict
 

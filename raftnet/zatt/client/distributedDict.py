@@ -1,4 +1,7 @@
-"""DistributedDict, a dictionary that a cluster keeps. Programs import this file by zatt's name."""
+"""DistributedDict, a dictionary that is stored in a cluster.
+
+This file has the same name as in zatt, because programs import it by that name.
+"""
 # ruff: noqa: N999
 
 from collections import UserDict
@@ -11,54 +14,56 @@ from raftnet.zatt.client.refresh_policies import RefreshPolicyAlways
 from raftnet.zatt.cluster import Place
 from raftnet.zatt.diagnostic import Diagnostic, are_members
 
-_NOTHING: Any = object()
-_GONE: Any = object()
-_ABSENT = {"absent": True}
-_CLUSTER_IS_KEPT = (
+_NOTHING: Any = object()  # stands for an absent key, or for an omitted default
+_GONE: Any = object()  # a default that `pop` returns, which _NOTHING cannot be
+_ABSENT = {"absent": True}  # the condition that a key does not exist
+_CLUSTER_IS_READ_ONLY = (
     "the key 'cluster' lists the cluster's members and is read-only: use "
     "config_cluster('add' or 'delete', address, port) to change them"
 )
 
 
 def _plain(other: Any) -> Any:
-    """A mapping as a dict; read at once, where it is a dictionary of a cluster."""
-    return (
-        other.copy()
-        if isinstance(other, DistributedDict)
-        else (dict(other) if isinstance(other, Mapping) else other)
-    )
+    """Return a mapping as a plain dict, and any other value unchanged."""
+    if isinstance(other, DistributedDict):
+        return other.copy()  # reads all keys at once, whereas `dict` would read them one by one
+    if isinstance(other, Mapping):
+        return dict(other)
+    return other
 
 
 def _name_if_any(key: Any) -> bytes | None:
-    """Where the key is stored; None for one that no dictionary of zatt can have."""
+    """Return the name under which a key is stored, or None if zatt cannot have such a key."""
     try:
         return stored.key_name(key)
     except (TypeError, OverflowError, UnicodeEncodeError, MalformedError):
-        hash(key)  # a list is no key of any dict: TypeError
+        hash(key)  # raises TypeError for an unhashable key such as a list, as any dict does
         return None
 
 
 class DistributedDict(UserDict[Any, Any]):
-    """A dict that all who name a node of the same cluster share.
+    """A dict that is shared by all programs that connect to the same cluster.
 
         d = DistributedDict("127.0.0.1", 5254)
         d["colour"] = "blue"
         d["cluster"]                        # [["127.0.0.1", 5254], ...]: the members, read only
 
-    Values are texts, numbers, true, false, None, bytes, and lists and dicts of these, up to 1 MiB.
-    Keys are texts up to 250 bytes, or numbers. A tuple comes back as a list, so a tuple as a key
-    raises TypeError, also inside a value.
+    Values are strings, numbers, booleans, None, bytes, and lists and dicts of these, up to 1 MiB.
+    Keys are strings of up to 250 bytes, or numbers. A tuple is read back as a list, so a tuple as a
+    key raises TypeError, also inside a value.
 
-    Every read is current, unless `refresh_policy` says when to read (refresh_policies). A write
-    that returns is kept, and **a write that fails raises** a RaftnetError (help("raftnet.errors")).
-    It is tried for 30 s by itself: `append_retry_attempts` is there for programs that give it.
-    Where no node answers, reads and writes raise ConnectionRefusedError at once; a write that was
-    under way just then may have been done. So does this call where the node at `addr` and `port`
-    does not answer.
+    Every read is current, unless a `refresh_policy` allows reads from a local copy (see
+    refresh_policies). A write that returns is durable, and **a write that fails raises** a
+    RaftnetError (help("raftnet.errors")). Writes are retried for 30 s; `append_retry_attempts` has
+    no effect, and is accepted for programs that pass it.
+
+    If no node answers, reads and writes raise ConnectionRefusedError at once. A write that was in
+    flight at that moment may have been executed. The constructor raises the same error if the node
+    at `addr` and `port` does not answer.
 
     For a cluster with a secret, set RAFTNET_URL, or give the URL as `addr` and no `port`.
 
-    `copy()` and `|` give a plain dict. `clear` and `popitem` leave the key `cluster` alone.
+    `copy()` and `|` return a plain dict. `clear` and `popitem` leave the key `cluster` alone.
     """
 
     def __init__(
@@ -71,37 +76,38 @@ class DistributedDict(UserDict[Any, Any]):
         self.server_address: Place = cluster.place_of(addr, port)
         self.append_retry_attempts = append_retry_attempts
         self.refresh_policy = refresh_policy
-        self._copy: dict[Any, Any] | None = None  # as read last; answers where the policy says so
+        # The dictionary as it was last read. It answers reads while the policy allows no refresh.
+        self._copy: dict[Any, Any] | None = None
         cluster.connect(self.server_address)
         if not self._is_current:
             self.refresh(force=True)
 
-    # --- the whole
+    # --- the whole dictionary
 
     def refresh(self, force: bool = False) -> None:
-        """Read everything, if the policy allows it now, or `force`."""
+        """Read the whole dictionary from the cluster, if `force` is set or the policy allows it."""
+
+        def read(client: cluster.Client) -> dict[Any, Any]:
+            members = cluster.members(client)
+            entries = stored.read_all(client.kv_list(stored.PREFIX))
+            return {stored.CLUSTER: members, **entries}
+
         if force or self.refresh_policy.can_update():
-            self._copy = cluster.call(
-                self.server_address,
-                lambda client: {
-                    stored.CLUSTER: cluster.members(client),
-                    **stored.read_all(client.kv_list(stored.PREFIX)),
-                },
-            )
+            self._copy = cluster.call(self.server_address, read)
 
     @property
     def data(self) -> dict[Any, Any]:  # type: ignore[override]  # an attribute of UserDict
-        """All of it as a plain dict."""
+        """The whole dictionary as a plain dict, refreshed if the policy allows it."""
         self.refresh(force=self._copy is None)
         return self._copy or {}
 
     @property
     def _is_current(self) -> bool:
-        """Whether each read asks the cluster, so that a key can be read alone."""
+        """Whether every read goes to the cluster, so that one key can be read without the rest."""
         return type(self.refresh_policy) is RefreshPolicyAlways
 
     def copy(self) -> dict[Any, Any]:  # type: ignore[override]
-        """All of it as a plain dict, which may be changed."""
+        """Return the whole dictionary as a plain dict, which the caller may change."""
         return dict(self.data)
 
     __copy__ = copy  # type: ignore[assignment]
@@ -113,15 +119,15 @@ class DistributedDict(UserDict[Any, Any]):
         return iter(self.copy())
 
     def keys(self) -> KeysView[Any]:
-        """As they are now."""
+        """Return the current keys. The view does not follow later changes."""
         return self.copy().keys()
 
     def values(self) -> ValuesView[Any]:
-        """The same."""
+        """Return the current values. The view does not follow later changes."""
         return self.copy().values()
 
     def items(self) -> ItemsView[Any, Any]:
-        """The same."""
+        """Return the current pairs of key and value. The view does not follow later changes."""
         return self.copy().items()
 
     def __repr__(self) -> str:
@@ -135,10 +141,14 @@ class DistributedDict(UserDict[Any, Any]):
     __hash__ = None  # type: ignore[assignment]
 
     def __or__(self, other: Any) -> Any:
-        return self.copy() | _plain(other) if isinstance(other, Mapping) else NotImplemented
+        if not isinstance(other, Mapping):
+            return NotImplemented
+        return self.copy() | _plain(other)
 
     def __ror__(self, other: Any) -> Any:
-        return _plain(other) | self.data if isinstance(other, Mapping) else NotImplemented
+        if not isinstance(other, Mapping):
+            return NotImplemented
+        return _plain(other) | self.data
 
     def __ior__(self, other: Any) -> Self:  # type: ignore[misc, override]
         self.update(other)
@@ -147,7 +157,7 @@ class DistributedDict(UserDict[Any, Any]):
     # --- one key
 
     def _find(self, key: Any) -> Any:
-        """Its value, or _NOTHING."""
+        """Return the value of a key, or _NOTHING if the key is absent."""
         if not self._is_current:
             return self.data.get(key, _NOTHING)
         if key == stored.CLUSTER:
@@ -155,24 +165,28 @@ class DistributedDict(UserDict[Any, Any]):
         name = _name_if_any(key)
         if name is None:
             return _NOTHING
-        found = cluster.call(self.server_address, lambda client: client.kv_get(name))
-        return _NOTHING if found is None else stored.read_value(found.value)
+        item = cluster.call(self.server_address, lambda client: client.kv_get(name))
+        if item is None:
+            return _NOTHING
+        return stored.read_value(item.value)
 
-    def _note(self, changes: dict[Any, Any]) -> None:
-        """This object has written them: its copy has them too, where it is used."""
+    def _update_copy(self, changes: dict[Any, Any]) -> None:
+        """Apply this object's own writes to its local copy, if reads are answered from that."""
         if self._copy is not None and not self._is_current:
             self._copy |= changes
 
     def __getitem__(self, key: Any) -> Any:
-        found = self._find(key)
-        if found is _NOTHING:
+        value = self._find(key)
+        if value is _NOTHING:
             raise KeyError(key)
-        return found
+        return value
 
     def get(self, key: Any, default: Any = None) -> Any:
-        """Its value; `default` where there is none."""
-        found = self._find(key)
-        return default if found is _NOTHING else found
+        """Return the value of a key, or `default` if the key is absent."""
+        value = self._find(key)
+        if value is _NOTHING:
+            return default
+        return value
 
     def __contains__(self, key: object) -> bool:
         return self._find(key) is not _NOTHING
@@ -181,21 +195,23 @@ class DistributedDict(UserDict[Any, Any]):
         self.update({key: value})
 
     def update(self, *others: Any, **more: Any) -> None:  # type: ignore[override]
-        """As that of a dict. Up to 1,000 keys are set with one request, all of them or none."""
-        wanted = dict(*map(_plain, others), **more)
-        if stored.CLUSTER in wanted and not are_members(
-            wanted.pop(stored.CLUSTER), self[stored.CLUSTER]
-        ):
-            raise MalformedError(_CLUSTER_IS_KEPT)  # what was read may be written back
-        entries = stored.encode_all(wanted)
+        """Set keys like `dict.update`. Up to 1,000 keys are set atomically, with one request."""
+        changes = dict(*map(_plain, others), **more)
+        if stored.CLUSTER in changes:
+            # The key is read-only, but a program may write back the value that it has read.
+            given_members = changes.pop(stored.CLUSTER)
+            if not are_members(given_members, self[stored.CLUSTER]):
+                raise MalformedError(_CLUSTER_IS_READ_ONLY)
+        entries = stored.encode_all(changes)
         cluster.call(self.server_address, lambda client: cluster.put_all(client, entries))
-        self._note(wanted)
+        self._update_copy(changes)
 
     def setdefault(self, key: Any, default: Any = None) -> Any:
-        """Its value; where there is none, it gets `default`."""
+        """Return the value of a key. If the key is absent, first set it to `default`."""
         if key == stored.CLUSTER:
             return self[key]
-        name, data = stored.key_name(key), stored.value_data(default)
+        name = stored.key_name(key)
+        data = stored.value_data(default)
         try:
             cluster.call(
                 self.server_address, lambda client: client.kv_put(name, data, condition=_ABSENT)
@@ -203,40 +219,44 @@ class DistributedDict(UserDict[Any, Any]):
         except StateRefusedError as error:
             if not error.version:
                 raise
-            data = error.value or b""
+            data = error.value or b""  # the key exists, and the refusal carries its value
         value = stored.read_value(data)
-        self._note({key: value})
+        self._update_copy({key: value})
         return value
 
     def __delitem__(self, key: Any) -> None:
         self.pop(key)
 
     def pop(self, key: Any, default: Any = _NOTHING) -> Any:
-        """Remove it, and give the value that it had; `default` where there was none."""
+        """Remove a key and return its value.
+
+        If the key is absent, return `default`, or raise KeyError if no default is given.
+        """
         if key == stored.CLUSTER:
-            raise MalformedError(_CLUSTER_IS_KEPT)
+            raise MalformedError(_CLUSTER_IS_READ_ONLY)
         name = _name_if_any(key)
-        found = (
-            None
-            if name is None
-            else cluster.call(self.server_address, lambda client: cluster.take(client, name))
-        )
+        data = None
+        if name is not None:
+            data = cluster.call(self.server_address, lambda client: cluster.take(client, name))
         if self._copy is not None:
             self._copy.pop(key, None)
-        if found is not None:
-            return stored.read_value(found)
+        if data is not None:
+            return stored.read_value(data)
         if default is _NOTHING:
             raise KeyError(key)
         return default
 
     def popitem(self) -> tuple[Any, Any]:
-        """Remove any key but `cluster`, and give key and value; KeyError where there is none."""
+        """Remove one key other than `cluster`, and return the key and its value.
+
+        Raises KeyError if there is no such key.
+        """
         while True:
             key = next((key for key in self.copy() if key != stored.CLUSTER), _NOTHING)
             if key is _NOTHING:
                 raise KeyError("the dictionary is empty")
             value = self.pop(key, _GONE)
-            if value is not _GONE:  # else somebody else was faster
+            if value is not _GONE:  # otherwise another client has removed the key first
                 return key, value
 
     def clear(self) -> None:
@@ -247,21 +267,24 @@ class DistributedDict(UserDict[Any, Any]):
 
         cluster.call(self.server_address, remove)
         if self._copy is not None:
-            self._copy = {key: its for key, its in self._copy.items() if key == stored.CLUSTER}
+            self._copy = {key: value for key, value in self._copy.items() if key == stored.CLUSTER}
 
     # --- the cluster
 
     @property
     def diagnostic(self) -> Diagnostic:
-        """What the node at `server_address` says of itself: role, term, vote, log, members."""
+        """The status of the node at `server_address`: its role, term, vote, log and members."""
         return cluster.call(
             self.server_address, lambda client: cluster.diagnose(client, self.server_address)
         )
 
     def config_cluster(self, action: str, address: str, port: int) -> dict[str, Any]:
-        """`add` a node, which must run and hold nothing, or `delete` one. Returns when it has all
-        data, or is no member any more. `success` is False where that was so already; what cannot be
-        done raises a RefusedError."""
+        """Add a node to the cluster, or remove one. `action` is "add" or "delete".
+
+        A new node must be running and have no data. The call returns when that node has all data,
+        or when the removed node is no longer a member. `success` in the result is False if there
+        was nothing to do. Raises RefusedError if the change is not possible.
+        """
         return cluster.call(
             self.server_address, lambda client: cluster.configure(client, action, (address, port))
         )

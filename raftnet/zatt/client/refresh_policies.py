@@ -1,5 +1,7 @@
-"""When a DistributedDict reads from the cluster anew: `can_update()` is asked at each read. Where
-that is False, the copy of the last time answers. Any class with that method will do.
+"""Refresh policies, which decide when a DistributedDict reads from the cluster again.
+
+The dictionary calls `can_update()` at each read. If that returns False, the read is answered from
+the dictionary's local copy. Any object with that method can be used as a policy.
 """
 
 import math
@@ -9,10 +11,10 @@ from datetime import timedelta
 
 
 class RefreshPolicyAlways:
-    """Every read is current."""
+    """A policy under which every read is current."""
 
     def can_update(self) -> bool:
-        """Always."""
+        """Return True."""
         return True
 
 
@@ -28,14 +30,14 @@ class RefreshPolicyLock:
 
 
 class RefreshPolicyCount:
-    """One of so many reads is current."""
+    """A policy under which one in every `maximum` reads is current."""
 
     def __init__(self, maximum: int = 10) -> None:
         self.maximum = maximum
         self.counter = 0
 
     def can_update(self) -> bool:
-        """Whether this is the one."""
+        """Count a read, and return whether it is the `maximum`-th since the last refresh."""
         self.counter += 1
         if self.counter < self.maximum:
             return False
@@ -44,16 +46,20 @@ class RefreshPolicyCount:
 
 
 class RefreshPolicyTime:
-    """A read is current when that time has passed since the last one that was. `delta`: a
-    timedelta, or a function that gives one."""
+    """A policy under which a read is current if `delta` has passed since the last refresh.
+
+    `delta` is a timedelta, or a function that returns one.
+    """
 
     def __init__(self, delta: timedelta | Callable[[], timedelta] = timedelta(minutes=1)) -> None:
         self.delta = delta
         self.last_update = -math.inf  # the first read is current, as in zatt
 
     def can_update(self) -> bool:
-        """Whether it has."""
-        delta = self.delta() if callable(self.delta) else self.delta
+        """Return whether `delta` has passed since the last refresh, and if so, start it again."""
+        delta = self.delta
+        if callable(delta):
+            delta = delta()
         now = time.monotonic()
         if now - self.last_update < delta.total_seconds():
             return False
