@@ -1,15 +1,16 @@
-"""What zatt's own clients ask, and the answers that they understand.
+"""Answers the requests of zatt's original clients, in zatt's protocol.
 
 | request | answer |
 |---|---|
 | {type: get} | the whole dictionary |
 | {type: append, data: {action: change or delete, key, value}} | {type: result, success} |
-| {type: config, action: add or delete, address, port} | the same |
-| {type: diagnostic} | what this node says of itself |
+| {type: config, action: add or delete, address, port} | {type: result, success} |
+| {type: diagnostic} | this node's status |
 
-Rules: every node answers everything, so none ever redirects. Reads are current; where no majority
-answers in time, a read gives what this node itself has, as zatt's do. Those clients take `success`
-False for a failure and ask three times, then go on in silence: so `say` is told the reason.
+Every node answers every request, so no client is ever redirected. Reads are current. If no majority
+answers in time, a read returns this node's local data, as reads in zatt do. zatt's clients treat a
+`success` of False as a failure, try three times, and then continue without an error. So the reason
+for a failure is logged with `say`.
 """
 
 import asyncio
@@ -25,85 +26,104 @@ from raftnet.wire.requests import MemberStatus
 from raftnet.zatt import cluster, messagepack, stored
 from raftnet.zatt.diagnostic import are_members, describe, members_of
 
-LIMIT_S = 5.0  # for each operation in the cluster
-_CHANGE, _DELETE = "change", "delete"
-_NOT_DONE = (TypeError, ValueError, OverflowError, KeyError, RaftnetError)
+LIMIT_S = 5.0  # the timeout of each request to the cluster
+_CHANGE = "change"
+_DELETE = "delete"
+# The errors that make a write or a membership change fail with a `success` of False.
+_FAILURES = (TypeError, ValueError, OverflowError, KeyError, RaftnetError)
 
 
 class Answers:
-    """The answers of one node. All of the endpoint's addresses name it, its own first."""
+    """Answers the requests that zatt's clients send to one node.
+
+    All of the endpoint's addresses name that node, and the first is its own address. `say` logs a
+    line for the node's operator.
+    """
 
     def __init__(self, endpoint: Endpoint, say: Callable[[str], None]) -> None:
         self._endpoint = endpoint
         self._say = say
         self._client = AsyncClient(self._endpoint, LIMIT_S, nobody=stay_silent)
-        # Each key and value in MessagePack, with the version of which they are: most stay the same
-        # from one question to the next.
+        # A cache, because most keys do not change between two reads. For each stored key, it has
+        # the key's version, and the key and its value in MessagePack.
         self._packed: dict[bytes, tuple[int, bytes]] = {}
 
     async def answer(self, request: bytes) -> bytes:
-        """The answer to a request, which is whole. Raises MalformedError for what is none."""
-        asked: Any = messagepack.unpack(request)
-        kind = asked.get("type") if isinstance(asked, dict) else None
-        perform = {
+        """Return the answer to a complete request. Raises MalformedError if it is invalid."""
+        fields: Any = messagepack.unpack(request)
+        handlers = {
             "get": self._get,
             "append": self._append,
             "config": self._config,
             "diagnostic": self._diagnostic,
-        }.get(kind if isinstance(kind, str) else "")
-        if perform is None:
-            raise MalformedError(f"{asked!r:.80} is not a valid zatt request")
+        }
+        handler = None
+        if isinstance(fields, dict) and isinstance(fields.get("type"), str):
+            handler = handlers.get(fields["type"])
+        if handler is None:
+            raise MalformedError(f"{fields!r:.80} is not a valid zatt request")
         client = self._client
         try:
-            return await perform(asked)
+            return await handler(fields)
         except RefusedError as error:
             if not cluster.is_elsewhere(error):
                 raise
-        if client is self._client:  # else another request has noticed it first
+        # The node belongs to a different cluster by now, so try again with a new client.
+        if client is self._client:  # otherwise another request has already replaced it
             self._client = AsyncClient(self._endpoint, LIMIT_S, nobody=stay_silent)
             self._packed = {}
             await client.close()
-        return await perform(asked)
+        return await handler(fields)
 
     # --- reading
 
-    async def _get(self, asked: dict[str, Any]) -> bytes:
+    async def _get(self, fields: dict[str, Any]) -> bytes:
+        """Return the whole dictionary: from the leader, or else from this node's local data."""
         try:
-            members, pairs = await asyncio.gather(self._client.members(), self._pairs())
-            return _dictionary(members, pairs)
+            members, pairs = await asyncio.gather(self._client.members(), self._read_pairs())
+            return _pack_dictionary(members, pairs)
         except NoAnswerError as error:
             self._say(f"serving a read from this node's local data, which may be stale: {error}")
-        own = self._endpoint.address
+        own_address = self._endpoint.address
         try:
-            status = await self._client.status(own)
-            return _dictionary(status.members, await self._pairs(own))
+            status = await self._client.status(own_address)
+            return _pack_dictionary(status.members, await self._read_pairs(local=own_address))
         except RefusedError as error:
             if cluster.is_elsewhere(error):
                 raise
-            return messagepack.pack({})  # it has no cluster yet
+            return messagepack.pack({})  # the node belongs to no cluster yet
 
-    async def _pairs(self, local: str | None = None) -> list[bytes]:
-        """All keys with their values; `local`: as that node alone has them."""
-        before, now = self._packed, {}
+    async def _read_pairs(self, local: str | None = None) -> list[bytes]:
+        """Return each key of the dictionary with its value, in MessagePack.
+
+        If `local` is the address of a node, read that node's own data, which may be stale.
+        """
+        old_cache = self._packed
+        new_cache = {}
         async for name, version, data in self._client.kv_list(stored.PREFIX, local):
-            known = before.get(name)
-            now[name] = known if known and known[0] == version else (version, _pair(name, data))
-        self._packed = now
-        return [pair for _, pair in now.values() if pair]
+            cached_version, pair = old_cache.get(name, (None, b""))
+            if cached_version != version:
+                pair = _pack_pair(name, data)
+            new_cache[name] = (version, pair)
+        self._packed = new_cache
+        return [pair for _, pair in new_cache.values() if pair]
 
-    async def _diagnostic(self, asked: dict[str, Any]) -> bytes:
-        own = self._endpoint.address
-        return messagepack.pack(
-            describe(await self._client.status(own), await self._client.statistics(own))
-        )
+    async def _diagnostic(self, fields: dict[str, Any]) -> bytes:
+        """Return this node's status in zatt's form."""
+        own_address = self._endpoint.address
+        status = await self._client.status(own_address)
+        statistics = await self._client.statistics(own_address)
+        return messagepack.pack(describe(status, statistics))
 
     # --- writing
 
-    async def _append(self, asked: dict[str, Any]) -> bytes:
+    async def _append(self, fields: dict[str, Any]) -> bytes:
+        """Set or delete one key, and return the answer that says whether this succeeded."""
         key: object = None
         try:
-            data = asked["data"]
-            action, key = data["action"], data["key"]
+            data = fields["data"]
+            action = data["action"]
+            key = data["key"]
             if action not in (_CHANGE, _DELETE):
                 raise MalformedError(f"unknown action {shown(action)}")
             if key == stored.CLUSTER:
@@ -112,41 +132,60 @@ class Answers:
                 await self._client.kv_put(stored.key_name(key), stored.value_data(data["value"]))
             else:
                 await self._client.kv_delete(stored.key_name(key))
-        except _NOT_DONE as error:
-            return self._not_done(f"a write to the key {key!r:.80}", error)
+        except _FAILURES as error:
+            return self._report_failure(f"a write to the key {key!r:.80}", error)
         return _RESULTS[True]
 
     async def _check_members(self, value: object) -> None:
-        """A client writes back what it has read when it copies the dictionary."""
+        """Raise MalformedError unless a value for the key `cluster` lists the current members.
+
+        Such a write is accepted because a client that copies the dictionary writes back every key
+        that it has read.
+        """
         if not are_members(value, members_of(await self._client.members())):
             raise MalformedError(
                 "this key lists the cluster's members and can be changed only with config_cluster"
             )
 
-    async def _config(self, asked: dict[str, Any]) -> bytes:
+    async def _config(self, fields: dict[str, Any]) -> bytes:
+        """Add or remove a member, and return the answer that says whether this succeeded."""
         try:
-            place = asked["address"], asked["port"]
-            return _RESULTS[await asyncio.to_thread(self._configure, asked["action"], place)]
-        except _NOT_DONE as error:
-            return self._not_done("a membership change", error)
+            place = (fields["address"], fields["port"])
+            has_changed = await asyncio.to_thread(self._configure, fields["action"], place)
+            return _RESULTS[has_changed]
+        except _FAILURES as error:
+            return self._report_failure("a membership change", error)
 
     def _configure(self, action: str, place: cluster.Place) -> bool:
-        with Client(self._endpoint) as client:  # its usual time limit: a change takes longer
+        """Add or remove a member, blocking. Return False if there was nothing to do."""
+        # This client has the default timeout, because a membership change can outlast LIMIT_S.
+        with Client(self._endpoint) as client:
             return bool(cluster.configure(client, action, place)["success"])
 
-    def _not_done(self, what: str, error: Exception) -> bytes:
+    def _report_failure(self, operation: str, error: Exception) -> bytes:
+        """Log why an operation failed, and return the answer for a failure.
+
+        If the node is in a different cluster by now, raise the error, so that `answer` tries again.
+        """
         if cluster.is_elsewhere(error):
             raise error
-        self._say(f"{what} failed: {error}")
+        self._say(f"{operation} failed: {error}")
         return _RESULTS[False]
 
 
-_RESULTS = {done: messagepack.pack({"type": "result", "success": done}) for done in (True, False)}
+# The answers to a write or a membership change, by whether it succeeded.
+_RESULTS = {
+    True: messagepack.pack({"type": "result", "success": True}),
+    False: messagepack.pack({"type": "result", "success": False}),
+}
 
 
-def _dictionary(members: list[MemberStatus], pairs: list[bytes]) -> bytes:
-    """Encode the dictionary with the key `cluster` last: `clear()` in zatt's client pops the keys
-    in this order, and stops after that one."""
+def _pack_dictionary(members: list[MemberStatus], pairs: list[bytes]) -> bytes:
+    """Return the dictionary in MessagePack, from its packed pairs and the cluster's members.
+
+    The key `cluster` comes last, because `clear()` in zatt's client pops the keys in this order,
+    and stops after that one.
+    """
     return b"".join(
         (
             messagepack.map_head(1 + len(pairs)),
@@ -157,8 +196,8 @@ def _dictionary(members: list[MemberStatus], pairs: list[bytes]) -> bytes:
     )
 
 
-def _pair(name: bytes, data: bytes) -> bytes:
-    """A key and its value; b"" for what a zatt client could not read."""
+def _pack_pair(name: bytes, data: bytes) -> bytes:
+    """Return a stored key and its value in MessagePack, or b"" if zatt could not read them."""
     try:
         return messagepack.pack(stored.key_of(name)) + messagepack.pack(stored.read_value(data))
     except (MalformedError, OverflowError, UnicodeEncodeError):

@@ -1,4 +1,4 @@
-"""What a node says of itself and of the members, in zatt's forms. No I/O."""
+"""Converts a node's status and its list of members into the forms that zatt uses. No I/O."""
 
 from typing import Any
 
@@ -11,35 +11,42 @@ Node = list[str | int]  # [host, port]
 
 
 def node_of(address: str) -> Node | None:
-    """None for no address."""
-    return list(parse_address(address)) if address else None
+    """Return an address as [host, port], or None if the address is empty."""
+    if not address:
+        return None
+    return list(parse_address(address))
 
 
 def members_of(members: list[MemberStatus]) -> list[Node]:
-    """What the key `cluster` has."""
-    return [list(place) for place in sorted({parse_address(each.address) for each in members})]
+    """Return the value of the key `cluster`: [host, port] of each member, sorted."""
+    places = {parse_address(member.address) for member in members}
+    return [list(place) for place in sorted(places)]
 
 
 def are_members(value: object, members: list[Node]) -> bool:
-    """Whether the value names these, in any order."""
-    if not isinstance(value, (list, tuple)) or not all(
-        isinstance(each, (list, tuple)) for each in value
-    ):
+    """Return whether a user's value lists exactly these members, in any order."""
+    if not isinstance(value, (list, tuple)):
         return False
-    return sorted(map(repr, map(list, value))) == sorted(map(repr, members))
+    if not all(isinstance(node, (list, tuple)) for node in value):
+        return False
+    # Compare the nodes as text, because a user's items may be of types that cannot be sorted.
+    given = [repr(list(node)) for node in value]
+    actual = [repr(node) for node in members]
+    return sorted(given) == sorted(actual)
 
 
 def describe(status: NodeStatus, told: Statistics) -> Diagnostic:
-    """The names are zatt's, also `netIndex`. `stats` counts since the node's start: reads, writes
-    that it answered as the leader, and entries of its log."""
+    """Return the answer to a `diagnostic` request, from a node's status and its statistics, `told`.
+
+    The names in the answer are zatt's. `stats` counts, since the node's start, its reads, the
+    writes that it answered as the leader, and the entries of its log.
+    """
     numbers = told.numbers
     addresses = {member.node_id: member.address for member in status.members}
-    found: Diagnostic = {
+    voted_for_address = addresses.get(numbers.get("voted_for", 0), "")
+    diagnostic: Diagnostic = {
         "status": status.role.capitalize(),
-        "persist": {
-            "votedFor": node_of(addresses.get(numbers.get("voted_for", 0), "")),
-            "currentTerm": status.term,
-        },
+        "persist": {"votedFor": node_of(voted_for_address), "currentTerm": status.term},
         "volatile": {
             "leaderId": node_of(status.leader),
             "cluster": members_of(status.members),
@@ -47,25 +54,31 @@ def describe(status: NodeStatus, told: Statistics) -> Diagnostic:
         },
         "log": {"commitIndex": status.commit_index},
         "stats": {
-            name: {"current": count, "past": []}
-            for name, count in (
-                ("read", numbers.get("reads_answered", 0)),
-                ("write", numbers.get("requests_executed", 0)),
-                ("append", status.last_index),
-            )
+            "read": {"current": numbers.get("reads_answered", 0), "past": []},
+            "write": {"current": numbers.get("requests_executed", 0), "past": []},
+            "append": {"current": status.last_index, "past": []},
         },
     }
     if status.role == "leader":
-        own = [node_of(status.address), status.stable_index]
-        peers = [
-            (node_of(peer.address), peer.match_index or 0, peer.next_index or 0)
-            for peer in told.peers
-        ]
-        found["leaderStatus"] = {
-            "netIndex": [[own[0], status.last_index + 1], *([at, next_] for at, _, next_ in peers)],
-            "matchIndex": [own, *([at, match] for at, match, _ in peers)],
-            "waiting_clients": {status.last_index: numbers["requests_pending"]}
-            if numbers.get("requests_pending")
-            else {},
-        }
-    return found
+        diagnostic["leaderStatus"] = _leader_status(status, told)
+    return diagnostic
+
+
+def _leader_status(status: NodeStatus, statistics: Statistics) -> dict[str, Any]:
+    """Return a leader's replication progress for itself and each peer, and its pending requests."""
+    leader = node_of(status.address)
+    next_indexes = [[leader, status.last_index + 1]]
+    match_indexes = [[leader, status.stable_index]]
+    for peer in statistics.peers:
+        node = node_of(peer.address)
+        next_indexes.append([node, peer.next_index or 0])
+        match_indexes.append([node, peer.match_index or 0])
+    waiting_clients = {}
+    pending_requests = statistics.numbers.get("requests_pending")
+    if pending_requests:
+        waiting_clients[status.last_index] = pending_requests
+    return {
+        "netIndex": next_indexes,  # zatt spells the name this way
+        "matchIndex": match_indexes,
+        "waiting_clients": waiting_clients,
+    }

@@ -1,8 +1,9 @@
 """The process that serves zatt's own clients for a node (network/foreignprotocol.py starts it).
 
-Rules: it gets each connection through its stdin, a socket, and ends with that: when the node does.
-A connection brings one request and takes one answer. Requests may come in pieces, up to
-REQUEST_BYTES_MAX. Whoever is silent for SILENT_S, or needs REQUEST_S for a request, is dropped.
+The process's stdin is a socket, over which the node passes it each connection. The process exits
+when that socket closes, which happens when the node exits. A connection carries one request and one
+answer. A request may arrive in pieces, and have up to REQUEST_BYTES_MAX bytes. A client is
+disconnected if it is silent for SILENT_S, or needs more than REQUEST_S for its request.
 """
 
 import asyncio
@@ -20,47 +21,53 @@ from raftnet.zatt.answers import Answers
 from raftnet.zatt.messagepack import Incoming, pack
 
 REQUEST_BYTES_MAX = WireConfig().request_bytes_max
-SILENT_S = 10.0  # without a byte, either way
-REQUEST_S = 60.0  # from its first byte to its last
+SILENT_S = 10.0  # the longest time without progress in reading or writing
+REQUEST_S = 60.0  # the longest time for receiving a whole request
 _READ_BYTES = 65_536
 _WRITE_BYTES = 262_144
-_CONNECTIONS_MAX = 1_000  # more are closed at once
-_SAY_AGAIN_S = 10.0  # the same line
+_CONNECTIONS_MAX = 1_000  # further connections are closed at once
+_SAY_AGAIN_S = 10.0  # a line is not logged again within this time
 _TOO_LARGE = pack({"type": "result", "success": False})
 
 
 class Helper:
-    """`said`: when each line was written last."""
+    """Serves the connections that one node passes on. `addresses` are that node's addresses."""
 
     def __init__(self, addresses: list[str]) -> None:
         # zatt's protocol has no credentials. An Endpoint takes none from the environment either.
-        self._answers = Answers(Endpoint(tuple(dict.fromkeys(addresses))), self.say)
-        self._under_way: set[asyncio.Task[None]] = set()
-        self._said: dict[str, float] = {}
+        endpoint = Endpoint(tuple(dict.fromkeys(addresses)))  # without repeated addresses
+        self._answers = Answers(endpoint, self.say)
+        self._connection_tasks: set[asyncio.Task[None]] = set()
+        self._logged_at: dict[str, float] = {}  # when each recent line was logged
 
     def say(self, text: str) -> None:
-        """A line for whoever runs the node."""
+        """Log a line for the node's operator, unless the same line was logged recently."""
         now = time.monotonic()
-        self._said = {line: at for line, at in self._said.items() if now - at < _SAY_AGAIN_S}
-        if text not in self._said:
-            self._said[text] = now
-            with contextlib.suppress(OSError):  # nobody is there to be told
+        self._logged_at = {
+            line: logged_at
+            for line, logged_at in self._logged_at.items()
+            if now - logged_at < _SAY_AGAIN_S
+        }
+        if text not in self._logged_at:
+            self._logged_at[text] = now
+            with contextlib.suppress(OSError):  # nobody reads stderr any more
                 print(f"zattd: {text}", file=sys.stderr, flush=True)
 
     def take(self, node: socket.socket) -> None:
-        """Connections have come from the node; or its end has."""
+        """Start serving each connection that the node has passed on. Exit if the node has gone."""
         while True:
             try:
-                data, descriptors, _, _ = socket.recv_fds(node, 1, 1)
+                data, descriptors, _, _ = socket.recv_fds(node, bufsize=1, maxfds=1)
             except BlockingIOError:
                 return
             except OSError:
-                data, descriptors = b"", []
-            if not data:
+                data = b""
+                descriptors = []
+            if not data:  # the node has closed its socket
                 os._exit(0)
             for descriptor in descriptors:
                 sock = socket.socket(fileno=descriptor)
-                if len(self._under_way) >= _CONNECTIONS_MAX:
+                if len(self._connection_tasks) >= _CONNECTIONS_MAX:
                     self.say(
                         f"refused a zatt client: the limit of {_CONNECTIONS_MAX} connections "
                         "is reached"
@@ -68,33 +75,35 @@ class Helper:
                     sock.close()
                     continue
                 task = asyncio.create_task(self._serve(sock))
-                self._under_way.add(task)
-                task.add_done_callback(self._under_way.discard)
+                self._connection_tasks.add(task)
+                task.add_done_callback(self._connection_tasks.discard)
 
     async def _serve(self, sock: socket.socket) -> None:
+        """Read one request from a connection, answer it, and close the connection."""
         sock.setblocking(False)
         reader, writer = await asyncio.open_connection(sock=sock)
         try:
-            request = await _read(reader)
+            request = await _read_request(reader)
             if request is None:
                 self.say(f"refused a request larger than {REQUEST_BYTES_MAX} bytes")
                 await _write(writer, _TOO_LARGE)
                 writer.write_eof()
-                await _ignore(reader)  # or the system would take the answer back
+                # Closing with unread input would reset the connection, and lose the answer.
+                await _discard_input(reader)
             else:
                 await _write(writer, await self._answers.answer(request))
         except TimeoutError:
             self.say("a zatt client timed out; closing its connection")
         except EOFError:
-            pass  # it has changed its mind
+            pass  # the client has closed the connection before its request was complete
         except (OSError, RaftnetError) as error:
             self.say(f"cannot reply to a zatt client: {error}")
         finally:
             await _close(writer)
 
 
-async def _read(reader: asyncio.StreamReader) -> bytes | None:
-    """A whole request; None for one that is too large."""
+async def _read_request(reader: asyncio.StreamReader) -> bytes | None:
+    """Return a complete request, or None if it is too large. Raises EOFError or TimeoutError."""
     incoming = Incoming()
     async with asyncio.timeout(REQUEST_S):
         while len(incoming.data) <= REQUEST_BYTES_MAX:
@@ -108,21 +117,22 @@ async def _read(reader: asyncio.StreamReader) -> bytes | None:
 
 
 async def _write(writer: asyncio.StreamWriter, answer: bytes) -> None:
+    """Send an answer in pieces. Raises TimeoutError if a piece is not taken within SILENT_S."""
     for begin in range(0, len(answer), _WRITE_BYTES):
         writer.write(memoryview(answer)[begin : begin + _WRITE_BYTES])
         async with asyncio.timeout(SILENT_S):
             await writer.drain()
 
 
-async def _ignore(reader: asyncio.StreamReader) -> None:
-    """What still comes, as long as it does."""
+async def _discard_input(reader: asyncio.StreamReader) -> None:
+    """Read and drop all input until the client closes. Raises TimeoutError after SILENT_S."""
     async with asyncio.timeout(SILENT_S):
         while await reader.read(_READ_BYTES):
             pass
 
 
 async def _close(writer: asyncio.StreamWriter) -> None:
-    """When all has left, or does not leave."""
+    """Close a connection once its output is sent, or abort it if that fails or times out."""
     writer.close()
     try:
         async with asyncio.timeout(SILENT_S):
@@ -132,15 +142,16 @@ async def _close(writer: asyncio.StreamWriter) -> None:
 
 
 async def _run(addresses: list[str]) -> None:
+    """Serve the connections that arrive on stdin, until `Helper.take` ends the process."""
     node = socket.socket(fileno=os.dup(0))
     node.setblocking(False)
     helper = Helper(addresses)
     asyncio.get_running_loop().add_reader(node, helper.take, node)
-    await asyncio.Event().wait()
+    await asyncio.Event().wait()  # forever
 
 
 def main() -> None:
-    """The process; its arguments are addresses of the node."""
+    """Run the process. Its command-line arguments are the addresses of the node."""
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C is for the node
     try:
         asyncio.run(_run(sys.argv[1:]))
