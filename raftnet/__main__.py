@@ -1,5 +1,7 @@
-"""The command `raftnet`, also python3 -m raftnet: node, cluster, web, and all that mqclient.py
-does."""
+"""The command `raftnet`, also run as `python3 -m raftnet`.
+
+It has the subcommands `node`, `cluster` and `web`, and all those of mqclient.py.
+"""
 
 import os
 import signal
@@ -9,19 +11,23 @@ from typing import NoReturn
 from raftnet.loading import permanent_objects
 
 
-def _end_quietly() -> None:
-    """At a signal, until the program listens to them: even the imports take a moment."""
+def _exit_quietly_on_signals() -> None:
+    """Make SIGINT and SIGTERM end the process with status 0.
+
+    This applies until the program installs its own handlers, because even its imports take a while.
+    """
     for number in (signal.SIGINT, signal.SIGTERM):
         signal.signal(number, lambda number, frame: os._exit(0))
 
 
 def _run_node(words: list[str]) -> NoReturn:
-    _end_quietly()
+    """Run a node with these arguments, or exit with a message on a system that cannot run one."""
+    _exit_quietly_on_signals()
     try:
         with permanent_objects():
             from raftnet.server.command import main
     except ModuleNotFoundError as error:
-        if error.name not in ("fcntl", "resource", "termios"):
+        if error.name not in ("fcntl", "resource", "termios"):  # the modules that Windows lacks
             raise
         sys.exit(
             "raftnet: a node needs Linux, macOS or WSL; only the client commands and `raftnet "
@@ -31,7 +37,7 @@ def _run_node(words: list[str]) -> NoReturn:
 
 
 def main() -> None:
-    """Run the program that the first word names; ends the process."""
+    """Run the program that the first argument names, and exit with its status."""
     words = sys.argv[1:]
     if words[:1] == ["node"]:
         _run_node(words[1:])
@@ -40,7 +46,7 @@ def main() -> None:
             from raftnet.localcluster.command import main as run_cluster
         sys.exit(run_cluster(words[1:]))
     if words[:1] == ["web"]:
-        _end_quietly()
+        _exit_quietly_on_signals()
         with permanent_objects():
             from raftnet.web.command import main as run_web
         sys.exit(run_web(words[1:]))

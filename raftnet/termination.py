@@ -28,19 +28,18 @@ def cleanup_before_termination() -> Iterator[None]:
             # default action of a signal does not apply there.
             raise SystemExit(128 + number)
 
-    previous = {}
+    previous_handlers = {}
     if threading.current_thread() is threading.main_thread():
-        previous = {
-            number: handler
-            for number in _SIGNALS
-            if (handler := signal.getsignal(number)) not in (signal.SIG_IGN, None)
-        }
+        for number in _SIGNALS:
+            handler = signal.getsignal(number)  # None if it was not installed from Python
+            if handler not in (signal.SIG_IGN, None):
+                previous_handlers[number] = handler
     try:
-        for number in previous:
+        for number in previous_handlers:
             signal.signal(number, interrupt)
         yield
     finally:
-        for number, handler in previous.items():
+        for number, handler in previous_handlers.items():
             signal.signal(number, handler)
         if received:
             signal.raise_signal(received[0])

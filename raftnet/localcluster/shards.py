@@ -9,18 +9,22 @@ from raftnet.localcluster.processes import LocalCluster
 
 
 def form_store(clusters: Sequence[LocalCluster]) -> list[dict]:
-    """Make the running clusters the shards of one store, and return its table. Slots are dealt only
-    while some shard has none, so a restart keeps the map."""
+    """Make the running clusters the shards of one store, and return a row for each shard.
+
+    The slots are rebalanced only if some shard has none, so a restart keeps the map.
+    """
     with Client(clusters[0].endpoint) as client:
         _, listed = shards.listed(client)
         for number, cluster in enumerate(clusters[1:], 2):
-            if number > len(listed) or not listed[number - 1].is_removed:
-                added, _ = shards.add(client, cluster.addresses)
-                if added != number:
-                    raise RaftnetError(
-                        f"{cluster.addresses[0]} is shard {added}, not {number}: "
-                        "use the same --nodes as before, or another --data"
-                    )
+            was_removed = number <= len(listed) and listed[number - 1].is_removed
+            if was_removed:
+                continue
+            actual_number, _ = shards.add(client, cluster.addresses)
+            if actual_number != number:
+                raise RaftnetError(
+                    f"{cluster.addresses[0]} is shard {actual_number}, not {number}: "
+                    "use the same --nodes as before, or another --data"
+                )
         rows = shards.table(client)
         if not all(row["slots"] for row in rows):
             shards.rebalance(client)
@@ -31,4 +35,5 @@ def form_store(clusters: Sequence[LocalCluster]) -> list[dict]:
 def count_shards(cluster: LocalCluster) -> int:
     """Return how many shards the store of a running cluster has; 0 if it is unsharded."""
     with Client(cluster.endpoint) as client:
-        return sum(not shard.is_removed for shard in shards.listed(client)[1])
+        _, listed = shards.listed(client)
+        return len([shard for shard in listed if not shard.is_removed])

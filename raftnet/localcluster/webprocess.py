@@ -1,4 +1,4 @@
-"""The web process beside the nodes of a localcluster."""
+"""The web process that runs together with the nodes of a local cluster."""
 
 import itertools
 import os
@@ -20,37 +20,25 @@ from raftnet.localcluster.processes import (
 from raftnet.server.childprocess import python_command
 
 DEFAULT_PORT = 8080
-_OTHERS = 100  # ports behind it that are looked at, where it is taken
-_PROGRAM = os.path.join(ROOT, "tools", "dashboard.py")  # of a checkout
+_PORTS_TRIED = 100  # how many ports, from DEFAULT_PORT on, are searched for a free one
+_PROGRAM = os.path.join(ROOT, "tools", "dashboard.py")  # exists only in a checkout
 
 
 class WebProcess(NodeProcess):
-    """`raftnet web`, which is started, watched and stopped as a node is. Its log is `web.log`."""
+    """`raftnet web`, which is started, watched and stopped like a node. Its log is `web.log`."""
 
     def __init__(self, cluster: LocalCluster, port: int) -> None:
         address = f"{HOST}:{port}"
-        # What it would take by itself, beside nodes whose data is in the usual place.
-        plots = (
-            []
-            if cluster.directory == default_directory(cluster.addresses)
-            else ["--plots", os.path.join(cluster.directory, f"web-{port}.plots")]
-        )
-        super().__init__(
-            address,
-            [
-                "-s",
-                ",".join(cluster.addresses),
-                "--listen",
-                address,
-                *plots,
-                *secret_options(cluster),
-            ],
-            os.path.join(cluster.directory, "web.log"),
-        )
+        arguments = ["-s", ",".join(cluster.addresses), "--listen", address]
+        # If the nodes' data is in the default directory, the plots file keeps its default too.
+        if cluster.directory != default_directory(cluster.addresses):
+            arguments += ["--plots", os.path.join(cluster.directory, f"web-{port}.plots")]
+        arguments += secret_options(cluster)
+        super().__init__(address, arguments, os.path.join(cluster.directory, "web.log"))
 
     @property
     def command(self) -> list[str]:
-        """The whole command."""
+        """The program and the arguments with which the process is started."""
         if IS_CHECKOUT:
             return [sys.executable, _PROGRAM, *self.arguments]
         return python_command("raftnet", "web", *self.arguments)
@@ -58,12 +46,16 @@ class WebProcess(NodeProcess):
     @property
     def command_line(self) -> str:
         """The command as it is typed into a shell, in any folder."""
-        program = ["python3", _PROGRAM] if IS_CHECKOUT else WEB_COMMAND.split()
+        if IS_CHECKOUT:
+            program = ["python3", _PROGRAM]
+        else:
+            program = WEB_COMMAND.split()
         return shlex.join([*program, *self.arguments])
 
     def stop(self) -> None:
-        """Ctrl-C, once it listens to that. Raises RaftnetError where it does not end by it."""
+        """Stop the process with Ctrl-C. Raises RaftnetError if it does not exit."""
         if self.running:
+            # Once the process has written to its log, it is ready to handle Ctrl-C.
             wait_until(
                 lambda: self.log_text() or not self.running, STOP_S, "the web process starts"
             )
@@ -72,18 +64,22 @@ class WebProcess(NodeProcess):
 
 def secret_options(cluster: LocalCluster) -> list[str]:
     """Return the --secret options of the cluster's nodes."""
-    return [
-        word
-        for pair in itertools.pairwise(cluster.arguments)
-        if pair[0] == "--secret"
-        for word in pair
-    ]
+    options = []
+    for option, value in itertools.pairwise(cluster.arguments):
+        if option == "--secret":
+            options += [option, value]
+    return options
 
 
 def choose_port(wanted: int | None) -> int:
-    """That one; where nobody says which, DEFAULT_PORT or the next that is free. Raises
-    RaftnetError."""
-    ports = range(DEFAULT_PORT, DEFAULT_PORT + _OTHERS) if wanted is None else [wanted]
+    """Return the wanted port or, if that is None, the first free port from DEFAULT_PORT on.
+
+    Raises RaftnetError if the wanted port is in use, or no free port is found.
+    """
+    if wanted is None:
+        ports = list(range(DEFAULT_PORT, DEFAULT_PORT + _PORTS_TRIED))
+    else:
+        ports = [wanted]
     for port in ports:
         if not port_is_taken(f"{HOST}:{port}"):
             return port

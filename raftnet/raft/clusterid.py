@@ -8,6 +8,6 @@ import hashlib
 
 
 def cluster_id_of(node_ids: list[int]) -> bytes:
-    """The cluster id that founders with these node ids have in common: 16 bytes."""
+    """Return the 16-byte id of a cluster that is founded by the nodes with these ids."""
     ids = b"".join(node_id.to_bytes(8, "big") for node_id in sorted(node_ids))
     return hashlib.sha256(b"raftnet cluster" + ids).digest()[:16]
