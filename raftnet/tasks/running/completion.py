@@ -1,8 +1,8 @@
 """Completion: ends a run whose function has returned, or has been left for a wait.
 
 A job that waits is *suspended*: its message is released until the wait is over. Any other job has
-succeeded. If it has no steps or follow-ups, the pool acknowledges its message, together with many
-others. Otherwise the worker does so, in one transaction with everything that depends on it.
+succeeded. The pool acknowledges most messages, many at once. A job with steps or *follow-ups* (the
+calls passed to `then`) is acknowledged here instead, in one transaction with those.
 """
 
 from raftnet.client import Cancelled
@@ -40,7 +40,8 @@ class Completion:
 
     def suspend(self) -> None:
         """Release the message until its first wait is over, unless the job is cancelled."""
-        # After a short wait, a cancelled job would be ready again before the pool can remove it.
+        # A cancelled job must not be released: if its wait is short, another worker could lease it
+        # before the pool has removed it.
         if Cause.CANCELLED in self._store.control.causes:
             raise Cancelled
         with leaving.catching(self._state):
@@ -51,6 +52,7 @@ class Completion:
         the message, and None if the message is acknowledged already."""
         self.send_final_report()
         if self.pool_acknowledges:
+            # The pool wakes the parent. A parent can wait only for a child that keeps a result.
             self._store.control.is_child = self.is_child and self._store.message.is_job
             return result
         self._acknowledge(result)
@@ -77,4 +79,5 @@ class Completion:
                 operations.append({"delete": store.keys.progress})
             results = settling.succeed(store, self._inbox, operations)
             if self.is_child:
-                children.wake_parent(store.message, results[0])
+                wake_request = results[0]  # the first operation has read it
+                children.wake_parent(store.message, wake_request)

@@ -1,7 +1,7 @@
-"""Ends a run that has raised an exception: its job is retried, or becomes a dead letter.
+"""Ends a run that has raised an exception: its job is retried, released or made a dead letter.
 
-The job's Control (client/workers/control.py) decides between these, from the facts that this module
-gives it. Usually the pool then settles the message.
+The job's Control (client/workers/control.py) decides between these. This module first tells it
+which attempts count. Usually the pool then settles the message.
 """
 
 import contextlib
@@ -17,20 +17,20 @@ from raftnet.tasks.workflows.checkpoints import Checkpoints
 from raftnet.tasks.workflows.events import Inbox
 
 
-def decide_ending(
+def record_failure(
     store: Checkpoints, inbox: Inbox, error: BaseException, is_unstarted: bool
 ) -> Ending:
     """Count the failed attempt, prepare the job's keys for the next one, and return how the message
     must be settled. `is_unstarted` means that this worker could not start the task."""
     control = store.control
-    if not control.forced_cause:
-        if is_unstarted:
+    if not control.forced_cause:  # no cancel or time limit has stopped the job
+        if is_unstarted:  # leave the job to a worker with other code, without using an attempt
             control.ending_without_start = retrying.ending_without_start(store.message, error)
         elif control.exception_cause is Cause.SHUTDOWN:
             forgiving.forgive_this_attempt(store)
-        else:
+        else:  # find out how many earlier attempts do not count towards `retries`
             forgiving.count_failure(store, error)
-    inbox.reopen(error)
+    inbox.reopen(error)  # if a bad event has caused the error, let it be sent again
     settling.prepare_retry(store, inbox)
 
     ending = control.ending(store.message, error)
@@ -39,14 +39,14 @@ def decide_ending(
     return ending
 
 
-def settle_unless_pool_can(
+def settle_in_worker_if_needed(
     store: Checkpoints, ending: Ending, is_child: bool, has_on_failure: bool
 ) -> None:
     """Nack or reject the message here in the worker, in the two cases that need it.
 
     The child of a gather must wake its parent if it becomes a dead letter. A task with `on_failure`
     cannot rely on the pool, because an older pool would not call that function. If a request fails
-    here, the pool settles the message after all."""
+    here, the pool settles the message after all, and a parent wakes up after its own delay."""
     if store.control.forced_cause:
         # After a cancel or a time limit, the pool settles the message, once the job's threads and
         # processes have ended.

@@ -1,4 +1,4 @@
-"""Catches the Leaving with which a task's function is left before its end.
+"""Catches Leaving, the exception that unwinds a task's function before its end.
 
 A wait that is not over raises Leaving inside the function, and so does a checkpoint (a write of the
 job's steps) that has failed. After a wait, the run suspends the job. After a failed checkpoint, the
@@ -26,7 +26,8 @@ def raise_unless_leaving(state: RunState, error: BaseException) -> None:
     """Raise a function's exception again, unless it is the Leaving of this run's wait or failed
     checkpoint. Two mistakes of the task are raised as a RuntimeError that explains them."""
     if isinstance(error, SystemExit) and state.needs_transaction:
-        # After sys.exit(0), the pool would acknowledge the message without that transaction.
+        # After sys.exit(0), the pool would acknowledge the message, and the follow-ups and the
+        # clean-up of the steps would be lost.
         raise RuntimeError(
             "a task with steps or follow-ups called sys.exit(): return instead"
         ) from error
@@ -48,12 +49,12 @@ def raise_checkpoint_failure(state: RunState) -> None:
 
 
 def _comes_from_leaving(error: BaseException) -> bool:
-    """Return whether the error is Leaving, or its effect on the parallel branches of a task."""
+    """Return whether the error is Leaving, or the CancelledError that it causes in a branch."""
     import asyncio  # slow to load, and producers import this module too
     from concurrent import futures
 
     if isinstance(error, Leaving | asyncio.CancelledError | futures.CancelledError):
         return True
     # A TaskGroup may raise Leaving together with a real failure. The task's handlers have not seen
-    # that failure, so it is left to the next run.
+    # that failure, so it is ignored here, and left to the next run.
     return isinstance(error, BaseExceptionGroup) and error.subgroup(Leaving) is not None

@@ -4,11 +4,12 @@ The other jobs of a run have modules of their own:
 
     skipping.py    before the call: settles a message whose task must not run
     stepguard.py   around each step: stops for a cancel or a shutdown, and watches Django's commits
-    leaving.py     catches the Leaving with which a wait or a failed checkpoint ends the function
+    leaving.py     catches Leaving, the exception that unwinds a function that has to wait
     completion.py  after the call: suspends a job that waits, or acknowledges its message
     failing.py     after an exception: prepares the retry or the dead letter
 
-To *settle* a message is to acknowledge, nack, release or reject it.
+A run takes place in a *worker*, which is a child process of the *pool*. To *settle* a message is to
+acknowledge, nack, release or reject it. Usually the pool does that, for many messages at once.
 
 Producers import this module too, so asyncio, which is slow to load, is imported where it is used.
 """
@@ -125,8 +126,10 @@ class Run:
 
     @property
     def with_ack(self) -> list[Operation]:
-        """`state.with_ack`, by the name that an older release has too. DjangoRun needs that,
-        because a running pool may import it after an upgrade of the checkout."""
+        """The extra operations of the transaction that acknowledges the message.
+
+        DjangoRun uses this name, because a pool of an older release may import djangorun.py from an
+        upgraded checkout, and that pool's Run has no `state.with_ack`."""
         return self.state.with_ack
 
     @property
@@ -272,8 +275,8 @@ class Run:
                 value = await self.loops.supervise(coroutine)
                 self._check_outcome(value)
                 return value
-        # Only reached if an exception was caught above. The Leaving of a wait was hidden from the
-        # hooks, but the caller needs it.
+        # Reached only if `catching` or a hook has suppressed an exception. The hooks must not see
+        # the Leaving of a wait, but the caller needs it.
         if self.state.waits:
             raise Leaving
 
@@ -335,12 +338,13 @@ class Run:
         if self.message.settled or is_clean_exit(error):
             return
         if self.guard.commits is not None:
-            # A step that was rolled back keeps its UNCOMMITTED entry, which rejects the retry.
+            # A step that was rolled back stays marked as uncommitted, so the next run rejects the
+            # job (StepGuard.fail_uncommitted).
             self.guard.commits.finish()
-        ending = failing.decide_ending(self.store, self.inbox, error, is_unstarted)
+        ending = failing.record_failure(self.store, self.inbox, error, is_unstarted)
         if ending == CANCELLED or ending.verb == "reject":
             self._completion.send_final_report()
-        failing.settle_unless_pool_can(
+        failing.settle_in_worker_if_needed(
             self.store, ending, self._completion.is_child, has_on_failure=bool(self.task.on_failure)
         )
 

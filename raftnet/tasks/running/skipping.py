@@ -1,8 +1,9 @@
 """Decides before a task is called whether its message must be skipped.
 
-The message of a held call (delivery/oncommit.py) and that of a gather's child
-(workflows/children.py) name a key in their field `parent`. This *marker* shows whether the call's
-database transaction has committed, or whether the parent has really started the child.
+Two kinds of message are enqueued before it is certain that they should run. A *held call* waits for
+the commit of a database transaction (delivery/oncommit.py). The *child* of a `gather` waits until
+its parent task has stored the child's id (workflows/children.py). Both name a key in their field
+`parent`. This *marker* is deleted once they may run.
 """
 
 from typing import Any
@@ -30,9 +31,15 @@ def needs_check(body: dict[str, Any]) -> bool:
 
 
 def settle_if_skipped(store: Checkpoints, body: dict[str, Any]) -> None:
-    """Settle the message if it is a held call whose transaction has not committed, a child that its
-    parent never started, or an outdated tick of a schedule. A unique call always runs, and only
-    frees its key here."""
+    """Settle the message if its task must not run now:
+
+    - A held call whose transaction has not committed is delayed again, rejected or dropped.
+    - A child that its parent never started is dropped.
+    - An outdated tick of a schedule is dropped.
+
+    A unique call always runs. It only frees its key here, so that the same call can be enqueued
+    again. It is never held or a child.
+    """
     held_marker = oncommit.marker_of(body)
     child_marker = gather_marker(body)
     if held_marker:

@@ -24,10 +24,10 @@ _NO_CONTEXT = contextlib.nullcontext()
 
 
 class _Shutdown(Retry):
-    """Ends a workflow's run between two steps because its pool is stopping. That uses one of
-    `attempts`, but none of `retries`."""
+    """Ends a workflow's run between two steps because its pool is stopping. That counts towards the
+    task's `attempts`, which limits all starts, but not its `retries`, which limits exceptions."""
 
-    # Django's records store the path of an exception's class, and import the class from there.
+    # Django's records store the import path of an exception's class, so this path must not change.
     __module__ = "raftnet.tasks.running.run"
 
 
@@ -71,7 +71,7 @@ class StepGuard:
                 self._leave_for_shutdown()
 
     def _raise_pending_exception(self) -> None:
-        """Raise the Cancelled of a cancel, unless it has already been raised in the job."""
+        """Raise the pending Cancelled exception, unless it has already been raised in the job."""
         control = self._store.control
         error = control.take()
         if error:
@@ -84,11 +84,13 @@ class StepGuard:
         if self._can_expire is None or self._can_expire:
             return
         if self._attempts is None:
-            # Suspend the job for a wait that is already over. Such a release uses no attempt.
+            # Add a wait that ends now. The job is then released like any job that waits, which uses
+            # no attempt, and another pool can lease it at once.
             self._state.waits["shutdown"] = Pending(self._store.now())
             raise Leaving
         if self._store.message.deliveries < self._attempts:
-            self._store.fail(_Shutdown(0, ending_of(Cause.SHUTDOWN).reason))
+            retry_now = _Shutdown(0, ending_of(Cause.SHUTDOWN).reason)
+            self._store.fail(retry_now)  # raises Leaving
 
     # --- Django's transactions
 
