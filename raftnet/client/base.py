@@ -71,8 +71,8 @@ class ClientBase:
 
     @property
     def longest_s(self) -> float:
-        """The longest that a call can wait for a reply, in seconds: 120 by default, or `timeout_s`
-        if that was set."""
+        """The longest that a call can wait for a reply, in seconds. This is `timeout_s` if you have
+        set that. Otherwise it is 120, the default timeout on the slowest network."""
         extra_s = 0.0
         if self._nodes.timeouts.follows:
             extra_s = timeouts.EXTRA_S_MAX
@@ -113,12 +113,13 @@ class ClientBase:
 
     @property
     def resume_token(self) -> str | None:
-        """A token that identifies the latest resumable write of this thread or asyncio task, or
-        None if there is none. It has the form `session:sequence:number`, and exists whether or not
-        the write has succeeded.
+        """A text that identifies the latest write of this thread or asyncio task, in the form
+        `session:sequence:number`. It is None if there has been no write that can be repeated
+        safely.
 
-        If the write's outcome is unknown, create a client with `resume=token` and repeat the same
-        call within a few minutes. That returns the outcome, and the write is never executed twice.
+        If the write's outcome is unknown, create a new client with `resume=` set to this text, and
+        repeat the same call within five minutes. The repeated call returns the original result, or
+        executes the write if it was never executed.
         """
         newest = self._caller.newest
         if newest is None:
@@ -126,8 +127,8 @@ class ClientBase:
         return str(Token(*newest))
 
     def forget_token(self) -> None:
-        """Set `resume_token` to None until the next write of this thread or asyncio task, so that
-        an earlier write's token cannot be mistaken for it."""
+        """Set `resume_token` to None. Call this before a write to be sure that, afterwards,
+        `resume_token` does not still belong to an earlier write."""
         self._caller.newest = None
 
     # --- state shared by all calls
@@ -135,7 +136,8 @@ class ClientBase:
     @property
     def known_nodes(self) -> list[str]:
         """The addresses in `servers`, and those of other members that the client has learned since.
-        In a sharded store, only the nodes of the first server's shard are listed."""
+        If the data is split into shards, each of which is a cluster, only the nodes of the first
+        server's shard are listed."""
         nodes = self._nodes
         servers = self.servers
         if nodes.shard:
@@ -157,8 +159,9 @@ class ClientBase:
         return self._routes.map
 
     def shard_of(self, subject: str | bytes | int) -> int:
-        """Return the number of the shard that owns a queue name, a key or a slot number, according
-        to `shard_map`. Returns 0 if there is no map or no such slot."""
+        """Return the number of the shard that owns a queue name or a key, according to `shard_map`.
+        Shards are numbered from 1, and 0 means that there is no map. An int is taken as one of the
+        1,024 slots to which names are hashed."""
         if isinstance(subject, str):
             subject = to_bytes(subject)
         elif not isinstance(subject, bytes | bytearray):

@@ -35,9 +35,11 @@ class Consumer:
         for message in queue.consume():
             work(message.text)
 
-    By default, each message is acknowledged when the loop asks for the next one. If `break` or an
-    exception ends the loop, the current message returns to the queue. The loop waits for new
-    messages until `stop` is called or `wait_s` passes without one.
+    By default, each message is acknowledged when the loop asks for the next one. The loop waits for
+    new messages until `stop` is called or `wait_s` passes without one.
+
+    If `break` or an exception ends the loop, its messages go back to the queue. That counts as a
+    failed attempt for the current message, but not for prefetched ones.
     """
 
     def __init__(

@@ -25,7 +25,7 @@ class KeyMapping(MutableMapping[str, str]):
 
     Each access sends a request, and may raise NoAnswerError or RefusedError. A missing key raises
     KeyError. `len()` and iteration read all keys. A value may be written as bytes, but is always
-    read as str; `client.kv_get` returns the bytes and the key's version.
+    read as str, with "surrogateescape" for invalid UTF-8. To get the bytes, use `client.kv_get`.
     """
 
     def __init__(self, client: Any) -> None:

@@ -50,12 +50,12 @@ class Lock(LockState):
         self.lost = threading.Event()
 
     def acquire(self) -> bool:
-        """Wait until the lock is free, and take it. Returns True, or False if `wait_s` expires
-        first.
+        """Wait until the lock is free, and take it. Returns False if `wait_s` expires first, else
+        True.
 
-        Raises LockError if this object already holds the lock, if the key is used for something
-        other than a lock, or if the cluster replies too slowly for `ttl_s`. Raises NoAnswerError if
-        the cluster is unreachable.
+        Raises NoAnswerError if the cluster is unreachable. Raises LockError if this object already
+        holds the lock, if the key is used for something other than a lock, or if each reply of the
+        cluster takes more than half of `ttl_s`.
         """
         claim, end = self._begin_acquire()
         if not self._take(claim, end):
@@ -72,8 +72,8 @@ class Lock(LockState):
         return True
 
     def release(self) -> None:
-        """Release the lock. If no node answers, the lock expires after `ttl_s`. Does nothing if the
-        lock is not acquired, or was acquired before this process was forked."""
+        """Release the lock. If no node answers, the lock expires after `ttl_s`. This raises no
+        error if the lock was lost, or was never acquired. In a forked child, it does nothing."""
         renewing = self._renewing
         if renewing is not None and self._process == this_process():
             renewing.end()  # first, so that an interrupted release can be repeated

@@ -60,8 +60,8 @@ class Table(NamedTuple):
 
 
 class Limit(NamedTuple):
-    """How much of one of a node's limits is in use: `used` of `maximum`. `name` is the limit's name
-    in raftnet/config.py, if it is defined there."""
+    """How much of one of a node's limits is in use: `used` of `maximum`. `name` says which limit,
+    for example "keys_max" for the number of keys. raftnet/config.py describes most of them."""
 
     name: str
     used: int
@@ -143,7 +143,7 @@ class QueueStatistics(_QueueFields):
 
     `waiting`: the number of consumers that wait for a message.
     `dead_letters`: the number of messages in this queue's dead-letter queue.
-    `oldest_ready_ms`: the age of the oldest ready message, without its delay; 0 if none is ready.
+    `oldest_ready_ms`: how long the oldest ready message has been ready; 0 if none is ready.
     `paused`: 1 if the queue is paused.
 
     The other fields count events since the node started: `enqueued`, `delivered`, `acknowledged`,
@@ -179,8 +179,11 @@ EVENT_COLUMNS = QUEUE_COLUMNS[QUEUE_COLUMNS.index("enqueued") : QUEUE_COLUMNS.in
 class Statistics:
     """One node's statistics, returned by Client.statistics.
 
-    `address` is the node's address, and `version` its version of raftnet. `tables` has the raw
-    data, including tables that this version of the client does not know. The properties decode it.
+    `address`, `version`: the node's address, and its version of raftnet.
+    `numbers`, `limits`, `peers`, `queues`, `all_queues`: the statistics; see each property.
+    `tables`: the raw data, including tables that this version of the client does not know.
+    `received_s`: None, except inside `raftnet why` and the dashboard, which compare the nodes'
+        clocks.
     """
 
     address: str
@@ -190,8 +193,8 @@ class Statistics:
     received_s: float | None = field(default=None, compare=False, repr=False)
 
     def rows(self, name: str) -> dict[bytes, dict[str, int | None]]:
-        """Return the table with this name as {row: {column: number}}, in the node's order. A number
-        is None if the node does not know it. Returns {} if there is no such table."""
+        """Return one of `tables`, such as "queues" or "durations", as {row: {column: number}}. A
+        number is None if the node does not know it. Returns {} if there is no such table."""
         for table in self.tables:
             if table.name == name:
                 return {row: _by_column(table.columns, numbers) for row, numbers in table.rows}
@@ -199,8 +202,8 @@ class Statistics:
 
     @property
     def numbers(self) -> dict[str, int]:
-        """The node's counters and gauges by name. docs/internals/peers.md lists them under Node
-        statistics."""
+        """A dict of the node's counters and gauges, such as "uptime_ms", "term", "is_leader" and
+        "leader_changes". docs/internals/peers.md lists all of them."""
         numbers = {}
         for name, row in self.rows(NUMBERS).items():
             value = row.get("value")
@@ -210,7 +213,8 @@ class Statistics:
 
     @property
     def limits(self) -> list[Limit]:
-        """How much of each of the node's limits is in use."""
+        """A list with a Limit for each of the node's limits, which says how much of it is in
+        use."""
         return [
             Limit(name.decode(errors="replace"), row.get("used") or 0, row.get("maximum") or 0)
             for name, row in self.rows(LIMITS).items()
@@ -218,7 +222,7 @@ class Statistics:
 
     @property
     def peers(self) -> list[PeerStatistics]:
-        """The other members of the cluster, as this node sees them."""
+        """A list with the PeerStatistics of each other member of the cluster."""
         return [
             PeerStatistics(name.decode(errors="replace"), *map(row.get, PEER_COLUMNS))
             for name, row in self.rows(PEERS).items()
@@ -226,7 +230,7 @@ class Statistics:
 
     @property
     def queues(self) -> list[QueueStatistics]:
-        """The statistics of the requested queues, in the requested order."""
+        """A list with the QueueStatistics of each requested queue, in the requested order."""
         return [
             QueueStatistics.of(name.decode("utf-8", "surrogateescape"), row)
             for name, row in self.rows(QUEUES).items()
@@ -234,8 +238,9 @@ class Statistics:
 
     @property
     def all_queues(self) -> dict[str, int | None]:
-        """The totals of all queues that match the request's filters, even beyond its limit, by the
-        field names of QueueStatistics. The item "queues" is the number of these queues."""
+        """A dict of totals, such as {"queues": 3, "ready": 120, ...}. "queues" is the number of
+        queues that match the request, even if it has returned only some of them. The other items
+        are the sums of their QueueStatistics."""
         return self.rows(ALL_QUEUES).get(b"", {})
 
 

@@ -42,16 +42,30 @@ class AsyncClient(AsyncRunner):
     access control      rights, tokens, create_token, token_url, revoke_token
     unknown outcomes    resume_token, keep_replies, forget_token
 
-    The arguments, errors and guarantees are those of Client; see help(Client), and read "asyncio
-    task" for "thread". Await the async methods, and use `async for` with those that return an
-    AsyncIterator. All calls share one connection, even those that wait. The dict of keys (`kv`) and
-    worker pools (`work`) need a blocking client, which `blocking()` returns.
+    `servers`: addresses of nodes, a URL with a token, or an Endpoint. The default is RAFTNET_URL or
+        RAFTNET_SERVERS from the environment, or else 127.0.0.1:5001 to 5003.
+    `secret`: the path of a secured cluster's secret file, to use instead of a URL.
+    `timeout_s`: the timeout of each call (default: 30 s, and up to 120 s on a slow network).
+    `redirect`: if False, only the first server is asked, even if it is not the leader.
+    `resume`: the `resume_token` of another client, to repeat its last write safely.
+    `nobody`, `redirected`: functions that get a line of text when no node is reachable, or when a
+        node redirects a call to the leader.
+
+    Await the async methods, and use `async for` with those that return an AsyncIterator. They share
+    their documentation with Client: read "asyncio task" for "thread", and add `await` to its
+    examples. The dict of keys (`kv`) and worker pools (`work`) need a blocking client, which
+    `blocking()` returns. All calls share one connection, even those that wait.
+
+    A call raises MalformedError for a wrong argument, RefusedError if the cluster has not executed
+    it, and NoAnswerError after its timeout. A time may be a number of seconds, a text such as "5m",
+    or a timedelta. `local` is the address of a node to read from instead of the leader; the result
+    may be stale. Methods such as `ack` return an Outcome for each message: DONE, STALE (the lease
+    had already ended) or DEAD_LETTERED. *Replicated time* is the cluster's own clock in
+    milliseconds, which is not the time of day.
 
     A call that is cancelled, for example by asyncio.timeout, ends at once. A cancelled write may
-    still be executed; use `resume_token` to find out. If a message arrives for a cancelled dequeue
-    or lease, the client's next such call gets it. Otherwise it returns to the queue: a leased
-    message to its old position, and a dequeued one to the front, with a new id. If that fails too,
-    the client reports the message to the event loop's exception handler, which logs it.
+    still be executed; use `resume_token` to find out. A cancelled dequeue or lease loses no
+    message, as AsyncQueue explains.
 
     A client belongs to the first event loop that uses it, until that loop is closed. A forked child
     may use the client in an event loop of its own.
@@ -93,8 +107,8 @@ class AsyncClient(AsyncRunner):
         await self._close(client.CLOSE_S)
 
     def keep_replies(self) -> None:
-        """Keep the client's current sessions open when it is closed, so that the cluster stores
-        their replies for another 10 minutes. Call this before `close` if another client will use
+        """Let the cluster keep the replies to this client's latest writes for 10 minutes, although
+        `close` usually deletes them. Call this before `close` if another client will use
         `resume_token`."""
         if self._links is not None:
             for link in self._links.by_nodes.values():
@@ -202,10 +216,10 @@ class AsyncClient(AsyncRunner):
 
             async with client.leadership("scheduler") as leader:    # the others wait here
                 while not leader.lost.is_set():
-                    ...
+                    await schedule_jobs()
 
-        The arguments are those of `lock`. Losing the leadership raises no error, but sets the
-        asyncio.Event `leader.lost`.
+        `key` is the lock's name, and the other arguments are those of `lock`. Losing the leadership
+        raises no error, but sets the asyncio.Event `leader.lost`.
         """
         return AsyncLeadership(self, key, ttl_s, wait_s)
 

@@ -33,9 +33,11 @@ class AsyncConsumer:
         async for message in queue.consume():
             await work(message.text)
 
-    By default, each message is acknowledged when the loop asks for the next one. If `break`, an
-    exception or a cancellation ends the loop, the current message returns to the queue. The loop
-    waits for new messages until `stop` is called or `wait_s` passes without one.
+    By default, each message is acknowledged when the loop asks for the next one. The loop waits for
+    new messages until `stop` is called or `wait_s` passes without one.
+
+    If `break`, an exception or a cancellation ends the loop, its messages go back to the queue.
+    That counts as a failed attempt for the current message, but not for prefetched ones.
     """
 
     def __init__(

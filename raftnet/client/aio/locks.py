@@ -46,12 +46,13 @@ class AsyncLock(LockState):
         self.lost = asyncio.Event()
 
     async def acquire(self) -> bool:
-        """Wait until the lock is free, and take it. Returns True, or False if `wait_s` expires
-        first.
+        """Wait until the lock is free, and take it. Returns False if `wait_s` expires first, else
+        True.
 
-        Raises LockError if this object already holds the lock, if the key is used for something
-        other than a lock, or if the cluster replies too slowly for `ttl_s`. Raises NoAnswerError if
-        the cluster is unreachable. If the call is cancelled, the lock is not left held.
+        Raises NoAnswerError if the cluster is unreachable. Raises LockError if this object already
+        holds the lock, if the key is used for something other than a lock, or if each reply of the
+        cluster takes more than half of `ttl_s`. If the call is cancelled, the lock is not left
+        held.
         """
         claim, end = self._begin_acquire()
         links = self._links = self._client._for_this_loop
@@ -68,8 +69,8 @@ class AsyncLock(LockState):
 
     async def release(self) -> None:
         """Release the lock, even if this call is cancelled. If no node answers, the lock expires
-        after `ttl_s`. Does nothing if the lock is not acquired, or was acquired before this process
-        was forked."""
+        after `ttl_s`. This raises no error if the lock was lost, or was never acquired. In a forked
+        child, it does nothing."""
         renewing = self._renewing
         self._renewing = None
         if renewing is None or self._links.home.process != this_process():
@@ -155,7 +156,7 @@ class AsyncLeadership(AsyncLock):
 
         async with client.leadership("scheduler") as leader:
             while not leader.lost.is_set():
-                ...
+                await schedule_jobs()
     """
 
     def _report_loss(self) -> None:

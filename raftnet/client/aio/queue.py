@@ -41,12 +41,18 @@ class AsyncQueue:
     the whole queue     configure, pause, unpause, purge, redrive, delete
     topics, schedules   subscribe, unsubscribe; schedule, unschedule, run_schedule
 
-    The methods are those of Queue. Await the async ones, and use `async for` with those that return
-    an AsyncIterator. A leased message is an AsyncLeasedMessage, whose methods are awaited too.
+    Await the async methods, and use `async for` with those that return an AsyncIterator. They share
+    their documentation with Queue, so add `await` to its examples. A leased message is an
+    AsyncLeasedMessage, whose methods are awaited too. To *settle* it is to ack, nack or reject it.
+    help(AsyncClient) describes the errors and common arguments, and docs/queues.md the settings.
 
-    A dequeue or lease that is cancelled ends at once, and loses no message. If a message arrives
-    for it, the client's next such call gets that message, or it returns to the queue. A dequeued
-    message returns without its group and is no longer a job, so use `lease` for groups and jobs.
+    A dequeue or lease that is cancelled ends at once, and loses no message. The cluster may already
+    have handed it a message. If the same call is repeated within 0.2 s, it gets that message.
+    Otherwise the client puts the message back in the queue. If that fails, it reports the message
+    to the event loop's exception handler, which logs it.
+
+    A leased message is put back at its old position. A dequeued one is enqueued again at the front,
+    with a new id, without its group, and no longer as a job. So use `lease` for groups and jobs.
     """
 
     def __init__(self, client: AsyncRunner, name: str) -> None:
@@ -143,8 +149,8 @@ class AsyncQueue:
         reason is recorded. To record the exception, put `async with message:` inside the loop; that
         block alone then settles the message. You can also await the message's ack, nack and extend.
 
-        After a quick job, the acknowledgement is sent without waiting for the reply. This task's
-        next call waits for that reply, and so does closing the client.
+        If a message took less than 0.1 s, the loop does not wait for the reply to its
+        acknowledgement. This task's next call waits for that reply, and so does closing the client.
 
         `lease_s`: how soon the messages are redelivered if this program dies. Until then the event
             loop extends the leases, so nothing may block it for that long.

@@ -79,12 +79,21 @@ class _Exchange(WatchExchange):
 
 class AsyncWatching(Outages):
     """The endless stream of events that AsyncClient.watch returns. Iterate over it with `async
-    for`, inside `async with`, or call `close` when you are done. To continue later without missing
-    an event, pass its `index` as `from_index` to a new watch.
+    for`, inside `async with`, or call `close` when you are done.
 
     Iterating raises NoAnswerError if no node answers within the client's timeout at the start.
     After that, the watch continues through outages. It raises RefusedError for an error that a
     retry cannot fix, such as a missing permission.
+
+    If the cluster no longer has the changes that a watch has missed, the watch yields an event of
+    the type "gone". A *listing* follows: one event, with `listed` set, for each current key.
+
+    `index`: the log index up to which all events have been yielded. To continue later, pass it as
+        `from_index` to a new watch. That watch misses no change, but may repeat some.
+    `is_listing`: True until a listing is complete. A program that rebuilds a copy of the keys has
+        only some of them until then.
+    `place`: (log index, N) if the latest event was the Nth change in that log entry, or None if it
+        came from a listing. It is needed only to skip the repeated changes of a resumed watch.
     """
 
     _exchange: _Exchange

@@ -27,24 +27,26 @@ class Job(JobBase):
         it is not JSON, or None if the job has no result.
 
         Raises JobError if the job has failed, is unknown, or is still pending after `timeout_s`
-        (default: no limit). `parse_float` is passed to json.loads.
+        (default: no limit). The error's `state` says which. `parse_float` is passed to json.loads.
         """
         return self._client._perform(self._result(timeout_s, parse_float))
 
     def outcome(self, timeout_s: Time | None = None) -> JobOutcome:
-        """Wait like `result`, but raise no JobError. Returns a JobOutcome with the job's `state`,
-        and its result or the reason of its failure as bytes in `data`."""
+        """Wait like `result`, but raise no JobError. Returns a JobOutcome: `state` is as for
+        `state()`, so it is "pending" after a timeout. `data` has the bytes of the result, or of the
+        reason for a failure."""
         return self._client._perform(self._outcome(timeout_s))
 
     def progress(self) -> JobProgress:
-        """Return a JobProgress with the number of a pending job's current attempt, the reason of
-        its last failure, and the last value that its task has passed to `report()`. The fields are
-        empty if the cluster does not answer within a second."""
+        """Return a JobProgress for a pending job. `attempt` is the number of its latest attempt,
+        `reason` says why the last one failed, and `value` is the last value that its task has
+        passed to `report()`. They are 0, "" and None if the cluster does not answer within a
+        second."""
         return self._client._perform(self._progress_with_value())
 
     def send(self, name: str, value: object = None) -> bool:
         """Send the event `name` to the job's task, which waits for it with `receive(name)`. `value`
-        is a JSON value, or its encoding as bytes.
+        is anything that JSON can encode. Bytes are taken as JSON that is already encoded.
 
         Returns True if the event is stored. Returns False if the job has ended, already has an
         event of this name, or its `receive` has timed out.
@@ -52,11 +54,10 @@ class Job(JobBase):
         return self._client._perform(self._send(name, value, os.urandom(8).hex()))
 
     def cancel(self, *, running: bool = False) -> bool:
-        """Cancel the job, so that it fails with the reason "cancelled". Returns True if it was
-        cancelled, and False if it has already ended.
+        """Cancel the job, so that it fails with the reason "cancelled". Returns False if it is too
+        late: the job has ended, or is running.
 
-        By default, a job that is running is left alone, and the result is False. With
-        `running=True`, its worker pool stops it soon after this call returns, and a workflow's
-        children are cancelled too.
+        With `running=True`, a running job is cancelled too, and so are a workflow's children. The
+        call then returns True, and the job's worker pool stops it soon afterwards.
         """
         return self._client._perform(self._cancel(running))

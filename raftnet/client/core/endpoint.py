@@ -32,11 +32,16 @@ class Endpoint:
 
     `servers`: the addresses of nodes, as "HOST:PORT".
     `redirect`: if False, only the first server is asked, even if it is not the leader.
-    `credentials`: tokens, each with the fingerprint of its cluster's certificate. If there are any,
-        every connection uses TLS, and sends the token whose fingerprint matches the node's.
-    `secret_keys`: the key of each credential's secret file, if files were given.
-    `store`: the shard map of a sharded store, and the map's age in seconds. A new client begins
-        with this map if the map lists one of `servers`.
+
+    The client fills in the other fields:
+
+    `credentials`: empty, unless the cluster is secured. Each credential is an access token, with
+        the fingerprint of the cluster's TLS certificate. There are several while the secret is
+        being replaced; a connection then uses the one that matches the certificate it gets.
+    `secret_keys`: the keys in the cluster's secret files, if the client was created with these
+        files (`secret=`) instead of a URL. They are needed to create tokens.
+    `store`: if the data is split into shards, the client's map of them and its age in seconds. It
+        saves a new client from asking for the map.
     """
 
     servers: tuple[str, ...]
@@ -70,8 +75,9 @@ class Endpoint:
         return replace(self, servers=(address,), redirect=False)
 
     def greeting(self) -> bytes:
-        """Return the encoded protocol frames that a client sends first on each new connection. With
-        a token, they follow the AUTH frame."""
+        """Return the encoded protocol frames with which a client greets a node. They are the first
+        on a connection, except that a secured one sends its token before them. Only raftnet's own
+        connections need this."""
         return greeting.FRAME
 
 
