@@ -1,4 +1,13 @@
-"""Dispatches requests through the table of routes."""
+"""Dispatches requests through the table of routes.
+
+A request is handled in two steps. First its *head* (request line and headers) arrives, and `begin`
+returns a *Work*: the function that will answer the request, and the size limit of its body. The
+server then reads the body and calls that function. A *Problem* is an error response that is raised.
+
+The *service* has the client and other state that requests share. Its `grant` has the rights of the
+caller's token, or is None if the cluster has no tokens. A *take* is a request that dequeues
+messages; this process acknowledges them to the cluster a moment after the response.
+"""
 
 import functools
 from typing import Any, NamedTuple
@@ -19,7 +28,7 @@ ALWAYS = {"X-Content-Type-Options": "nosniff", "Cache-Control": "no-store", "Var
 _LIMIT_NAMES = {WireConfig().message_bytes_max: "message_bytes_max"}  # by size, for errors
 _CACHE_SIZE = 256  # the number of parsed URLs that are cached
 _CACHED_BYTES_MAX = 1024  # a longer URL is not cached
-_CLUSTER_PATHS = ("/log", "/cluster/")  # routes that the client sends to its own cluster
+_CLUSTER_PATHS = ("/log", "/cluster/")  # routes that are about a cluster, not a queue or key
 
 
 class _ParsedUrl(NamedTuple):
@@ -38,12 +47,12 @@ class Api:
         self._router = router
 
     def begin(self, head: Request) -> Work:
-        """Return the Work of a request that the Guard has admitted. Raises Problem."""
+        """Return the Work of a request that has passed the cross-site checks. Raises Problem."""
         try:
             return self._begin(head)
         except Problem as problem:
             problem.headers = problem.headers | cors.headers_for(head)
-            self._service.requests["", problem.status] += 1  # counted without a route
+            self._service.requests["", problem.status] += 1  # by route and status; "" is no route
             raise
 
     def _begin(self, head: Request) -> Work:
@@ -72,13 +81,18 @@ class Api:
             self._service.requests[route_name, int(response.status)] += 1
             return response
 
-        # A half-close cancels a waiting request; a quick request is still answered, for `nc -N`.
+        # If the client closes its sending side, a stream or long poll is cancelled. Other requests
+        # are still answered, because `nc -N` closes that side right after sending.
         ends_with_client = route.ends_with_client or bool(given.get("wait"))
         return Work(answer, body_bytes_max, ends_with_client, cors.headers_for(head))
 
     async def _answer(self, found: Found, given: dict[str, object], request: Request) -> Response:
-        """Call the route's handler with the right service and client. Return its response, or the
-        error response for what it raises. `given` has the query parameters."""
+        """Call the route's handler, and return its response or the error response for its
+        exception. `given` has the query parameters.
+
+        The handler normally uses the service's client. It gets another one if the request is about
+        the cluster of another shard, or has an Idempotency-Key.
+        """
         route = found.route
         call = Call(self._service, request, found.names, given, self._service.client)
         try:
@@ -95,7 +109,7 @@ class Api:
                     "the whole body in one request (curl without -C)",
                 )
 
-            shard_service = None  # if the request is for another cluster than the client's own
+            shard_service = None  # stays None if the service's own client reaches the right cluster
             if "shard" in given:
                 shard_service = await self._service.shards.get(call.given["shard"])
             elif route.path.startswith(_CLUSTER_PATHS):
@@ -108,11 +122,12 @@ class Api:
                 call.has_key = True
 
             if not route.takes or call.has_key:
-                # Send the acks of earlier takes first, so that their messages are gone.
+                # Send the acks of earlier takes first, so that this request finds their messages
+                # gone. Only a further take without an Idempotency-Key need not do that.
                 await self._service.acks.send()
             if self._service.store.map is None:  # the cluster is not sharded
                 response = await route.answer(call)
-            else:
+            else:  # limit the requests in flight per shard
                 with self._service.shares.held(call.shard, len(request.body)):
                     response = await route.answer(call)
         except Problem as problem:

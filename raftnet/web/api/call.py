@@ -36,18 +36,21 @@ class Call:
 
     @property
     def shard(self) -> int:
-        """Return the shard of the name or first receipt in the path; 0 if there is none."""
+        """Return the number of the shard that owns the queue, key, topic or first receipt in the
+        path. Return 0 if the path has none of these, or if the cluster is not sharded."""
         names = self.names
         subject: Subject | None = names.get("queue") or names.get("key") or names.get("topic")
         if "receipts" in names:
             with contextlib.suppress(MalformedError):
                 first_receipt = self.name("receipts").split(",")[0]
+                # A receipt is ID:DELIVERY. The delivery number contains the slot (hash bucket) of
+                # the message's queue, and each slot belongs to one shard.
                 _, delivery = parse_receipt(first_receipt)
                 subject = slot_of_delivery(delivery)
         return shard_of(self.service.client, subject)
 
     def name(self, part: str) -> str:
-        """Return a path parameter as a name for the library."""
+        """Return the path parameter `part` as text. Bytes that are not UTF-8 become surrogates."""
         return self.names[part].decode("utf-8", "surrogateescape")
 
     @property

@@ -1,7 +1,13 @@
 """Routes that take messages from a queue, and routes that settle leased messages by their receipts.
 
-Without an Idempotency-Key, `take` is a lease that the web process holds until the response has
-arrived (delivery.py). With a key, the message is dequeued at once, and the cluster keeps the reply.
+A *lease* hides a message from other consumers for a time. Its *receipt* (ID:DELIVERY) identifies it
+in an ack, nack, reject or extend. A receipt is *stale* once its lease has ended.
+
+A *take* dequeues a message. To lose nothing, the web process leases the message, and acknowledges
+it once the response has reached the client. `call.service.acks` sends these acknowledgements.
+
+`call.given` has the query parameters. `call.has_key` says that the request has an Idempotency-Key.
+The cluster then stores the reply for a retry, so a take can dequeue the message at once.
 """
 
 from typing import Any
@@ -44,17 +50,24 @@ async def take(call: Call) -> Response:
     had_pending_acks = acks.is_busy
     messages = await _lease_messages(call, LEASE_S, wait_s)
     if not messages and had_pending_acks and await _has_blocked_messages(call):
-        # An earlier take may block the group, or fill `max-leased`. Try again after its ack.
+        # The message of an earlier take may still be leased. That blocks the rest of its group, and
+        # counts towards the queue's `max-leased`. So wait for the pending acks, and try again.
         await acks.settled(shard=call.shard)
         messages = await _lease_messages(call, LEASE_S, wait_s=0.0)
     response = _messages_response(call, messages, is_taken=True)
-    if messages:  # acknowledge them once the response has arrived
+    if messages:
+        # The server tells this callback whether the response has reached the client. If so, the
+        # messages are acknowledged; otherwise they return to the queue.
         response.told = Delivery(acks, messages).told
     return response
 
 
 async def _has_blocked_messages(call: Call) -> bool:
-    """Return whether the queue has messages that an acknowledgement could make available."""
+    """Return whether an acknowledgement could unblock a message, after a lease has found none.
+
+    A message that is `ready` may be held back by the queue's limit on leased messages. One that is
+    `behind` waits for an earlier message of its group.
+    """
     description = await call.queue.describe()
     return bool(description.ready or description.behind)
 
@@ -64,18 +77,20 @@ async def lease(call: Call) -> Response:
     lease_s = call.given.get("seconds", LEASE_S)
     messages = await _lease_messages(call, lease_s, call.given.get("wait", 0.0))
     response = _messages_response(call, messages)
-    if messages and not call.has_key:  # with a key, the client retries instead
+    # With an Idempotency-Key, the messages stay leased, because the client's retry gets them again.
+    if messages and not call.has_key:
 
         async def release_if_lost(arrived: bool) -> None:
             if not arrived:
                 await call.service.acks.give_back(messages)
 
-        response.told = release_if_lost
+        response.told = release_if_lost  # the server calls it after it has sent the response
     return response
 
 
 async def _lease_messages(call: Call, lease_s: float, wait_s: float) -> list[Any]:
-    """Lease up to `count` messages, in a command shared with other requests if possible."""
+    """Lease up to `count` messages, and wait at most `wait_s` for the first one. Without an
+    Idempotency-Key, concurrent requests may be joined into one command to the cluster."""
     count = call.given.get("count", 1)
     consumer = call.given.get("consumer")
     if call.has_key:
@@ -85,8 +100,9 @@ async def _lease_messages(call: Call, lease_s: float, wait_s: float) -> list[Any
             Source(call.name("queue"), lease_s, consumer), count, wait_s
         )
     except NoAnswerError as error:
-        if error.known:  # the lease was certainly not executed
+        if error.known:  # the outcome is known: nothing was leased
             raise
+        # The outcome is unknown, but a retry is safe, so answer 503 instead of the usual 504.
         raise Problem(
             503,
             f"{error}; retry the request (if it leased a message, that message is "
@@ -96,11 +112,14 @@ async def _lease_messages(call: Call, lease_s: float, wait_s: float) -> list[Any
 
 
 def _messages_response(call: Call, messages: list[Any], is_taken: bool = False) -> Response:
-    """Return one message as raw bytes, or a JSON list of messages, or 204 if there is none.
-    Messages that were taken (`is_taken`) have no receipts."""
+    """Return the response to a lease, or with `is_taken` to a take, which shows no receipts.
+
+    The body is a JSON list if the client asked for JSON or for several messages, and otherwise the
+    raw message. If there is no message, the status is 204.
+    """
     if not messages:
         return Response(204)
-    strip_envelopes(messages)
+    strip_envelopes(messages)  # removes the attributes that an SQS sender stored with the body
     headers = {}
     if len(messages) == 1:
         headers["Message-Id"] = str(messages[0].id)
@@ -113,7 +132,9 @@ def _messages_response(call: Call, messages: list[Any], is_taken: bool = False) 
         if is_taken:
             return answers.messages(messages, _taken_object, headers)
         return answers.messages(messages, leased_object, headers)
-    if len(messages) > 1:  # the stored reply of an earlier request with a larger `count`
+    # Only one message was requested. If there are more, they are the stored reply to an earlier
+    # request with the same Idempotency-Key.
+    if len(messages) > 1:
         raise Problem(
             422,
             f"this Idempotency-Key was used for a request that got {len(messages)} "
@@ -123,6 +144,7 @@ def _messages_response(call: Call, messages: list[Any], is_taken: bool = False) 
 
 
 def _taken_object(message: Any) -> Object:
+    """Return the JSON object of a dequeued message: its id, its body and any group."""
     return message_object(message) | group_object(message.group)
 
 
@@ -130,7 +152,8 @@ def _taken_object(message: Any) -> Object:
 
 
 async def ack(call: Call) -> Response:
-    """Acknowledge the messages. A body that is not empty is the result of a job."""
+    """Acknowledge the messages whose receipts are in the path. If the request has a body, it is
+    stored as the result of the job (the work done for the message)."""
     receipts = _read_receipts(call)
     result = call.request.body or None
     if result and len(receipts) > 1:
@@ -141,7 +164,7 @@ async def ack(call: Call) -> Response:
         )
     if result or call.has_key:
         outcomes = await call.client.ack(receipts, result=result)
-    else:  # share a command with other requests
+    else:  # a plain ack can be joined with those of concurrent requests into one command
         outcomes = await call.service.joined.ack(list(map(parse_receipt, receipts)))
     return _outcomes_response(receipts, outcomes)
 
@@ -202,7 +225,7 @@ def _read_delay(text: str) -> float | None:
     """Parse the delay of a nack, in seconds. None stands for the queue's backoff."""
     if text == "backoff":
         return None
-    return time("delay_ms_max")(text)
+    return time("delay_ms_max")(text)  # `time` returns a parser that enforces the named limit
 
 
 _STALE = "a receipt is stale"

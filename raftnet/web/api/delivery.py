@@ -1,15 +1,17 @@
-"""Delivers messages to HTTP clients that take them.
+"""Delivers messages to HTTP clients that *take* (dequeue) them.
 
-Messages stay leased until the response has arrived. Then they are acknowledged; if it does not
-arrive they are released, so a client that disconnects loses no message and uses no attempt. The
-lease is extended while a slow client reads.
+The web process leases the messages, and extends the lease while a slow client reads. Once the
+response has reached the client's machine, the messages are acknowledged. If it does not arrive,
+they are *released*: they return to their queue, and the delivery does not count as an attempt. To
+*settle* a message is to acknowledge or release it. A receipt is *stale* once its lease has ended.
 
-An acknowledgement costs the nodes as much as the lease did, and hardly more for a hundred messages,
-so acknowledgements are batched briefly, and no client waits for one. Any later request other than a
-take still finds the messages gone: the batch is sent first (`send`), and the leader executes the
-commands of one connection in order. A read of a queue is not a command, so it waits briefly for the
-batch to complete (`settled`). It also waits for responses that were just sent: the client may have
-read one and be asking on another connection while its TCP still delays the ACK.
+An acknowledgement costs the nodes as much as the lease did, and hardly more for a hundred messages.
+So acknowledgements are batched briefly, and no client waits for one. Later requests, other than
+takes, must still find the messages gone:
+
+- A request that writes sends the batch first (`send`). That is enough, because the leader executes
+  the commands of one connection in order.
+- A read is not ordered after those commands, so it waits briefly for the batch to end (`settled`).
 
 A message that is still leased also blocks its group, and counts towards `max-leased`. So a message
 with a group is acknowledged at once, and a take that finds nothing checks for pending
@@ -55,6 +57,7 @@ class Delivery:
         self._messages = messages
         self._extending: asyncio.Task[None] | None = None
         loop = asyncio.get_running_loop()
+        # Done once it is known whether the response arrived. `Acks.settled` waits for that.
         self._done: asyncio.Future[None] = loop.create_future()
         acks.in_flight[self._done] = loop.time()
         self._schedule_extension()
@@ -66,7 +69,8 @@ class Delivery:
 
     def _extend(self) -> None:
         """Extend the leases in the background, and schedule the next extension."""
-        # If the previous extension is still running, there is no leader.
+        # A previous extension that is still running is retrying for lack of a leader, so a second
+        # one would not help.
         if self._extending is None or self._extending.done():
             extension = _settle(
                 lambda: self._acks.client.extend(self._messages, LEASE_S),
@@ -78,7 +82,7 @@ class Delivery:
 
     async def told(self, arrived: bool) -> None:
         """Acknowledge the messages if the response has arrived; otherwise return them to their
-        queue. This is the callback `Response.told`."""
+        queue. The HTTP server calls this once, when it knows which is the case."""
         self._timer.cancel()
         del self._acks.in_flight[self._done]
         self._done.set_result(None)
@@ -89,7 +93,11 @@ class Delivery:
 
 
 class Acks:
-    """The pending acknowledgements of a web process."""
+    """The pending acknowledgements of a web process.
+
+    A taken message passes three stages. First its HTTP response is `in_flight` to the client. Then
+    it is `_waiting` for the next batch. Then a task in `_under_way` sends that batch to the nodes.
+    """
 
     def __init__(self, client: AsyncClient) -> None:
         self.client = client
@@ -107,7 +115,8 @@ class Acks:
         return bool(self.in_flight or self._waiting or self._under_way)
 
     def add(self, messages: Messages) -> None:
-        """Add delivered messages to the next batch of acknowledgements."""
+        """Add delivered messages to the next batch of acknowledgements, which is sent after at most
+        _JOIN_S seconds."""
         if len(self._waiting) + len(messages) > _RECEIPTS_MAX:
             self._send_batch()
         self._waiting += messages
@@ -133,6 +142,8 @@ class Acks:
             self._start(shard, acknowledging)
 
     def _shard_of(self, message: AsyncLeasedMessage) -> int:
+        """Return the number of the shard that holds the message; 0 without shards. The lease's
+        delivery number contains the slot (hash bucket) of the message's queue."""
         return shard_of(self.client, slot_of_delivery(message.delivery))
 
     def _start(self, shard: int, settling: Coroutine[None, None, None]) -> asyncio.Task[None]:
@@ -148,7 +159,7 @@ class Acks:
         await asyncio.shield(self.begin_give_back(messages))
 
     def begin_give_back(self, messages: Messages) -> asyncio.Task[None]:
-        """Return messages to their queue in the background."""
+        """Start releasing messages of one queue, without a delay, and return the task."""
         return self._start(
             self._shard_of(messages[0]),
             _settle(
@@ -167,10 +178,12 @@ class Acks:
     async def settled(self, limit_s: float = 0.0, shard: int = 0) -> None:
         """Wait until the pending acknowledgements have succeeded or failed, or until a timeout.
 
-        The timeout is `limit_s`, or _SETTLED_S if that is 0. If a `shard` is given, the
-        acknowledgements of other shards do not count.
+        The timeout is `limit_s`, or _SETTLED_S if that is 0. If `shard` is not 0, wait only for the
+        acknowledgements of that shard, and for those whose shard is unknown (0).
         """
-        # A client may have read a recent response, although its TCP has not acknowledged it yet.
+        # A response counts as arrived only after its TCP ACK, which the client's machine may delay.
+        # Meanwhile the client may have read it and sent this request on another connection. So
+        # first wait for the responses that were sent within that delay.
         since = asyncio.get_running_loop().time() - _TCP_DELAY_S
         recent = [response for response, began in self.in_flight.items() if began > since]
         if recent:
@@ -195,12 +208,14 @@ async def _settle(
     failure = ""
     may_have_been_executed = False  # by an earlier attempt that got no answer
     clock = asyncio.get_running_loop().time
-    leased_until = clock() + LEASE_S - LEASE_S / _EXTENSIONS_PER_LEASE  # or longer
+    # The lease began or was last extended at most one extension interval ago, so it lasts at least
+    # until this time.
+    leased_until = clock() + LEASE_S - LEASE_S / _EXTENSIONS_PER_LEASE
     while True:
         try:
             outcomes = await call()
         except NoAnswerError as error:
-            if not error.known:
+            if not error.known:  # the outcome of this attempt is unknown
                 may_have_been_executed = True
             await asyncio.sleep(_AGAIN_S)
             continue

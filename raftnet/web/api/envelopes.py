@@ -1,4 +1,8 @@
-"""Message bodies without the envelope in which SQS stores attributes (wire/envelope.py).
+"""Removes the envelopes of messages for HTTP responses.
+
+A message that was sent through SQS with attributes is stored in an *envelope* (wire/envelope.py),
+which begins with MARK and holds the attributes and the body. An *inspected* message is a row of a
+listing: a named tuple whose field `message` has the stored bytes, or only their start (a preview).
 
 Only responses lose the envelope. The web process returns a message to its queue by its receipt,
 so the stored bytes never change.
@@ -28,7 +32,7 @@ def without_envelope(message: _Inspected) -> _Inspected:
     if not message.message.startswith(MARK):
         return message
     stripped = with_data(message, unwrap(message.message).body)
-    if isinstance(stripped, Listed):
+    if isinstance(stripped, Listed):  # its `size` must not count the envelope either
         stripped.size -= len(message.message) - len(stripped.message)
     return stripped
 
@@ -36,6 +40,7 @@ def without_envelope(message: _Inspected) -> _Inspected:
 def with_data(message: _Inspected, data: bytes) -> _Inspected:
     """Return a copy of an inspected message with `data` in place of its stored bytes."""
     copy = message._replace(message=data)
-    if type(copy) is not Inspected:  # a subclass has more than the tuple's fields
+    # `_replace` copies only the tuple's fields, but a subclass also has instance attributes.
+    if type(copy) is not Inspected:
         vars(copy).update(vars(message))
     return copy

@@ -1,4 +1,16 @@
-"""Routes for single messages: listing, searching, cancelling and promoting them."""
+"""Routes for single messages: listing, searching, cancelling and promoting them.
+
+To *cancel* a message is to delete it. To *promote* a delayed message is to make it ready now. A
+*dead letter* is a message that was moved to a separate queue, the dead-letter queue, for example
+after too many failures. Its `origin` is the queue that it came from.
+
+`call.names` has the path parameters, `call.given` the query parameters, and `call.queue` is the
+queue in the path. `call.has_key` says that the request has an Idempotency-Key: the cluster then
+stores the reply of its one command, for a retry.
+
+This process acknowledges a dequeued message a moment after its response. `acks.settled` waits for
+those acknowledgements, so that such a message is not found any more.
+"""
 
 import asyncio
 import contextlib
@@ -87,7 +99,8 @@ async def list_messages(call: Call) -> Response:
         group=given.get("group"),
     )
 
-    # Each page has the counts of its queue. They must be those of the requested queue.
+    # A page also has its queue's message counts by state. If it is from the dead-letter queue, get
+    # the counts of the requested queue from a minimal page of that queue.
     page_with_counts = page
     if source is not queue:
         _, page_with_counts = await _inspect(queue, limit=1, preview=1)
@@ -97,7 +110,8 @@ async def list_messages(call: Call) -> Response:
     counts = page_with_counts.by_state | {_DEAD: dead_count}
     summary = text_object("queue", to_bytes(source.name)) | {"counts": counts, "after": page.after}
 
-    # A link with only a query also works behind a proxy that adds a prefix to the path.
+    # `page.after` is the cursor of the next page, if there is one. The link to it has only a query,
+    # so that it also works behind a proxy that adds a prefix to the path.
     query = urlencode(given | {"after": page.after}, errors="surrogateescape")
     headers = None
     if page.after:
@@ -120,15 +134,18 @@ async def get_message(call: Call) -> Response:
 
     def make_document() -> Object:
         queue_fields = text_object("queue", to_bytes(queue.name))
-        is_dead = queue.name != call.queue.name
+        is_dead = queue.name != call.queue.name  # it was found in the dead-letter queue
         return queue_fields | _listed_object(message, now_ms, is_dead) | traceback_field
 
     return answers.stored(make_document, _json_bytes(message))
 
 
 async def _traceback(call: Call, queue: AsyncQueue, message: Listed) -> Object:
-    """Return an object whose field `traceback` has a stored example of the message's newest
-    exception. The object is empty if there is none that can be read."""
+    """Return {"traceback": ...} for the message's latest exception, or {} if none can be read.
+
+    Workers store one traceback for each kind of failure in the key-value store, so it may come from
+    another message that failed in the same way. `candidates` lists the keys that may hold it.
+    """
     for stored in candidates(to_bytes(queue.name), message):
         with contextlib.suppress(RaftnetError, TimeoutError):
             async with asyncio.timeout(_TRACEBACK_S):
@@ -141,8 +158,9 @@ async def _traceback(call: Call, queue: AsyncQueue, message: Listed) -> Object:
 async def peek(queue: AsyncQueue, count: int) -> Response:
     """Return the first ready messages. Dead letters also have their origin and history."""
     messages = await queue.peek(count)
-    strip_envelopes(messages)
-    # Only a listing has the origin and history. An older cluster cannot list messages.
+    strip_envelopes(messages)  # removes the attributes that an SQS sender stored with the body
+    # `peek` returns no origin or history, so read the same messages again as a listing. An older
+    # cluster refuses the listing, and then those fields are omitted.
     now_ms = 0
     page = MessagePage()
     try:
@@ -187,6 +205,7 @@ async def _read_page(
             queue, limit - len(collected), state=state, find=find, after=after, group=group
         )
         collected += page
+        # Keep the queue's message counts and the cursor of the latest reply.
         collected.counts = page.counts
         collected.waiting = page.waiting
         collected.after = page.after
@@ -198,7 +217,8 @@ async def _read_page(
 
 
 async def _inspect(queue: AsyncQueue, limit: int, **query: Any) -> tuple[int, MessagePage]:
-    """Return the cluster's time in milliseconds, and the messages of a single request."""
+    """List up to `limit` messages that match `query`, with only one request to the cluster. Return
+    the cluster's time in milliseconds, and the messages."""
     return await queue.inspect(limit, requests_max=1, **query)
 
 
@@ -223,12 +243,15 @@ async def _locate(call: Call, message_id: int) -> tuple[AsyncQueue, int, Listed]
 
 
 async def _dead_letter_queue(call: Call, is_needed: bool = False) -> AsyncQueue | None:
-    """Return the dead-letter queue of the call's queue. If there is none, or if it is outside the
-    token's prefix, return None, or with `is_needed` raise Problem."""
+    """Return the dead-letter queue of the call's queue.
+
+    Return None if there is none, or if the caller's token may not use it. With `is_needed`, raise
+    Problem in those two cases instead.
+    """
     configured = (await call.queue.describe()).settings[Setting.DEAD_LETTER]
     assert isinstance(configured, bytes)
-    name = configured or default_dead_letter(call.names["queue"])
-    grant = call.service.grant
+    name = configured or default_dead_letter(call.names["queue"])  # empty if there is none
+    grant = call.service.grant  # the rights of the caller's token; None if there are no tokens
     if name and (grant is None or name.startswith(grant.prefix)):
         return call.client.queue(name.decode("utf-8", "surrogateescape"))
     if not is_needed:
@@ -248,7 +271,8 @@ async def _dead_letter_queue(call: Call, is_needed: bool = False) -> AsyncQueue 
 
 
 def _listed_object(message: Listed, now_ms: int, is_dead: bool) -> Object:
-    """Return the JSON object of a listed message. With `is_dead`, its state is shown as dead."""
+    """Return the JSON object of a listed message, without any SQS attributes in its body and with
+    times relative to `now_ms`. With `is_dead`, its state is shown as dead."""
     fields = inspected_object(without_envelope(message), now_ms)
     if is_dead:
         return fields | {"state": _DEAD}
@@ -256,7 +280,8 @@ def _listed_object(message: Listed, now_ms: int, is_dead: bool) -> Object:
 
 
 def _json_bytes(message: Listed) -> int:
-    """Return the approximate size of a message's JSON object, including its history."""
+    """Estimate the size of a message's JSON object: its body (`message.message`), plus _ROW_BYTES
+    for its other fields and for each event in its history."""
     return len(message.message) + _ROW_BYTES * (1 + len(message.history))
 
 
@@ -288,7 +313,9 @@ async def delete_message(call: Call) -> Response:
     location = await _locate(call, message_id)
     if location:
         queue, _, _ = location
-    else:  # cancel anyway, because a retry with an Idempotency-Key needs the stored reply
+    else:
+        # This may be a retry of a request that has deleted the message. Send the command anyway, so
+        # that a retry with an Idempotency-Key gets the stored reply instead of 404.
         queue = call.queue
     outcomes = await queue.cancel(message_id, running=running)
     if outcomes[message_id] == "unknown":
@@ -298,7 +325,8 @@ async def delete_message(call: Call) -> Response:
 
 
 async def cancel(call: Call) -> Response:
-    """Remove the messages that are not leased, and with `running` stop the others."""
+    """Delete the messages in `?ids=` that are not leased. With `?running`, also stop the jobs that
+    are processing the leased ones."""
     running = _stops_running(call)
     queue, ids = await _selection(call)
     outcomes = await queue.cancel(ids, running=running)
@@ -306,8 +334,11 @@ async def cancel(call: Call) -> Response:
 
 
 def _stops_running(call: Call) -> bool:
-    """Return whether the request also stops running jobs. If so, make the call ignore its
-    Idempotency-Key. Raises Problem if the queue cannot stop jobs."""
+    """Return whether a cancel has `?running`, and so also stops jobs that workers are running.
+
+    If so, change `call` to ignore its Idempotency-Key. Raises Problem if the queue's name is too
+    long for that feature.
+    """
     running = call.given.get("running", False)
     if running:
         if len(call.names["queue"]) > JOB_QUEUE_BYTES_MAX:
@@ -316,7 +347,8 @@ def _stops_running(call: Call) -> bool:
                 f"a queue whose name has more than {JOB_QUEUE_BYTES_MAX} bytes "
                 "cannot stop running jobs: cancel without `running`",
             )
-        # An Idempotency-Key covers only one command. A retry is safe without it.
+        # An Idempotency-Key covers only one command, but stopping a job takes several. So use the
+        # plain client. A retry is safe without the key.
         call.client = call.service.client
         call.has_key = False
     return running
@@ -330,7 +362,8 @@ async def promote(call: Call) -> Response:
 
 
 async def _selection(call: Call) -> tuple[AsyncQueue, list[int]]:
-    """Return the queue and the ids of a cancel or promote, which must fit in one command."""
+    """Return the queue and the message ids that a cancel or promote names. Raises Problem if there
+    are no ids, or too many for one command."""
     ids = list(dict.fromkeys(call.given.get("ids", ())))  # without duplicates
     if not ids:
         raise Problem(400, "the message ids are missing: add ?ids=3,17")
@@ -343,8 +376,9 @@ async def _selection(call: Call) -> tuple[AsyncQueue, list[int]]:
             limit="ids_per_command_max",
         )
     if call.has_key:
-        # A stored reply has no ids, and a request with other ids must not get it. So add the ids to
-        # the path, which is part of the name of the key's session.
+        # The cluster stores the reply under a hash of the method, the path and the Idempotency-Key.
+        # The ids are in the query, so a request with the same key but other ids would get the same
+        # reply, and could not tell. To prevent that, append the ids to the path that is hashed.
         path = f"{call.request.path}/{','.join(map(str, ids))}"
         call.client = call.service.idempotency.client_of(call.request._replace(path=path))
     await call.service.acks.settled(shard=call.shard)

@@ -1,4 +1,10 @@
-"""Routes that describe, configure, purge, delete and list queues."""
+"""Routes that describe, configure, purge, delete and list queues.
+
+`call.queue` is the queue in the request's path, and `call.given` has the query parameters.
+
+This process acknowledges a dequeued message a moment after its response. `acks.settled` waits for
+those acknowledgements, so that such a message is not counted any more.
+"""
 
 from collections.abc import AsyncGenerator, AsyncIterator
 from typing import Any
@@ -55,7 +61,7 @@ async def describe_queue(call: Call) -> Response:
 
 
 def check_another(call: Call, name: object) -> None:
-    """Raise Problem if the destination for dead letters is the queue itself."""
+    """Raise Problem if `name`, a destination for dead letters, is the call's own queue."""
     if isinstance(name, str) and name == call.queue.name:
         raise Problem(422, "a queue cannot send dead letters to itself: name a different queue")
 
@@ -72,25 +78,28 @@ async def configure_queue(call: Call) -> Response:
     await _unescape_dead_letter(call, settings)
     check_another(call, settings.get("dead_letter"))
     name = call.queue.name
+    # For the response: each setting's number and value, in the form that the cluster stores.
     changed = dict(setting_value(setting, value) for setting, value in settings.items())
     await call.queue.configure(**settings)
     return answers.document(settings_object(changed, name))
 
 
 def _read_settings(document: object) -> dict[str, Any]:
-    """Return the settings in a JSON body, under their usual names. The field names of a queue's
-    description are accepted too, such as `ttl_ms` for `ttl`."""
+    """Convert a JSON body to keyword arguments for `Queue.configure`. The body may also use the
+    field names that GET returns, such as `ttl_ms` instead of `ttl`."""
     if not isinstance(document, JsonObject) or not document:
         raise MalformedError('expected a JSON object with settings, such as {"max_messages": 1000}')
-    if document.twice is not None:
+    if document.twice is not None:  # the name of a member that the JSON object repeats
         raise MalformedError(f"{shown_json(document.twice)} is given twice")
     return normalized(document)
 
 
 async def _unescape_dead_letter(call: Call, settings: dict[str, Any]) -> None:
-    """Keep the current dead-letter queue if the settings name it as a response does.
+    """Undo the escaping of `settings["dead_letter"]`, if the client copied it from a response.
 
-    Responses escape bytes that are not UTF-8. Taken literally, that would be a different name.
+    Responses show bytes that are not UTF-8 as backslash escapes. If a client sends that text back,
+    it would name a different queue. So if the text equals the escaped name of the current
+    dead-letter queue, replace it with the real name.
     """
     given = settings.get("dead_letter")
     if not isinstance(given, str) or "\\x" not in given:
@@ -121,6 +130,7 @@ async def purge_queue(call: Call) -> Response:
 
 async def list_queues(call: Call) -> Response:
     """List the queues that the query selects."""
+    # If all names with the prefix are on one shard, wait only for the acks of that shard.
     subject = subject_of_prefix(call.given.get("prefix", b""))
     await call.service.acks.settled(shard=shard_of(call.client, subject))
     pages = _pages(call)
@@ -135,6 +145,7 @@ async def _pages(call: Call) -> AsyncIterator[calls.Names]:
     given = call.given
     prefix = given.get("prefix", b"")
     search = given.get("search", b"")
+    # A page has the names after the cursor, so start just before the first name with the prefix.
     cursor = max(given.get("after", b""), _last_name_before(prefix))
     remaining = given.get("limit")  # None if there is no limit
     while remaining != 0:
@@ -154,14 +165,16 @@ async def _pages(call: Call) -> AsyncIterator[calls.Names]:
 
 
 def _last_name_before(prefix: bytes) -> bytes:
-    """Return the last possible name that sorts before all names with this prefix."""
+    """Return the last possible name that sorts before all names with this prefix.
+
+    For b"ab", that is b"aa" followed by 0xFF bytes up to the maximum length of a name.
+    """
     if not prefix:
         return b""
     start = prefix[:-1]
     last_byte = prefix[-1]
-    if last_byte == 0:
+    if last_byte == 0:  # no name sorts between `start` and `start` plus a zero byte
         return start
-    # Decrement the last byte, and fill the name up with the highest byte.
     padding = b"\xff" * (_NAME_BYTES_MAX - len(prefix))
     return start + bytes((last_byte - 1,)) + padding
 
