@@ -1,7 +1,7 @@
 """Builds the responses that several routes share: bytes, lines, JSON, and lists of any length.
 
-A browser must never take stored bytes for a web page, so they are sent as text/plain or
-application/octet-stream.
+*Stored* bytes are the users' data, such as message bodies and the values of keys. A browser must
+never take them for a web page, so they are sent as text/plain or application/octet-stream.
 
 A long list is streamed piece by piece, so that it needs little memory. Its first pieces are read
 before the status is sent, so that most errors still become a proper error response.
@@ -73,11 +73,10 @@ def messages(
 def stored(
     make: Callable[[], object], size_bytes: int, headers: dict[str, str] | None = None
 ) -> Response:
-    """Return a JSON response with the value of `make()`, which contains `size_bytes` of stored
-    data.
+    """Return a response with the result of `make()` as JSON.
 
-    Encoding bytes that are not text takes 0.2 s per MiB. So a large value is made and encoded in a
-    thread, after the status has been sent.
+    `size_bytes` is the amount of stored data in that result. Encoding bytes that are not text takes
+    0.2 s per MiB. So a large result is made and encoded in a thread, after the status is sent.
     """
     if size_bytes <= _LONG_BYTES:
         return document(make(), headers=headers)
@@ -130,7 +129,7 @@ def name_text(name: bytes, safe: str = "") -> str:
     Printable characters outside ASCII are not escaped, nor are the characters in `safe`.
     """
     text = name.decode("utf-8", "surrogateescape")
-    if text in (".", ".."):
+    if text in (".", ".."):  # a client would resolve these as relative paths
         return "%2E" * len(text)
     if _NEEDS_NO_ESCAPE.fullmatch(text):
         return text
@@ -140,7 +139,7 @@ def name_text(name: bytes, safe: str = "") -> str:
             parts.append(char)
         else:
             parts.append(quote_from_bytes(char.encode("utf-8", "surrogateescape"), _SAFE + safe))
-    # Escape the slashes around . and .., so that they are not path segments.
+    # A client would shorten a/../b to b, so escape the slashes next to a segment "." or "..".
     return _DOT_SEGMENTS.sub(lambda match: match[0].replace("/", "%2F"), "".join(parts))
 
 
@@ -161,8 +160,8 @@ async def json_list(pages: AsyncIterator[list[dict]]) -> AsyncGenerator[bytes, N
 async def pieces(found: AsyncGenerator[bytes, None], content_type: str) -> Response:
     """Return a response whose body is all pieces that `found` yields.
 
-    A body of few pieces is sent whole, and a longer one is streamed. If the cluster fails during
-    the stream, the response is cut short.
+    A body of fewer than _FIRST_PIECES pieces is sent whole, and a longer one is streamed. If the
+    cluster fails during the stream, the response is cut short.
     """
     headers = {"Content-Type": content_type}
     first = [piece async for piece in _first_pieces(found)]

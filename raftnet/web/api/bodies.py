@@ -1,4 +1,7 @@
-"""Parses the request bodies that the web process must understand itself: JSON, and lines."""
+"""Parses the request bodies that the web process must understand itself: JSON, and lines.
+
+A `call` is a parsed request, and `call.given` has its query parameters.
+"""
 
 import asyncio
 import gc
@@ -27,7 +30,11 @@ async def read_document(call: Call) -> object:
 
 
 def read_lines(call: Call) -> bytes:
-    """Return a body of lines, cleaned as `enqueue -` cleans stdin unless `raw` is given."""
+    """Return the body of a request that sends one message per line.
+
+    The text is cleaned as `mqclient enqueue -` cleans its input; for example, UTF-16 is converted
+    to UTF-8. With the query parameter `raw`, the body is returned unchanged.
+    """
     body = _plain_body(call)
     if call.given.get("raw"):
         return body
@@ -54,10 +61,11 @@ def _plain_body(call: Call) -> bytes:
 
 
 def _parse_json(body: bytes) -> object:
+    """Parse JSON. The parser only warns of invalid UTF-8, so its callback raises the error."""
     return read_json(body, _refuse_invalid_utf8, json_object)
 
 
-def _refuse_invalid_utf8(_: str) -> None:
+def _refuse_invalid_utf8(_warning: str) -> None:
     raise MalformedError(
         "a JSON body must be valid UTF-8: write other bytes as escapes, such as "
         "\\udcff for the byte FF"

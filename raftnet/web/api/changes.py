@@ -1,6 +1,8 @@
 """GET /watch: streams changes as server-sent events, for browsers and curl (see web/streams).
 
-A *topic* here is what a stream watches: a key, a prefix or a queue.
+A *topic* here is what a stream watches: a key, a prefix or a queue. Its field `what` says which
+of these it is. `call.given` has the request's query parameters. `call.service.grant` has the rights
+of the caller's token, or is None if the cluster has no tokens.
 """
 
 from raftnet.client.watching import PREFIX, named
@@ -21,12 +23,14 @@ _EVENT_ID_SCHEMA = {"type": "string", "pattern": r"^[0-9]{1,18}(\.[0-9]{1,18})?$
 async def watch(call: Call) -> Response:
     """Stream the changes of a key, a prefix or a queue, from now on or after a given event."""
     given = call.given
+    # `named` checks that exactly one of the three is given, and returns its kind and its name.
     topic = Topic(*named(given.get("key"), given.get("prefix"), given.get("queue")))
     if call.service.grant is not None:
         topic = _within_prefix(topic, call.service.grant.prefix)
     start = given.get("after")
     last_event_id = call.request.headers.get(_LAST_EVENT_ID.lower())
-    # A browser reconnects with the same URL, so this header is newer than `after`.
+    # A browser reconnects with its original URL, and sends its current position in this header. So
+    # the header overrides `after`.
     if last_event_id:
         try:
             start = read_place(last_event_id)
@@ -37,8 +41,11 @@ async def watch(call: Call) -> Response:
 
 
 def _within_prefix(topic: Topic, prefix: bytes) -> Topic:
-    """Narrow the topic to a token's prefix, or raise Problem. The nodes do the same, but their
-    refusal would come after the stream's status has been sent."""
+    """Return the part of the topic that a token may watch, if it is limited to names with `prefix`.
+
+    Raises Problem (403) if the topic is outside that prefix. The nodes check this too, but their
+    refusal would come after the stream's status 200 has been sent.
+    """
     if topic.what == PREFIX and prefix.startswith(topic.name):
         return Topic(PREFIX, prefix)
     if not topic.name.startswith(prefix):

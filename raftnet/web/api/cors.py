@@ -1,8 +1,10 @@
 """CORS, so that a page on another port can read the answers to its requests.
 
-Which pages may send requests is decided by the Guard (auth/crosssite.py) before they get here.
-A browser sends a plain POST without asking first and then hides an answer that lacks these headers,
-so every answer to an admitted page has them, errors included.
+The Guard (auth/crosssite.py) decides which pages may send requests, before they get here.
+
+Before most requests of another origin, a browser asks for permission with an OPTIONS request, the
+*preflight*. But it sends a plain POST without asking, and then hides the response from the page if
+the CORS headers are missing. So every response to an admitted page has them, errors included.
 """
 
 from raftnet.web.http.messages import Problem, Request, Response
@@ -48,9 +50,13 @@ async def preflight(request: Request) -> Response:
 
 
 def check_readable(request: Request) -> None:
-    """Raise Problem if the browser will hide the answer whatever its headers say. Call this before
-    removing messages."""
+    """Raise Problem if the browser will hide the response from the page, whatever its headers say.
+
+    That happens if a page of another origin uses the fetch mode "no-cors". Call this before
+    dequeuing messages, because they would be lost.
+    """
     headers = request.headers
+    # "same-site" means another origin of this site. The Guard deals with "cross-site".
     if headers.get("sec-fetch-mode") == "no-cors" and headers.get("sec-fetch-site") == "same-site":
         raise Problem(
             403,

@@ -1,4 +1,10 @@
-"""The routes that return the state and the result of a job, and send it an event."""
+"""The routes that return the state and the result of a job, and send it an event.
+
+A *job* is the work done for one message, and has that message's id. If the message was enqueued
+with `keep`, the cluster stores the job's result under a key that contains the queue's name.
+
+`call.names` has the path parameters, and `call.given` the query parameters.
+"""
 
 from raftnet.report.jsonforms import printable, text_object
 from raftnet.web.api import answers
@@ -26,7 +32,9 @@ async def get_job(call: Call) -> Response:
         )
     wait_s = call.given.get("wait", 0.0)
     if not wait_s:
-        await call.service.acks.settled(shard=call.shard)  # its message may just have been taken
+        # If the message was just dequeued through this process, the job ends with the pending ack.
+        await call.service.acks.settled(shard=call.shard)
+    # `data` is the result of a job that is done, or the reason why the job failed.
     state, data = await call.queue.job(job_id).outcome(wait_s)
     job = {"id": job_id, "state": state}
     if state == "done":
@@ -59,12 +67,13 @@ async def get_job(call: Call) -> Response:
 
 
 async def send_event(call: Call) -> Response:
-    """Store the body as an event for the job's `receive`."""
+    """Send the JSON body to a job as a named event. The job's code gets it with `receive(name)`."""
     job_id = read_id(call.names["id"].decode(errors="replace"))
     if not call.request.body.strip():
         raise Problem(400, "the body is empty: send the event's value as JSON, or null")
     await read_document(call)  # only to check that the body is JSON
-    # An Idempotency-Key covers only one command. A retry is safe without it, and gets 409.
+    # Ignore any Idempotency-Key: it covers only one command, and sending an event may take several.
+    # A retry is safe anyway, because a job refuses a second event with the same name (409).
     call.client = call.service.client
     call.has_key = False
     is_accepted = await call.queue.job(job_id).send(call.name("event"), bytes(call.request.body))

@@ -1,4 +1,9 @@
-"""Routes for keys. A key's version is its ETag; "0" means that the key is absent."""
+"""Routes for the key-value store.
+
+A key's version is its ETag (entity tag); "0" means that the key is absent. `call.names` has the
+path parameters, and `call.given` the query parameters. A `node` is the address of a node whose own,
+possibly stale, copy is read; None means the leader.
+"""
 
 import asyncio
 import re
@@ -40,7 +45,7 @@ class _KeyState(NamedTuple):
 
     def matches(self, tags: list[str]) -> bool:
         """Return whether the key's version matches one of these entity tags."""
-        if tags == ["*"]:
+        if tags == ["*"]:  # matches any version of a key that exists
             return self.item is not None
         version = self.item.version if self.item else 0
         return str(version) in tags
@@ -59,7 +64,7 @@ async def get_key(call: Call) -> Response:
     wait_s = call.given.get("wait", 0.0)
     state = await _read_key(call, key, node)
     if wait_s:
-        known_tags = none_match_tags
+        known_tags = none_match_tags  # the versions that the client already has
         if known_tags is None:
             known_tags = ["0"]  # wait while the key is absent
         if state.matches(known_tags):
@@ -89,8 +94,8 @@ async def get_key(call: Call) -> Response:
 
     if not call.wants_json:
         return answers.value(item.value, headers)
-    left_ms = None
-    if item.expires_ms and node is None:  # a chosen node's time may be stale
+    left_ms = None  # the remaining time to live; omitted with `node`, whose time may be stale
+    if item.expires_ms and node is None:
         left_ms = await _time_left_ms(call, key, item)
     return answers.stored(
         lambda: item_object(key, item, left_ms, state.log_index), len(item.value), headers
@@ -106,6 +111,7 @@ def _entity_tags(call: Call, name: str) -> list[str] | None:
 
 
 async def _read_key(call: Call, key: bytes, node: str | None) -> _KeyState:
+    """Read the key, and return it with the log index at which the read was served."""
     item = await call.client.kv_get(key, node)
     return _KeyState(item, call.client.read_index)
 
@@ -122,8 +128,10 @@ async def _await_change(
             event = await events.take(deadline - loop.time())
             if event is None:  # the wait has timed out
                 break
+            # Read the key again if the watch has missed changes (GONE), or if the response is JSON,
+            # which shows the expiry time that an event lacks.
             if event.type == GONE or (event.type == PUT and call.wants_json):
-                state = await _read_key(call, key, node)  # the event lacks some details
+                state = await _read_key(call, key, node)
             elif event.type == PUT:
                 # A plain response does not show the expiry, so 0 will do for it.
                 state = _KeyState(KeyItem(event.version, 0, event.value), event.index)
@@ -168,7 +176,8 @@ async def delete_key(call: Call) -> Response:
 
 
 async def _condition(call: Call) -> Condition:
-    """Return the condition that If-Match and If-None-Match express."""
+    """Convert the headers If-Match and If-None-Match to the condition of a write. Raises Problem if
+    they are unsupported or contradict each other."""
     headers = call.request.headers
     match = headers.get(_IF_MATCH.lower())
     none_match = headers.get(_IF_NONE_MATCH.lower())
@@ -183,7 +192,7 @@ async def _condition(call: Call) -> Condition:
             f"the only write that supports {_IF_NONE_MATCH} is a PUT with the value "
             "*, which requires that the key does not exist",
         )
-    if condition not in (NO_CONDITION, ABSENT):
+    if condition not in (NO_CONDITION, ABSENT):  # `If-Match: "0"` also means ABSENT
         raise Problem(
             412,
             f"a key cannot both exist ({_IF_MATCH}) and not exist "
@@ -199,13 +208,14 @@ async def _if_match_condition(call: Call, header: str) -> Condition:
     versions = []
     for tag in header.split(","):
         match = _VERSION.fullmatch(tag.strip())
-        if match is not None and int(match[2]) <= U64_MAX:
+        if match is not None and int(match[2]) <= U64_MAX:  # group 2 has the digits
             versions.append(int(match[2]))
     if not versions:
         raise Problem(400, f'{_IF_MATCH} must be * or a version from an ETag, such as "7"')
     version = versions[0]
     if len(versions) > 1:
-        # A command has one condition, so choose the current version. The command checks it again.
+        # A write can require only one version. So read the key, and require its current version if
+        # that is in the list. If the key changes in between, the write fails.
         item = await call.service.client.kv_get(call.names["key"])
         current = item.version if item else 0
         if current in versions:
@@ -250,13 +260,17 @@ async def _object_pages(
     pages: AsyncIterator[list[tuple[bytes, int, bytes]]],
 ) -> AsyncIterator[list[dict[str, Any]]]:
     """Yield each page of keys as a list of JSON objects."""
-    index = None  # the log index of the first page: a watch from there misses nothing
+    # Every object gets the log index at which the first page was read. A client that watches from
+    # that index misses no change, even one made while later pages were read.
+    index = None
     async for page in pages:
         index = index or call.client.read_index
         yield await asyncio.to_thread(_page_objects, page, index)  # values may be long
 
 
 def _page_objects(page: list[tuple[bytes, int, bytes]], index: int | None) -> list[dict[str, Any]]:
+    """Return a JSON object for each key of the page, with the log index of the listing. Each
+    item of the page is (name, version, value)."""
     return [key_object(*item) | {"index": index} for item in page]
 
 

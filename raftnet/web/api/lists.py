@@ -1,4 +1,8 @@
-"""POST /execute: runs a transaction, a list of operations that are done together or not at all."""
+"""POST /execute: runs a transaction, a list of operations that are done together or not at all.
+
+An *operation* is a JSON object such as {"dequeue": "jobs"}. Its *outcome* is its result, for
+example a list of messages or a key's value.
+"""
 
 import asyncio
 from typing import Any
@@ -22,24 +26,29 @@ async def execute(call: Call) -> Response:
     """Run the transaction in the JSON body, and return a result for each operation.
     client/transactions.py defines the format."""
     operations, conditions = split_document(await read_document(call))
-    if isinstance(operations, list):  # the client refuses anything that is malformed
+    if isinstance(operations, list):  # `execute` below reports any part that has the wrong type
         for number, operation in enumerate(operations, start=1):
             if isinstance(operation, dict):
                 _check_operation(call, number, operation)
     if len(call.request.body) <= SHORT_BYTES:
         outcomes = await call.client.execute(operations, conditions)
-    else:  # the method encodes the transaction, and returns the coroutine that sends it
+    else:
+        # Calling `execute` encodes the transaction, and awaiting its result sends it. Encoding a
+        # large one is slow, so that step runs in a thread.
         sending = await asyncio.to_thread(call.client.execute, operations, conditions)
         outcomes = await sending
     for outcome in outcomes:
-        strip_envelopes(_messages(outcome))
+        strip_envelopes(_messages(outcome))  # removes the attributes that SQS stores with a body
     stored_bytes = sum(map(_data_bytes, outcomes))
     return answers.stored(lambda: [outcome_object(outcome) for outcome in outcomes], stored_bytes)
 
 
 def _check_operation(call: Call, number: int, operation: dict) -> None:
-    """Raise the Problem that the operation's own route would raise. `number` is the operation's
-    position, counted from 1."""
+    """Apply the checks that the operation would get as a separate HTTP request. Raises Problem.
+
+    A dequeue is refused if the browser would hide its response. A configure is refused if it makes
+    a queue its own dead-letter queue. `number` is the operation's position, counted from 1.
+    """
     if "dequeue" in operation:
         cors.check_readable(call.request)
     queue = operation.get("configure")
@@ -64,7 +73,7 @@ def _messages(outcome: Any) -> list[Message]:
 
 def _data_bytes(outcome: Any) -> int:
     """Return the approximate size of the value or the messages in the result of one operation."""
-    if isinstance(outcome, KvItem):
+    if isinstance(outcome, KvItem):  # the result of reading a key
         return len(outcome.value)
     return sum([_ROW_BYTES + len(message.data) for message in _messages(outcome)])
 

@@ -1,7 +1,7 @@
 """The route for the cluster's log, in the format of `mqclient log`.
 
-The log is read and sent in pieces, so it may have any length. An entry with very many commands is
-formatted in a thread, off the event loop.
+Each entry of the Raft log holds one or more commands. The log is read and sent in pages, so it may
+have any length. An entry with very many commands is formatted in a thread, off the event loop.
 """
 
 import asyncio
@@ -25,8 +25,8 @@ _read_positive = positive(_INDEX_MAX)
 
 
 async def read_log(call: Call) -> Response:
-    """Return committed entries."""
-    node = await nodes.chosen(call)
+    """Return the commands of the committed entries that `?from=` and `?limit=` select."""
+    node = await nodes.chosen(call)  # the address in `?node=`, or None for the leader
     entries = call.client.log(call.given.get("from", 1), call.given.get("limit"), node)
     if call.wants_json:
         return await answers.pieces(answers.json_list(_object_pages(entries)), JSON)

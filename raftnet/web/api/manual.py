@@ -23,8 +23,8 @@ def _path(route: Route) -> str:
 
 
 def _row(route: Route) -> str:
-    """Return the route's row. It lists the query parameters, and all headers except for the
-    Idempotency-Key."""
+    """Return the route's row of the table. Its last column lists the query parameters and the
+    request headers, except for Idempotency-Key."""
     names = [parameter.name for parameter in route.parameters]
     names += [header for header in route.headers if header != IDEMPOTENCY_KEY]
     parameters = ", ".join(f"`{name}`" for name in names)

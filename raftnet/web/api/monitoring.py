@@ -18,7 +18,8 @@ _ALL = "all"
 
 
 async def status(call: Call) -> Response:
-    """Return the output of `mqclient why` and `mqclient status`."""
+    """Return the cluster's problems (`findings`) and the status of each node, in the formats of
+    `mqclient why` and `mqclient status`."""
     report = await call.service.observer.explained()
     cluster_status = report.status
     if call.wants_json:
@@ -32,15 +33,15 @@ async def status(call: Call) -> Response:
 
 async def health(call: Call) -> Response:
     """Answer the health check of a load balancer or container."""
-    serves, text = await call.service.shards.health()
-    if serves:
+    is_healthy, text = await call.service.shards.health()
+    if is_healthy:
         return answers.line(text, 200)
     return answers.line(text, 503)
 
 
 async def metrics(call: Call) -> Response:
     """Return the metrics for Prometheus."""
-    wants_all_queues = "queues" in call.given
+    wants_all_queues = "queues" in call.given  # ?queues=all, its only valid value
     pieces = await call.service.scraper.text(wants_all_queues)
     return await answers.pieces(_encoded(pieces), CONTENT_TYPE)
 

@@ -18,12 +18,13 @@ NODE = Parameter(
 
 
 async def chosen(call: Call) -> str | None:
-    """Return the address of the requested node, or None if the request names none. Raises Problem
+    """Return the address in the query parameter `node`, or None if there is none. Raises Problem
     (404) if the address is not a node of this cluster."""
     address: str | None = call.given.get("node")
     if address is None or address in call.client.known_nodes:
         return address
-    report = await call.service.observer.look()  # it may be a new member
+    # The address may be that of a new member, so poll the nodes for the current membership.
+    report = await call.service.observer.look()
     members = [member.address for member in report.view.members]
     known_addresses = dict.fromkeys((*call.client.known_nodes, *members))  # without duplicates
     if address not in known_addresses:

@@ -126,8 +126,9 @@ def document(routes: Iterable[Route], has_tokens: bool = False) -> dict[str, Any
 
 def _security(route: Route) -> dict[str, Any]:
     """Return the fields of an operation that say which token it needs."""
-    if route.path == rights.HEALTH:
+    if route.path == rights.HEALTH:  # the health check needs no token
         return {"security": []}
+    # A token may be limited to names with a prefix. Some routes refuse such a token.
     role, allows_prefix = rights.RULES[f"{route.method} {route.path}"]
     description = f"Requires a token with at least the {role.name.lower()} role"
     if allows_prefix:
@@ -152,8 +153,8 @@ def _operation(route: Route) -> dict[str, Any]:
         "parameters": parameters,
         "responses": responses,
     }
-    if route.body:
-        if route.body_schema:
+    if route.body:  # the description of the body; empty if the route takes none
+        if route.body_schema:  # only a JSON body has a schema
             content = {"application/json": {"schema": route.body_schema}}
         else:
             content = {"application/octet-stream": {}, "text/plain": {}}
@@ -168,7 +169,7 @@ def _operation(route: Route) -> dict[str, Any]:
 def _path_parameters(route: Route) -> list[dict[str, Any]]:
     """Return a Parameter Object for each placeholder in the route's path, such as {queue}."""
     parameters = []
-    for segment in route.words:
+    for segment in route.words:  # the parts of the path between slashes
         if not segment.startswith("{"):
             continue
         name = segment.strip("{*}")
@@ -197,9 +198,10 @@ def _query_parameter(parameter: Parameter) -> dict[str, Any]:
 def _needs_no_value(parameter: Parameter) -> bool:
     """Return whether a flag or number may be given by its name alone, as in `?peek`."""
     try:
-        parameter.read("")
+        parameter.read("")  # a name alone reaches the parameter's parser as an empty value
     except RaftnetError:
         return False
+    # For a string, the empty value is an ordinary one that the schema already allows.
     return parameter.schema.get("type") != "string"
 
 
@@ -207,6 +209,7 @@ def _header_parameters(route: Route) -> list[dict[str, Any]]:
     """Return a Parameter Object for each request header that affects the route."""
     parameters = []
     for name in route.headers:
+        # Some headers, such as If-Match, have a separate description for a certain method.
         key = _BY_METHOD.get((name, route.method), name)
         text, schema = _REQUEST_HEADERS[key]
         parameters.append({"name": name, "in": "header", "description": text, "schema": schema})
@@ -223,7 +226,7 @@ def _response(status: int, answer: Answer | str) -> dict[str, Any]:
         for name in answer.headers:
             text, schema = _RESPONSE_HEADERS[name]
             response["headers"][name] = {"description": text, "schema": schema}
-    if "Receipt" in answer.headers:  # link to the operations that take a receipt
+    if "Receipt" in answer.headers:  # a lease: link to the operations that take its receipt
         response["links"] = {
             name: {"operationId": name, "parameters": {"receipts": "$response.header.Receipt"}}
             for name in ("ack", "nack", "reject", "extend")
@@ -231,7 +234,7 @@ def _response(status: int, answer: Answer | str) -> dict[str, Any]:
     content: Mapping[str, object] = {
         content_type: {"schema": schema} for content_type, schema in answer.content.items()
     }
-    if status >= 400:
+    if status >= 400:  # any error may have a problem+json body
         content = {**content, **_PROBLEM}
     if content:
         response["content"] = content

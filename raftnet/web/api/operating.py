@@ -1,5 +1,8 @@
 """Routes for operators: redrive dead letters, add and remove members, transfer the leadership, and
-take snapshots."""
+take snapshots.
+
+`call.names` has the path parameters, and `call.given` the query parameters.
+"""
 
 from raftnet.client.values.checks import U64_MAX
 from raftnet.input.addresses import read_address
@@ -17,12 +20,15 @@ _read_limit = positive(U64_MAX)
 
 
 async def redrive(call: Call) -> Response:
-    """Redrive all dead letters of a queue, the first few, or the ones with given ids."""
+    """Move the dead letters in this queue back to their original queues, or to the queue `?to=`.
+
+    `?ids=` and `?limit=` select some of them. The response has the number of messages moved.
+    """
     given = call.given
-    check_another(call, given.get("to"))
+    check_another(call, given.get("to"))  # the destination must not be this queue
     ids = given.get("ids")
     limit = given.get("limit")
-    if ids is not None:  # apply the limit to the ids here
+    if ids is not None:  # with both parameters, move only the first `limit` of the ids
         ids = ids[:limit]
         limit = None
     moved = await call.queue.redrive(given.get("to", ""), limit, ids)
@@ -54,7 +60,7 @@ async def transfer(call: Call) -> Response:
 
 
 async def snapshot(call: Call) -> Response:
-    """Take a snapshot on the leader, or on the chosen node. Return the index of its last entry."""
+    """Take a snapshot on the leader, or on `?node=`. Return the index of its last entry."""
     node = await nodes.chosen(call)
     new_snapshot = await call.client.snapshot(node)
     return answers.line(new_snapshot.index)

@@ -1,5 +1,10 @@
 """Query parameters that several routes share. Their values are parsed like mqclient's options, with
-the limits of the library."""
+the limits of the library.
+
+A *limit* is given by its name, such as "lease_ms_max". That is a field of MachineConfig, which has
+the maximum, and a key of LIMIT_MEANING, which has the text for errors. A *schema* is the JSON
+Schema of a value, for /openapi.json.
+"""
 
 from collections.abc import Callable
 from typing import Any
@@ -32,10 +37,10 @@ def _limit_error(text: str, limit: str) -> RefusedError:
 
 
 def time(limit: str) -> Callable[[str], float]:
-    """Return a parser that converts a time such as 10, 0.5, 10s or 5m to seconds. `limit` names the
-    field of MachineConfig that has the maximum, and is a key of LIMIT_MEANING."""
+    """Return a parser that converts a time such as 10, 0.5, 10s or 5m to seconds. It refuses a
+    time above the named limit, which is in milliseconds."""
     longest_s = getattr(_LIMITS, limit) / 1000
-    allows_zero = limit != "lease_ms_max"
+    allows_zero = limit != "lease_ms_max"  # only the duration of a lease must be above 0
 
     def read(text: str) -> float:
         time_s = read_time(text, _ignore_warning)
@@ -47,7 +52,8 @@ def time(limit: str) -> Callable[[str], float]:
 
 
 def _ignore_warning(_: str) -> None:
-    """Drop the warning about an ambiguous number: a program that sends 1.125 means it."""
+    """Drop the parser's warning that a number such as 1.125 might mean 1125. The warning is for
+    people, and HTTP requests come from programs."""
 
 
 def seconds(limit: str) -> Schema:
@@ -92,8 +98,8 @@ def positive(most: int) -> Callable[[str], int]:
 
 
 def read_id(text: str) -> int:
-    """Parse a message id, which may be an SQS MessageId."""
-    return id_in_uuid(text) or positive(U64_MAX)(text)
+    """Parse a message id: either a UUID that contains it, as SQS shows it, or a plain number."""
+    return id_in_uuid(text) or positive(U64_MAX)(text)  # `id_in_uuid` returns 0 for other texts
 
 
 def _read_ids(text: str) -> list[int]:
@@ -110,7 +116,7 @@ def flag(text: str) -> bool:
 
 def _read_priority(text: str) -> int:
     priority = read_whole(text)
-    if priority is None:  # let `check_priority` raise its usual error
+    if priority is None:  # not a number: pass the text on, to get the library's usual error
         return check_priority(text)  # type: ignore[arg-type]
     return check_priority(priority)
 

@@ -1,5 +1,9 @@
 """Converts the library's exceptions to HTTP error responses (see Errors in
-raftnet/docs/http.md)."""
+raftnet/docs/http.md).
+
+A *Problem* is an error response with a problem+json body. Its keyword arguments (`members`) become
+further fields of that body. RETRY is the header Retry-After.
+"""
 
 from typing import Any
 
@@ -84,7 +88,11 @@ def problem_of(error: RaftnetError, has_key: bool = False) -> Problem:
 
 
 def _refusal_problem(error: RefusedError) -> Problem:
-    """Return the Problem for a refused request (it has a code) or command (it has a status)."""
+    """Return the Problem for a refusal by the cluster.
+
+    If a node refused the whole request, `error.code` has the reason. If the state machine refused
+    the command in it, `error.status` has the reason. `error.limit` names any exceeded limit.
+    """
     if error.status is None:
         http_status = OF_CODE.get(error.code, 400)
         code = describe_number(ErrorCode, error.code)
@@ -102,7 +110,7 @@ def _refusal_problem(error: RefusedError) -> Problem:
 
 def _state_problem(error: StateRefusedError) -> Problem:
     """Return the Problem for a command that the current state of a queue or key forbids."""
-    status = error.reason  # why a transaction was aborted
+    status = error.reason  # in an aborted transaction, the status of the step that failed
     if status is None:
         status = error.status
     assert status is not None, "the library gives each of these one"
@@ -110,7 +118,7 @@ def _state_problem(error: StateRefusedError) -> Problem:
     for name in ("position", "limit", "version"):
         if getattr(error, name) is not None:
             members[name] = getattr(error, name)
-    if error.position is not None:  # a step of a transaction has failed
+    if error.position is not None:  # the index of the failed step, so this was a transaction
         return Problem(OF_STATUS[Status.ABORTED], str(error), **members)
     if status == Status.CONFLICT:  # the condition of If-Match or If-None-Match has failed
         return Problem(412, str(error), {"ETag": f'"{error.version}"'}, **members)
@@ -118,8 +126,9 @@ def _state_problem(error: StateRefusedError) -> Problem:
 
 
 def _no_answer_problem(error: NoAnswerError, has_key: bool) -> Problem:
-    """Return 503 if the request was certainly not executed, and 504 if its outcome is unknown."""
-    if error.known:
+    """Return 503 if the request was certainly not executed, and 504 if its outcome is unknown.
+    `has_key` says whether the request has an Idempotency-Key."""
+    if error.known:  # the outcome is known: the request was not executed
         text = str(error)
         if "retry later" not in text:
             text += "; retry later"

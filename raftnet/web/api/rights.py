@@ -1,7 +1,10 @@
 """The rights that each route needs, if the cluster has tokens. A route without a rule is refused.
 
-The nodes check every request again, prefixes included. Only the observer's data, which does not
-come through the caller's own client, depends on this table alone.
+A token's *grant* has a role (read, write or admin, each including the previous ones) and possibly a
+prefix, which limits the token to queues and keys whose names start with it.
+
+The nodes check every request again, prefixes included. The exception is monitoring data, which this
+process reads with its own credential: only this table protects it.
 """
 
 from typing import NamedTuple
@@ -91,7 +94,7 @@ RULES = _rules_by_route()  # by "METHOD PATH"
 def check(grant: Grant, method: str, path: str) -> None:
     """Raise Problem unless the grant allows the route with this method and path pattern."""
     name = f"{method} {path}"
-    if name.startswith(PAGE):
+    if name.startswith(PAGE):  # all routes of the dashboard share one rule
         name = PAGE
     rule = RULES.get(name)
     if rule is None:

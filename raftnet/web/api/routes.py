@@ -2,6 +2,9 @@
 
 The path is split first and then decoded once, so that a name may contain any bytes. The routing,
 /openapi.json and the table in the manual all come from one table of routes (table.py).
+
+A *Problem* is an HTTP error response that is raised. A route's `words` are the segments of its
+path, such as ("queues", "{queue}", "take").
 """
 
 import re
@@ -122,13 +125,13 @@ class Router:
     def _hint(self, path: str, method: str = "") -> str:
         """Return a hint to append to the error for a path that is nearly right, or else "".
 
-        The path may lack a name after its last slash, have a trailing slash too many or too few, or
-        have a misspelled segment. `method` is given if only the method was refused; then only a
-        missing name is looked for.
+        Three mistakes are detected: a missing name after the last slash, an extra or missing
+        trailing slash, and a misspelled segment. For a 405 error, pass the request's `method`. The
+        path then exists, so only the first mistake is looked for.
         """
         segments = path.split("/")[1:] or [path]
-        if segments[-1] == "":
-            for route, _ in self._matches(f"{path}-"):  # "-" stands for the missing name
+        if segments[-1] == "":  # the path ends in a slash: would it match with a dummy name, "-"?
+            for route, _ in self._matches(f"{path}-"):
                 if len(route.words) == len(segments) and method in ("", route.method):
                     missing = "an id" if route.words[-1] == "{id}" else "a name"
                     return f"; {missing} is missing after the last slash"
@@ -153,7 +156,8 @@ class Router:
             if len(wrong_indexes) != 1:
                 continue
             index = wrong_indexes[0]
-            if did_you_mean(segments[index], [expected[index]]):
+            is_similar = did_you_mean(segments[index], [expected[index]]) != ""
+            if is_similar:
                 corrected = segments.copy()
                 corrected[index] = expected[index]
                 return f"; did you mean {_shown('/' + '/'.join(corrected))}?"
@@ -161,19 +165,22 @@ class Router:
 
 
 def _path_regex(path: str) -> str:
-    """Return the regular expression for a route's path, with a named group for each placeholder."""
+    """Return the regular expression for a route's path, with a named group for each placeholder.
+
+    {name} matches one segment, and {name*} matches the rest of the path, slashes included.
+    """
     parts = []
     end = 0  # of the previous placeholder
     for match in _PLACEHOLDER.finditer(path):
         name, star = match.groups()
         parts.append(re.escape(path[end : match.start()]))
-        if star:  # the rest of the path, slashes included
+        if star:
             parts.append(f"(?P<{name}>.+)")
         else:
             parts.append(f"(?P<{name}>[^/]+)")
         end = match.end()
     parts.append(re.escape(path[end:]))
-    return "(?s:" + "".join(parts) + ")"
+    return "(?s:" + "".join(parts) + ")"  # the flag s lets "." match any character
 
 
 def _shown(text: str, length_max: int = 200) -> str:

@@ -1,4 +1,8 @@
-"""Routes that set, remove, run and list schedules."""
+"""Routes that set, remove, run and list schedules.
+
+A *schedule* belongs to a queue, and enqueues a fixed message at each *tick*: at an interval, or by
+a cron rule. `call.name` returns a path parameter, and `call.given` has the query parameters.
+"""
 
 from raftnet.client.calls.schedules import Schedule
 from raftnet.client.values.checks import to_bytes
@@ -70,8 +74,11 @@ async def list_schedules(call: Call) -> Response:
 
 
 def _cells(row: Schedule) -> list[str]:
-    """Return the columns of a schedule in the text listing. A rule and a zone may be any bytes,
-    like the names, so they are escaped too."""
+    """Return the columns of a schedule in the text listing.
+
+    The rule and the time zone may contain any bytes, so they are escaped like the names. `next` and
+    `last` are the Unix times of the next and the previous tick, or None.
+    """
     return [
         answers.name_text(to_bytes(row.queue)),
         answers.name_text(to_bytes(row.name)),

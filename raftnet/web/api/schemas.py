@@ -45,7 +45,8 @@ def listed(name: str) -> dict[str, Any]:
 
 
 def _texts(*names: str) -> dict[str, Schema]:
-    """Return the schemas of the two fields that `text_object` writes for each of the names."""
+    """Return the schemas of fields that hold arbitrary bytes. Each name stands for two fields: NAME
+    has the bytes as text, and NAME_base64 has them exactly, if they are not valid UTF-8."""
     fields: dict[str, Schema] = {}
     for name in names:
         fields[name] = _TEXT
@@ -70,8 +71,8 @@ _SETTING: dict[str, Schema] = {
 def _word_setting(setting: str) -> Schema:
     """Return the schema of a setting whose value is one of a few words.
 
-    Each word may be written with hyphens as people do, with underscores as GET /queues/{queue}
-    does, or as its number in the protocol.
+    Each word has three accepted forms: with hyphens ("dead-letter"), with underscores as in
+    responses ("dead_letter"), and its number in the wire protocol.
     """
     numbers_by_word = WORDS[setting]
     with_underscores = [word.replace("-", "_") for word in numbers_by_word]
@@ -117,13 +118,16 @@ _GIVEN: dict[str, Schema] = {
 
 
 def _given_as_fields() -> dict[str, Schema]:
-    """Return the settings of _GIVEN under the field names of responses, which have times in
-    milliseconds."""
+    """Return the schemas of a queue's settings, for a request that names them as responses do.
+
+    _GIVEN has the schemas under the usual names. Responses use other names and units: for example,
+    `ttl_ms` in milliseconds instead of `ttl` in seconds.
+    """
     fields: dict[str, Schema] = {}
-    for name, setting in NAMES.items():
+    for name, setting in NAMES.items():  # such as "ttl" and Setting.TTL_MS
         schema = _GIVEN[name]
         if setting in TIMES:
-            if schema is _TTL:
+            if schema is _TTL:  # each time has the maximum of either a TTL or a delay
                 longest_ms = MachineConfig().ttl_ms_max
             else:
                 longest_ms = MachineConfig().delay_ms_max

@@ -1,6 +1,7 @@
 """GET /shards, and the `shard` parameter, which directs a request to one shard's cluster.
 
-A shard's addresses come from the map, so no request can make the process connect anywhere else.
+A sharded store consists of several clusters, its *shards*. Their addresses come from the store's
+own list of shards, so no request can make the process connect anywhere else.
 """
 
 from raftnet.client.admin import shards
@@ -36,13 +37,14 @@ _SHARD_SCHEMA = {
 def with_shard(route: Route) -> Route:
     """Return the route with the parameter `shard` added, if it is about a cluster or one of its
     nodes. Return any other route unchanged."""
-    if route.words[0] in _ABOUT_A_CLUSTER or nodes.NODE in route.parameters:
+    first_segment = route.words[0]
+    if first_segment in _ABOUT_A_CLUSTER or nodes.NODE in route.parameters:
         return route._replace(parameters=(*route.parameters, SHARD))
     return route
 
 
 async def list_shards(call: Call) -> Response:
-    """Return the output of `raftnet shards`."""
+    """Return a row for each shard, with its leader and addresses, like `raftnet shards`."""
     rows = await shards.table(call.client)
     if call.wants_json:
         return answers.document({"shards": rows})

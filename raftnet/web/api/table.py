@@ -32,7 +32,7 @@ def _document(has_tokens: bool) -> bytes:
 
 async def describe_api(call: Call) -> Response:
     """Return the OpenAPI document."""
-    has_tokens = call.service.grant is not None
+    has_tokens = call.service.grant is not None  # `grant` has the rights of the caller's token
     return Response(200, _document(has_tokens), {"Content-Type": JSON})
 
 

@@ -1,4 +1,8 @@
-"""Routes that add, remove and list subscriptions. To publish, a client enqueues to the topic."""
+"""Routes that add, remove and list subscriptions. To publish, a client enqueues to the topic.
+
+Each queue that is subscribed to a topic gets a copy of the topic's messages. `call.queue` is the
+queue in the path, `call.name` returns a path parameter, and `call.given` has the query parameters.
+"""
 
 from raftnet.client.values.checks import to_bytes
 from raftnet.report.jsonforms import subscription_object
