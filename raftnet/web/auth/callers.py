@@ -1,8 +1,17 @@
 """Callers: the tokens that use a web process, each with its own client and Service.
 
-A caller's client is made from the caller's token and a *pin*, the fingerprint of the nodes'
-certificate. So the nodes decide what the caller may do. Only a few unknown tokens are checked at a
-time; known tokens never wait for that.
+A *caller* is the state kept for one token. Its client connects with that token, so the nodes decide
+what the caller may do. The client also needs a *pin*, the fingerprint of the nodes' certificate,
+which is derived from the cluster's secret.
+
+A token's *watch* (TokenWatch) keeps a connection to each node, and has the nodes' current verdict:
+
+- `grant`: the token's rights, once a node has accepted it.
+- `is_refused`: the token is wrong, revoked or expired.
+- `may_have_expired`: it has expired by some clock, but the leader has not confirmed that.
+- `is_locked_out`: the nodes' certificate does not match the pin, so they use another secret.
+
+Only a few unknown tokens are checked at a time; known tokens never wait for that.
 """
 
 import asyncio
@@ -121,10 +130,13 @@ class Callers:
         return await asyncio.shield(self._checks[token])
 
     async def _check(self, token: str) -> Caller | None:
-        """Wait up to CHECK_S for a free slot, and then ask the nodes about the token."""
+        """Ask the nodes about the token, and return its caller or None.
+
+        Only a few checks run at a time. Raises Problem (503) if this one cannot start in CHECK_S.
+        """
         try:
             async with asyncio.timeout(CHECK_S) as slot_timeout, self._check_slots:
-                slot_timeout.reschedule(None)  # it limits only the wait for a slot
+                slot_timeout.reschedule(None)  # the check has started, so disable the timeout
                 return await self._ask_nodes(token)
         except TimeoutError:
             raise _too_many_checks() from None
@@ -135,19 +147,19 @@ class Callers:
         """Return a new caller if the nodes accept the token, or None if they refuse it. Raises
         Problem if they give no verdict.
 
-        The token is tried with each pin, because it is valid only with the certificate of the
-        secret that it was created from.
+        While the secret is rotated, this process has two pins. A token works only with the pin of
+        the secret that it was created from, so each pin is tried.
         """
         own_client = self._own.client
         pins = [credential.pin for credential in own_client.endpoint.credentials]
         is_refused = False
         is_unreachable = False
         for pin in pins:
-            # A new Endpoint, because a derived one would keep the key of the secret file.
+            # Do not copy the process's own Endpoint, because that has the key of the secret file.
             endpoint = Endpoint(tuple(self._nodes), credentials=(Credential(pin, token),))
             watch = TokenWatch(endpoint, self._redials)
             try:
-                await watch.settle()
+                await watch.settle()  # waits for the nodes' verdict
                 if watch.is_refused:
                     is_refused = True
                 elif watch.grant is not None:
@@ -160,7 +172,7 @@ class Callers:
                         "cluster's owner for a new token",
                         RETRY,
                     )
-                elif not watch.is_locked_out:
+                elif not watch.is_locked_out:  # no verdict, and not because of a wrong pin
                     is_unreachable = True
             finally:
                 if token not in self._known:  # otherwise the new caller keeps the watch
@@ -170,7 +182,7 @@ class Callers:
             raise Problem(503, "no node is reachable to check the token: retry later", RETRY)
         if is_refused:
             return None
-        raise Problem(
+        raise Problem(  # no pin has matched
             503,
             "the nodes do not use the same secret as this web process: see the log of "
             "the web process",
@@ -182,13 +194,16 @@ class Callers:
         if len(self._known) >= CALLERS_MAX:
             self.drop(self._longest_idle_token())
         assert watch.grant is not None
-        _, token_id = read_token(token)  # the id stays the same under a new secret
+        # The scope keeps this token's Idempotency-Keys apart from those of other tokens. It is made
+        # from the token's id, which stays the same under a new secret. The root token has no scope.
+        _, token_id = read_token(token)
         if token_id == ROOT_ID:
             scope = ""
         else:
             scope = f"{token_id:016x}"
+        # Give the new client this process's map of the shards, if there is one.
         endpoint = replace(watch.endpoint, store=self._own.client.store_endpoint.store)
-        client = AsyncClient(endpoint, nobody=stay_silent)
+        client = AsyncClient(endpoint, nobody=stay_silent)  # it logs no outages
         service = self._own.for_token(client, watch.grant, scope)
         caller = self._known[token] = Caller(watch, service, self._router)
         return caller
@@ -225,12 +240,13 @@ class Callers:
         return list(dict.fromkeys(addresses))  # without duplicates
 
     def _maintain(self) -> None:
-        """Drop refused and unused tokens, and follow changes of the membership."""
+        """Drop the tokens that are invalid or were unused for _IDLE_S, and give all other watches
+        the current list of nodes. This runs every _MAINTAIN_S."""
         self._timer = asyncio.get_running_loop().call_later(_MAINTAIN_S, self._maintain)
         nodes = self._nodes
         now = clock()
         for token, caller in list(self._known.items()):
-            if caller.requests:
+            if caller.requests:  # a request in flight counts as use
                 caller.used_at = now
             if caller.is_valid and now < caller.used_at + _IDLE_S:
                 caller.watch.follow(nodes)
@@ -274,7 +290,7 @@ def _retrieve_exception(task: asyncio.Task[Caller | None]) -> None:
 
 async def _close_service(service: Service) -> None:
     """Wait for the pending acknowledgements of a caller's service, and close its clients."""
-    await service.acks.settled(Limits().stop_s)
+    await service.acks.settled(limit_s=Limits().stop_s)
     await service.shards.close()
     await service.client.close()
 

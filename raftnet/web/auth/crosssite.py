@@ -5,6 +5,8 @@ control may resolve to this machine (DNS rebinding). Browsers say which page sen
 (Origin, Sec-Fetch-Site), and which host name it used (Host). Only host names are compared, never
 ports or schemes, because `docker -p`, `ssh -L` and proxies change those.
 
+A request's `head` is its request line and headers. A *Problem* is a raised error response.
+
 With tokens the rules are stricter, because a browser adds its login (Basic authentication) to the
 requests of any page. Only the dashboard may use that login. A page of another origin must send a
 token itself, and may change something only if its host name is allowed.
@@ -29,7 +31,8 @@ ALLOW = "--allowed-host"
 class Guard:
     """Checks each request's sender before the request is routed.
 
-    - `listens_here`: the process listens only on loopback, so any other host name is foreign.
+    - `listens_here`: the process listens only on loopback, so any other host name is *foreign*,
+      which means that it is refused.
     - `allowed`: host names that never count as foreign (`--allowed-host`).
     - `is_read_only`: requests that change data are refused.
     - `has_tokens`: callers need a token.
@@ -44,7 +47,7 @@ class Guard:
     ) -> None:
         self._has_tokens = has_tokens
         self._is_read_only = is_read_only
-        self._listens_here = listens_here
+        self._is_loopback_only = listens_here
         self._allowed_names = {name_of(host) for host in allowed}
         self._accepted_hosts = {""}  # a cache of the Host headers that have passed the check
 
@@ -63,8 +66,10 @@ class Guard:
             self._check_host(host)
         if "origin" in headers:
             is_allowed = self._check_origin(headers["origin"], name_of(host))
+            # A page on an `--allowed-host` that does not use the browser's Basic login has to send
+            # a token of its own. It cannot misuse the visitor's rights, so it may be on any site.
             if is_allowed and self._has_tokens and not is_basic(head):
-                return  # an allowed page must send its own token, so it may be on any site
+                return
         self._check_site(head)
 
     def check_writable(self, head: Request, action: str) -> None:
@@ -78,8 +83,11 @@ class Guard:
             )
 
     def _check_site(self, head: Request) -> None:
-        """Raise Problem if the request comes from a page of another site. With tokens, also refuse
-        a page of another origin that writes or uses the browser's login."""
+        """Raise Problem if the request comes from a page of another site.
+
+        With tokens, also refuse a page of the same site but another origin (such as another port),
+        if it writes or uses the browser's Basic login.
+        """
         headers = head.headers
         site = headers.get("sec-fetch-site")
         if head.method == "GET" and headers.get("sec-fetch-mode") == "navigate":
@@ -107,7 +115,7 @@ class Guard:
     def _check_host(self, host: str) -> None:
         """Raise Problem if the Host header has a foreign name. Otherwise cache the header."""
         name = name_of(host)
-        if self._listens_here and not (is_loopback(name) or name in self._allowed_names):
+        if self._is_loopback_only and not (is_loopback(name) or name in self._allowed_names):
             raise Problem(
                 403,
                 f"the host name {name:.255} is not allowed: use localhost, or start "
@@ -117,8 +125,12 @@ class Guard:
             self._accepted_hosts.add(host)
 
     def _check_origin(self, origin: str, host: str) -> bool:
-        """Return whether the origin's host name is one of `--allowed-host`. Raises Problem if the
-        origin is foreign. `host` is the name in the request's Host header."""
+        """Check the Origin header, which names the page that sent the request.
+
+        Return True if the page is on an `--allowed-host`, and False if it is accepted because it is
+        on this server's own host. Raise Problem for any other page. `host` is the name in the
+        request's Host header.
+        """
         match = _ORIGIN.fullmatch(origin)
         if match is None:  # "null" too, which browsers send for files and sandboxed frames
             raise Problem(
@@ -129,10 +141,11 @@ class Guard:
         name = name_of(match[1])
         if name in self._allowed_names:
             return True
-        if is_loopback(name) and (self._listens_here or is_loopback(host)):
+        if is_loopback(name) and (self._is_loopback_only or is_loopback(host)):
             return False  # a page on this machine is not foreign
-        # Any other page must be on the requested host, and the process not only on loopback.
-        if not name or self._listens_here or name != host:
+        # A process that listens only on loopback accepts no other page. Any other process accepts a
+        # page on the host that the request was sent to.
+        if not name or self._is_loopback_only or name != host:
             raise Problem(
                 403,
                 f"requests from web pages on {name:.255} are not allowed: if the "
@@ -147,7 +160,7 @@ def _is_of_other_origin(head: Request) -> bool:
     headers = head.headers
     if "sec-fetch-site" in headers:
         return headers["sec-fetch-site"] != "same-origin"
-    # Browsers omit that header over plain HTTP, except to localhost.
+    # Browsers omit Sec-Fetch-Site over plain HTTP, except to localhost. So compare Origin and Host.
     if "origin" not in headers:
         return False
     _, _, origin_host = headers["origin"].partition("://")

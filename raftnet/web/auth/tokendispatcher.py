@@ -3,6 +3,9 @@
 It hands each request to the Api of its *caller*, which is the state of the request's token
 (callers.py), before the body is read. It answers CORS preflights and /healthz itself, so a request
 without a token reaches no route.
+
+A request's *head* is its request line and headers. Its *Work* has the function `answer`, which the
+server calls once the body has arrived. A *Problem* is an error response that is raised.
 """
 
 import asyncio
@@ -18,7 +21,8 @@ from raftnet.wire.auth import EXPIRED_HERE
 
 
 class TokenDispatcher:
-    """The dispatcher. `own` supplies the health check and the counts of requests."""
+    """Authenticates and routes requests. `own` is the service that uses the process's own
+    credential; it supplies the health check and the counts of requests."""
 
     def __init__(self, callers: Callers, own: Service) -> None:
         self._callers = callers
@@ -27,8 +31,8 @@ class TokenDispatcher:
         self._requests = own.requests
 
     def begin(self, head: Request) -> Work | asyncio.Future[Work]:
-        """Return the Work of a request that the Guard has admitted. If its token must first be
-        checked with the nodes, return a future of the Work. Raises Problem."""
+        """Return the Work of a request that has passed the cross-site checks. If its token must
+        first be checked with the nodes, return a future of the Work. Raises Problem."""
         if cors.is_preflight(head):  # browsers send no token with it
             return Work(cors.preflight, headers=cors.headers_for(head))
         if head.path == HEALTH and head.method in ("GET", "HEAD"):
@@ -52,7 +56,9 @@ class TokenDispatcher:
         checked."""
         try:
             caller = await self._callers.check(token)
-        except Problem as problem:  # copied, because all requests with this token share it
+        except Problem as problem:
+            # Concurrent requests with this token get the same exception, and `_refusal` changes its
+            # headers, so pass a copy.
             raise self._refusal(
                 head, Problem(problem.status, str(problem), problem.headers)
             ) from None
@@ -65,15 +71,17 @@ class TokenDispatcher:
         work = first_caller.api.begin(head)
 
         async def answer(request: Request) -> Response:
-            # The caller may have been dropped while the body arrived.
+            # While the body arrived, the token may have been revoked, or its caller replaced.
             caller = await self._authenticate(head, token)
             task = caller.note_request()  # the current task, which also sends the response
             if caller is first_caller:
                 response = await work.answer(request)
-            else:
+            else:  # `work` would use the client of the old caller, which is closed
                 response = await caller.api.begin(head).answer(request)
 
             is_stream = not isinstance(response.body, bytes)
+            # Only the leader's clock decides on expiry. If just a follower thinks that the token
+            # has expired, keep the token, and answer 503 instead of 401.
             if (
                 response.status == 401
                 and isinstance(response.body, bytes)
@@ -86,7 +94,8 @@ class TokenDispatcher:
                     "clock (see /status)",
                 )
             if response.status == 401 or (is_stream and not caller.is_valid):
-                # A disputed token is unknown to some shard, but still works on the others.
+                # Forget the token, unless that has already happened or it is disputed. A disputed
+                # token is unknown to some shard, but still works on the others.
                 if not (caller.is_closed or caller.watch.is_disputed):
                     self._callers.drop(token)
                 raise unauthorized(head, REFUSED)
@@ -100,16 +109,16 @@ class TokenDispatcher:
     def _refusal(self, head: Request, problem: Problem) -> Problem:
         """Count the problem as a request without a route, and return it with the usual headers."""
         problem.headers = ALWAYS | problem.headers | cors.headers_for(head)
-        self._requests["", problem.status] += 1
+        self._requests["", problem.status] += 1  # by route and status, for the metrics
         return problem
 
     async def _answer_health(self, _: Request) -> Response:
-        """Answer /healthz, which needs no token, without naming a node."""
-        fault = self._callers.own_fault
+        """Answer /healthz. It needs no token, so the text must not reveal any node's address."""
+        fault = self._callers.own_fault  # why the nodes refuse this process's credential, or ""
         if not fault:
             health = await self._health()
             if not health.serves:
-                if self._observer.shard:
+                if self._observer.shard:  # a shard's number, or 0 if the cluster is not sharded
                     fault = "no listed shard is serving"
                 else:
                     fault = "no leader is available"

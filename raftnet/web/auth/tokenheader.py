@@ -1,4 +1,7 @@
-"""Reads the token from the Authorization header. No error in this file shows any part of it."""
+"""Reads the token from the Authorization header. No error in this file shows any part of it.
+
+A request's `head` is its request line and headers. A *Problem* is a raised error response.
+"""
 
 import base64
 
@@ -32,13 +35,15 @@ def _scheme_and_value(head: Request) -> tuple[str, str]:
 
 
 def is_basic(head: Request) -> bool:
-    """Return whether the request has a Basic login, which a browser adds for any page."""
+    """Return whether the request uses Basic authentication. After a login, a browser adds that
+    header by itself, whichever page sends the request."""
     scheme, _ = _scheme_and_value(head)
     return scheme == _BASIC
 
 
 def token_of(head: Request) -> str:
-    """Return the request's token, which may also be given as a whole URL. Raises Problem."""
+    """Return the request's token. The header may also hold a raftnet:// URL that contains the
+    token. Raises Problem (401) if the token is missing or malformed."""
     scheme, value = _scheme_and_value(head)
     if scheme not in (_BASIC, _BEARER):
         raise unauthorized(head, f"a token is required: {_HOW}")
@@ -46,7 +51,7 @@ def token_of(head: Request) -> str:
         data = value.encode("latin-1")
         if scheme == _BASIC:  # USER:PASSWORD, and the password is the token
             _, _, data = base64.b64decode(data, validate=True).partition(b":")
-        token = data.decode().strip(AROUND)
+        token = data.decode().strip(AROUND)  # quotes and spaces left over from pasting
         if is_url(token):
             _, credential = read_url(token)
             return credential.token
@@ -59,7 +64,11 @@ def token_of(head: Request) -> str:
 
 
 def unauthorized(head: Request, text: str) -> Problem:
-    """Return a 401. A browser then asks for a login, unless a script has sent a token itself."""
+    """Return a 401 error with this text.
+
+    A Basic challenge makes a browser show its login dialog. It is left out if the request had a
+    Bearer token, because that was sent by a script.
+    """
     scheme, _ = _scheme_and_value(head)
     if scheme == _BEARER:
         challenge = 'Bearer realm="raftnet", error="invalid_token"'

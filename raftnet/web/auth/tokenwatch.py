@@ -4,10 +4,12 @@ It keeps an idle connection to each node, because a node ends a token's connecti
 is revoked or expires. This needs no polling and no leader, so the dashboard works without a quorum.
 To *dial* a node is to connect to it and authenticate.
 
-One node's refusal is final, unless the node does not know the token at all. Such a token is
-*disputed*: a shard may have missed its creation, and it still works on the other shards. Only the
-leader's verdict on expiry is final. If another clock says that the token has expired, it works only
-while some node accepts it.
+If one node refuses the token, that is final, with two exceptions:
+
+- The node does not know the token at all. The token is then *disputed*. The node's shard may have
+  missed its creation, so it can still work on the other shards.
+- The token has expired by a follower's clock. Only the leader's clock is final, so the token keeps
+  working as long as some node accepts it.
 """
 
 import asyncio
@@ -47,7 +49,12 @@ class Redials(defaultdict[str, asyncio.Semaphore]):
 
 
 class TokenWatch:
-    """The nodes' verdict on the credentials of an endpoint."""
+    """The nodes' verdict on the credentials of an endpoint.
+
+    `grant` has the token's rights, once a node has accepted it. `_tasks` has a task for each node's
+    address. `_outcomes` has the result of each node's latest dial, as a class: Grant if the node
+    accepted the token, and otherwise the class of the error.
+    """
 
     def __init__(self, endpoint: Endpoint, redials: Redials) -> None:
         self.endpoint = endpoint
@@ -55,15 +62,14 @@ class TokenWatch:
         self._redials = redials
         self._is_refused = False  # a node has refused the token, and that is final
         self._tasks: dict[str, asyncio.Task[None]] = {}  # by address
-        # By address, the outcome of the latest dial: the class Grant, or the class of the error.
-        self._outcomes: dict[str, type] = {}
+        self._outcomes: dict[str, type] = {}  # by address
         self._changed = asyncio.Event()
         self.follow(endpoint.servers)
 
     @property
     def is_refused(self) -> bool:
-        """Whether the token is wrong, revoked or expired, or no node has ever accepted it and one
-        does not know it."""
+        """Whether the token is wrong, revoked or expired. A disputed token counts as wrong if no
+        node has ever accepted it."""
         return self._is_refused or (self.grant is None and self.is_disputed)
 
     @property
@@ -73,7 +79,7 @@ class TokenWatch:
         outcomes = self._outcomes.values()
         if Grant in outcomes:
             return False
-        if ExpiredHereError in outcomes:
+        if ExpiredHereError in outcomes:  # expired by a follower's clock
             return True
         if not self.grant:
             return False
@@ -86,7 +92,11 @@ class TokenWatch:
 
     @property
     def is_locked_out(self) -> bool:
-        """Whether the nodes that answer have another secret, or none."""
+        """Whether the nodes use another cluster secret than this endpoint, or none.
+
+        That is assumed once every node was dialled, none accepts the token, and at least one did
+        not show the expected TLS certificate (PinError).
+        """
         outcomes = self._outcomes.values()
         has_dialled_all = len(outcomes) == len(self._tasks)
         return has_dialled_all and PinError in outcomes and Grant not in outcomes
@@ -124,7 +134,8 @@ class TokenWatch:
         """Whether no node has accepted, refused or disputed the token, but one still may."""
         if self.grant or self._is_refused or self.is_disputed:
             return False
-        # A node that has not executed the token's creation yet may accept it at a redial.
+        # TokenTooNewError comes from a node whose log lags behind the token's creation. That node
+        # may accept the token at the next dial.
         return self._is_dialling or TokenTooNewError in self._outcomes.values()
 
     @property
@@ -143,10 +154,12 @@ class TokenWatch:
         while not self._is_refused:
             if connection is not None:
                 await self._hold(connection)
+            # The watches of all tokens share this semaphore. The pause after a failure holds it
+            # too, so that together they do not flood a node that is down.
             async with self._redials[address]:
                 connection = await self._dial(address)
                 if connection is None:
-                    await asyncio.sleep(_REDIAL_S)  # all tokens wait for a node that is down
+                    await asyncio.sleep(_REDIAL_S)
         if connection is not None:
             connection.close()
 
@@ -157,7 +170,7 @@ class TokenWatch:
         except (OSError, RaftnetError) as error:
             outcome = type(error)
             if isinstance(error, RefusedError) and error.code == ErrorCode.UNAUTHENTICATED:
-                if _UNKNOWN in str(error):
+                if _UNKNOWN in str(error):  # the node never had the token, which is not final
                     outcome = _UnknownTokenError
                 else:
                     self._is_refused = True
@@ -168,7 +181,11 @@ class TokenWatch:
         return connection
 
     async def _hold(self, connection: AsyncConnection) -> None:
-        """Wait until the node ends the connection, or it is time to renew it."""
+        """Keep the idle connection open until the node ends it, or for at most _HOLD_S.
+
+        A node that ends the connection because the token was revoked or has expired says so in a
+        last frame. The token is then marked as refused.
+        """
         with contextlib.closing(connection):
             try:
                 async with asyncio.timeout(_HOLD_S):
@@ -176,7 +193,7 @@ class TokenWatch:
                     if revocation(connection.address, frames[0]):
                         self._is_refused = True
             except TimeoutError:
-                return
+                return  # an idle connection can die unnoticed, so the caller renews it
             except (OSError, RaftnetError):
                 pass
         self._record_outcome(connection.address, ConnectionError)
