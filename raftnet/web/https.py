@@ -16,7 +16,12 @@ from raftnet.web.http.messages import Problem
 
 
 class TlsLayer(asyncio.BufferedProtocol, asyncio.Transport):
-    """The protocol of a socket, and the transport of the HTTP connection on it."""
+    """The protocol of a socket, and the transport of the HTTP connection on it.
+
+    The layer is *open* once it can send: after the TLS handshake, or once the client turns out to
+    use plain HTTP, which gets an unencrypted error. Until then, output waits in `_early_output`.
+    `_has_written_end` says that our sending side is closed, or will be once the layer is open.
+    """
 
     def __init__(self, context: ssl.SSLContext, connection: Connection) -> None:
         super().__init__()
@@ -53,7 +58,7 @@ class TlsLayer(asyncio.BufferedProtocol, asyncio.Transport):
             return  # the last response has been sent, so the input is discarded
         buffer = self.get_buffer(-1)  # -1: any size
         if self._tls is None:  # these are the connection's first bytes
-            if buffer[0] != FIRST_BYTE:
+            if buffer[0] != FIRST_BYTE:  # every TLS handshake begins with this byte
                 self._refuse_plain_http()
                 return
             self._tls = Tls(self._context)
@@ -64,7 +69,7 @@ class TlsLayer(asyncio.BufferedProtocol, asyncio.Transport):
                 plain = tls.decrypt(buffer[:nbytes])
             else:
                 plain = self._handshake(tls, bytes(buffer[:nbytes]))
-        except FrameError:
+        except FrameError:  # the bytes are not valid TLS, or the handshake has failed
             self._socket.write(tls.close())  # the alert tells the client what was wrong
             self.abort()
             return
@@ -73,7 +78,7 @@ class TlsLayer(asyncio.BufferedProtocol, asyncio.Transport):
                 piece = plain[start : start + len(buffer)]
                 buffer[: len(piece)] = piece
                 self._connection.buffer_updated(len(piece))
-        if tls.has_ended:
+        if tls.has_ended:  # the client has sent close_notify
             self.eof_received()
 
     def _handshake(self, tls: Tls, data: bytes) -> bytes:
@@ -83,25 +88,26 @@ class TlsLayer(asyncio.BufferedProtocol, asyncio.Transport):
             return b""
         self._connection.handshake_ended()
         self._open()
-        if self._has_written_end:
+        if self._has_written_end:  # the connection was already refused, so discard its input
             return b""
         return tls.decrypt(b"")  # the data that arrived with the end of the handshake
 
     def _refuse_plain_http(self) -> None:
         """Tell a client that does not use TLS, in plain HTTP, to use HTTPS."""
-        if not self._has_written_end:
+        if not self._has_written_end:  # otherwise an earlier error is already waiting to be sent
             self._connection.refuse(
                 Problem(400, "this port serves HTTPS: use https:// instead of http://")
             )
         self._open()
 
     def _open(self) -> None:
-        """Start passing output on. Send the refusal and the half-close that had to wait, if any."""
+        """Mark the layer as open, and do what had to wait: send any early output, such as a "server
+        full" error, and close our sending side if that was requested."""
         self._is_open = True
         if self._early_output:
             self.write(self._early_output)
         if self._has_written_end:
-            self._has_written_end = False
+            self._has_written_end = False  # or `write_eof` would assume close_notify was sent
             self.write_eof()
 
     def eof_received(self) -> bool:
@@ -109,7 +115,7 @@ class TlsLayer(asyncio.BufferedProtocol, asyncio.Transport):
         that asyncio leaves it to this layer to close the socket."""
         if not self._has_read_end:
             self._has_read_end = True
-            if not self._connection.eof_received():
+            if not self._connection.eof_received():  # True means that it still has to respond
                 self.close()
         return True
 

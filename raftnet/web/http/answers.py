@@ -38,9 +38,9 @@ class Heads:
     def head(self, response: Response, length: int | None, ends: str) -> bytes:
         """Return the status line and headers of a response, up to and including the empty line.
 
-        `length` is the size of the body, or None for a streamed body. `ends` has further header
-        lines, each ending in CR LF. Raises ValueError if a header contains a line break or is not
-        Latin-1.
+        `length` is the size of the body, or None for a streamed body. `ends` has preformatted lines
+        to put after the response's headers, such as `Connection: close`, each ending in CR LF.
+        Raises ValueError if a header contains a line break or is not Latin-1.
         """
         status = response.status
         first_lines = self._first_lines.get(status)

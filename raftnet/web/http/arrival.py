@@ -1,13 +1,13 @@
-"""Whether an answer that was written to a socket has reached the client's machine.
+"""Whether an answer (an HTTP response) that was written has reached the client's machine.
 
 A successful write only means that our own kernel has the bytes. The answer has arrived when the
 client's TCP has acknowledged all of them. No event reports that, so the socket is checked whenever
 the client sends something or closes, and at growing intervals in between. TCP may delay its
 acknowledgement by up to 200 ms, but the client's next request or FIN carries it at once.
 
-If the system does not report unacknowledged bytes (Windows), the answer has arrived when the client
-sends another request, closes cleanly, or is still connected at the time limit: TCP there gives up
-earlier on a peer that acknowledges nothing.
+Windows does not report the number of unacknowledged bytes, so that count is None there. The answer
+then counts as arrived when the client sends another request or closes cleanly. It also does if the
+connection is still open at the time limit, because TCP would have dropped a dead peer by then.
 """
 
 import asyncio
@@ -37,8 +37,11 @@ def unacknowledged_bytes(sock: socket.socket) -> int | None:
 
 
 class Arrival:
-    """The wait for one answer, all of which is in the kernel. `result` is True once the answer has
-    arrived, and False if the connection fails or makes no progress for `Limits.unread_s`."""
+    """The wait for one answer that was completely written to the socket.
+
+    The future `result` becomes True once the answer has arrived. It becomes False if the connection
+    fails, or makes no progress for `unread_s`. `room` supplies the server's limits and its clock.
+    """
 
     def __init__(self, transport: asyncio.Transport, room: Room) -> None:
         self._loop = asyncio.get_running_loop()
@@ -54,7 +57,8 @@ class Arrival:
 
     @property
     def needs_client(self) -> bool:
-        """Whether only the client's next request or its close can confirm the arrival."""
+        """Whether the wait continues without a count of unacknowledged bytes, so that the client
+        must confirm the arrival by sending another request or by closing."""
         return self._unacknowledged is None and not self.result.done()
 
     def update(self, has_sent_more: bool, has_closed: bool) -> None:
@@ -64,8 +68,12 @@ class Arrival:
         self._check()
 
     def connection_lost(self) -> None:
-        """Set the result; the socket is about to be closed. Some clients and proxies read the whole
-        answer and then close with a reset. Only Linux keeps its count after a reset."""
+        """Set the result, because the socket is about to be closed.
+
+        The answer may still have arrived: some clients and proxies read it all, and then close with
+        a reset. But only on Linux is the count of unacknowledged bytes still valid after a reset.
+        On other systems, the answer counts as lost.
+        """
         if not self.result.done():
             self._finish(sys.platform == "linux" and unacknowledged_bytes(self._sock) == 0)
 
@@ -81,7 +89,8 @@ class Arrival:
         if self.result.done() or self._transport.is_closing():
             return
         unacknowledged = unacknowledged_bytes(self._sock)
-        # Ask for errors last: macOS drops the unacknowledged bytes at a reset.
+        # After a reset, macOS reports 0 unacknowledged bytes, which looks like success. So check
+        # for an error after reading the count, and before trusting it.
         if self._sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR):
             self._finish(arrived=False)
         elif unacknowledged == 0 or (unacknowledged is None and self._seems_read()):
@@ -94,7 +103,11 @@ class Arrival:
             self._finish(arrived=unacknowledged is None)
 
     def _seems_read(self) -> bool:
-        """Return whether the client has sent another request, or has closed without a reset."""
+        """Return whether the client has sent another request, or has closed without a reset.
+
+        A client that closed before the answer came responds with a reset. So a close counts only
+        once _RESET_S has passed since the write, which is enough time for that reset to arrive.
+        """
         return self._has_sent_more or (
             self._has_closed and self._loop.time() >= self._written_at + _RESET_S
         )

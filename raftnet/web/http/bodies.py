@@ -24,8 +24,8 @@ class Body:
         return len(self._data)
 
     def feed(self, data: bytes) -> bytes | None:
-        """Add received bytes. Return the bytes that follow the body, or None if it is incomplete.
-        Raises Problem, after which nothing more can be read from the connection."""
+        """Add received bytes. Return None if the body is still incomplete, and otherwise the bytes
+        that follow it. If this raises Problem, nothing more can be read from the connection."""
         missing = self._missing_bytes
         self._missing_bytes -= len(data)
         if self._missing_bytes > 0:
@@ -42,13 +42,20 @@ class Body:
 
 
 class ChunkedBody(Body):
-    """A body with `Transfer-Encoding: chunked`. Its trailer is discarded."""
+    """A body with `Transfer-Encoding: chunked`.
+
+    Each chunk is a *size line* in hexadecimal, the data, and CR LF. This parser treats that CR LF
+    as the start of the next size line. After a chunk of size 0 comes the *trailer*: optional header
+    lines, which are discarded, and an empty line.
+
+    `_missing_bytes` is the part of the current chunk that has not arrived. `_partial_line` is an
+    incomplete line that the next `feed` continues.
+    """
 
     def __init__(self, bytes_max: int) -> None:
         super().__init__(0)
         self._bytes_max = bytes_max
-        # An incomplete line from the last `feed`. The initial CR LF stands for the end of a
-        # previous chunk, so that the first size line looks like all others.
+        # Begin with a CR LF, so that the first size line looks like all others.
         self._partial_line = b"\r\n"
         self._trailer_bytes = -1  # the size of the trailer so far; -1 before the last chunk
 
@@ -70,7 +77,7 @@ class ChunkedBody(Body):
             data = self._partial_line + data
             self._partial_line = b""
 
-        while self._trailer_bytes < 0:
+        while self._trailer_bytes < 0:  # -1 until the last chunk has been seen
             if self._missing_bytes:
                 return None
             match = _match_size_line(data, offset)
@@ -92,6 +99,8 @@ class ChunkedBody(Body):
 
     def _await_size_line(self, partial: bytes) -> None:
         """Keep an incomplete size line for the next `feed`. Raises Problem if it is malformed."""
+        # It must begin with the previous chunk's CR LF, as far as that has arrived. A later LF
+        # means that the line is complete, but was not recognized as a size line.
         starts_with_line_end = b"\r\n".startswith(partial[:2])
         if not starts_with_line_end or b"\n" in partial[2:] or len(partial) > _LINE_BYTES_MAX:
             raise _bad_chunk()
@@ -108,6 +117,7 @@ class ChunkedBody(Body):
                 self._partial_line = data[offset:]
             else:
                 self._trailer_bytes += line_end + 2 - offset
+                # A CR or LF on its own is not allowed within a line.
                 if b"\r" in data[offset:line_end] or b"\n" in data[offset:line_end]:
                     raise _bad_chunk()
             if self._trailer_bytes + len(self._partial_line) > _TRAILER_BYTES_MAX:

@@ -1,10 +1,12 @@
 """One HTTP connection: reads its requests, passes them to a handler, and writes the responses.
 
-A request's *head* is its request line and headers. Its *Work* (messages.py) says how to handle it.
-The *Room* (room.py) has the limits and the clock that all connections share.
+A request's *head* is its request line and headers. From the head, the application makes a *Work*,
+which has the request's handler (`answer`) and the function that converts errors to responses
+(`explain`). A *Problem* is such an error. The *Room* has the limits, the memory budget and the
+clock that all connections share.
 
-Only one request is in flight at a time. Later (pipelined) requests wait in a buffer, and stay in
-the socket when that buffer is full.
+Only one request is in flight at a time. Later (pipelined) requests wait in the buffer `_ahead`, and
+stay in the socket when that buffer is full.
 
 After a malformed request, no further request is parsed. The response says so, and the connection
 ends. But it first reads and discards input for a moment, because closing a socket with unread input
@@ -46,6 +48,13 @@ class Connection(asyncio.BufferedProtocol):
 
     `begin` takes the head of a request, and returns its Work or a future of the Work. The body is
     not read until the Work is known.
+
+    `_phase` says what the connection waits for, and `_deadline` when that times out. `_task` runs
+    the current request's handler and sends its response. `_ends_with_client` is set while a handler
+    runs that may be cancelled at any time, such as a long poll.
+
+    `_out` writes the responses. `_out.streams` says that it is streaming a body, and `_out.ended`
+    that the client has closed its sending side.
     """
 
     __slots__ = (
@@ -97,7 +106,7 @@ class Connection(asyncio.BufferedProtocol):
         try:
             self._room.enter(self)
         except Problem as problem:
-            if self._room.is_crowded:
+            if self._room.is_crowded:  # too many connections even to send an error response
                 transport.abort()
             else:
                 self.refuse(problem)
@@ -109,6 +118,7 @@ class Connection(asyncio.BufferedProtocol):
         self._deadline = inf
         self._room.leave(self)
         self._out.connection_lost()
+        # A long poll or a stream is cancelled. Any other handler finishes, and then cleans up.
         if self._task is None:
             self._release_request()
         elif self._ends_with_client or self._out.streams:
@@ -134,8 +144,10 @@ class Connection(asyncio.BufferedProtocol):
             self._read_body(data)
         elif phase is _ANSWER:
             self._ahead += data  # a pipelined request
+            # New input may confirm that the client has received the current response.
             self._out.has_more = True
             self._out.check_arrival()
+            # Pause reading, unless that has already happened, if too much input is buffered.
             if self._reads and len(self._ahead) > self._room.limits.ahead_bytes_max:
                 self._reads = False
                 self._transport.pause_reading()
@@ -145,7 +157,8 @@ class Connection(asyncio.BufferedProtocol):
         the connection open for a pending response."""
         self._out.ended = True
         if self._phase is _ANSWER:
-            self._out.check_arrival()
+            self._out.check_arrival()  # the close may confirm that the response was received
+            # Cancel a long poll, or a stream that runs until the client leaves.
             if self._task is not None and (self._ends_with_client or self._out.streams_until_end):
                 self._task.cancel()
             return True
@@ -164,7 +177,8 @@ class Connection(asyncio.BufferedProtocol):
     # --- called by a TLS layer
 
     def handshake_began(self) -> None:
-        """Give the TLS handshake the time limit of a head. The connection still counts as idle."""
+        """Limit the TLS handshake to `head_s`, the time that is allowed for a request's head. The
+        connection still counts as idle, so a full server may close it for a new one."""
         if self._phase is _IDLE:
             self._deadline = self._room.now + self._room.limits.head_s
 
@@ -177,13 +191,13 @@ class Connection(asyncio.BufferedProtocol):
 
     def look(self) -> None:
         """End the connection if a time limit has passed. The server calls this periodically."""
-        self._out.look()
+        self._out.look()  # checks the time limit for a client that does not read its response
         if self._room.now < self._deadline:
             return
         if self._phase in (_HEAD, _BODY):
             self.refuse(Problem(408, f"timed out waiting for {self._phase.value}"))
         else:
-            self.give_way()
+            self.give_way()  # aborts the connection
 
     def give_way(self) -> None:
         """Abort the connection at once."""
@@ -199,9 +213,9 @@ class Connection(asyncio.BufferedProtocol):
             self.refuse(_stopping())
         elif self._phase is _IDLE:
             self._transport.close()
-        elif self._task is None:
+        elif self._task is None:  # waiting for a request's Work, or for the client to close
             if harshly:
-                self.give_way()
+                self.give_way()  # aborts the connection
         elif harshly or self._ends_with_client or self._out.streams:
             self._task.cancel()
 
@@ -213,6 +227,7 @@ class Connection(asyncio.BufferedProtocol):
             data = data.lstrip(_LINE_ENDS)
             if not data:
                 return
+        # Forget the additional headers and the error format of the previous request.
         self._out.headers = {}
         self._out.explain = Problem.response
         try:
@@ -230,14 +245,14 @@ class Connection(asyncio.BufferedProtocol):
         try:
             work = begin(head.request)
         except Problem as problem:
-            work = refusing(problem, problem.headers)
+            work = refusing(problem, problem.headers)  # a Work that only sends this error
         except Exception:  # noqa: BLE001  # logged; the process goes on
             _LOG.exception(
                 "%s %s: cannot start handling the request", head.request.method, head.request.path
             )
             work = refusing(_internal_error(), {})
-        self._room.idle.pop(self, None)
-        if not isinstance(work, Work):  # a future: buffer all input until it is done
+        self._room.idle.pop(self, None)  # the connection is no longer idle
+        if not isinstance(work, Work):  # a future: buffer all input, and come back when it is done
             self._phase = _ANSWER
             self._deadline = inf
             self._ahead = after_head
@@ -246,16 +261,17 @@ class Connection(asyncio.BufferedProtocol):
         self._head = head
         self._out.headers = work.headers
         self._out.explain = work.explain
-        if head.length:
+        if head.length:  # the size of the body, or CHUNKED
             self._begin_body(after_head, head, work)
         else:
             self._ahead = after_head  # the next pipelined request, if any
             self._start_answer(head, work, head.request)
 
     def _start_late(self, head: Head, work: asyncio.Future[Work]) -> None:
-        """Continue `_start` when the future of the request's Work is done."""
+        """Start a request whose Work was not known at once, for example because its token had to be
+        checked. This is called when the future `work` is done."""
         if work.cancelled():
-            self.give_way()
+            self.give_way()  # aborts the connection
         elif self._transport.is_closing():
             work.exception()  # retrieve any exception, or asyncio would log it
         else:
@@ -286,9 +302,11 @@ class Connection(asyncio.BufferedProtocol):
         """
         length = head.length
         limits = self._room.limits
-        refusal = work.refusal
+        refusal = work.refusal  # the error, if the request was refused because of its head
         if refusal is not None:
-            if head.expects or length == CHUNKED:  # the body is not sent yet, or may be large
+            # Do not read a body that the client holds back until it gets "100 Continue"
+            # (`expects`), or one of unknown size.
+            if head.expects or length == CHUNKED:
                 self.refuse(refusal)
                 return
             work = work._replace(body_bytes_max=limits.small_body_bytes)
@@ -318,6 +336,7 @@ class Connection(asyncio.BufferedProtocol):
         assert body is not None and head is not None and work is not None
         try:
             after_body = body.feed(data)
+            # A large body counts towards the server's memory budget, so reserve its new bytes.
             if body.size > room.limits.small_body_bytes:
                 self._held_bytes += room.hold(body.size - self._held_bytes)
         except Problem as problem:
@@ -330,7 +349,7 @@ class Connection(asyncio.BufferedProtocol):
         elif self._out.ended:
             self.refuse(_incomplete())
         else:
-            # The time limit grows with every byte that has arrived.
+            # Extend the time limit for each byte received, so that only a slow upload times out.
             extra_s = body.size / room.limits.body_bytes_per_s_min
             self._deadline = self._body_began + room.limits.body_s + extra_s
 
@@ -352,20 +371,21 @@ class Connection(asyncio.BufferedProtocol):
         """Call the request's handler, write the response, and continue with the next request."""
         out = self._out
         keep_alive = False
-        out.begun = False
-        out.has_more = bool(self._ahead)
+        out.begun = False  # nothing of the response has been written
+        out.has_more = bool(self._ahead)  # the client has already sent a further request
         try:
             response = await self._call_handler(work, request)
+            # A response with queue messages has a callback, `told`, that must learn whether it
+            # arrived. That cannot be confirmed once the client has closed its side. So report the
+            # response as lost, and send an error instead.
             if out.ended and response.told is not None:
-                # The handler needs to know whether its response arrives, which cannot be confirmed
-                # after the client has closed its side. So send an error instead of the messages.
                 await tell(response, arrived=False)
                 response = work.explain(_hung_up())
             if type(response.body) is bytes and response.told is None:
                 keep_alive = out.write(response, head)
-                if out.unread:
+                if out.unread:  # some bytes are still in the write buffer
                     await out.drain()
-            else:
+            else:  # a stream, or a response whose arrival must be confirmed
                 keep_alive = await out.deliver(response, head, work.ends_with_client)
         except asyncio.CancelledError:
             keep_alive = False  # the client is gone, or the server stops
@@ -386,7 +406,8 @@ class Connection(asyncio.BufferedProtocol):
     async def _call_handler(self, work: Work, request: Request) -> Response:
         """Return the handler's response, or an error response if it fails or is cancelled."""
         if work.ends_with_client:
-            # Either may have happened before there was a handler to cancel.
+            # Such a handler is cancelled when the client closes its side or the server stops. If
+            # that has already happened, nothing would cancel it, so do not start it.
             if self._out.ended or self._room.is_stopping:
                 return work.explain(self._cancellation_problem(work))
             self._ends_with_client = True
@@ -405,7 +426,7 @@ class Connection(asyncio.BufferedProtocol):
     def _cancellation_problem(self, work: Work) -> Problem:
         """Return the error that tells the client why its request was cancelled."""
         if self._room.is_stopping:
-            if work.ends_with_client:
+            if work.ends_with_client:  # a long poll or a stream, which is safe to retry
                 return _stopping()
             return Problem(
                 504,
@@ -442,7 +463,7 @@ class Connection(asyncio.BufferedProtocol):
             return
         self.since = room.now
         self._deadline = room.now + room.limits.idle_s
-        room.idle[self] = None
+        room.idle[self] = None  # an ordered set: a full server closes the longest idle connection
 
     # --- ending
 

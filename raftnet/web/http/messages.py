@@ -1,4 +1,8 @@
-"""The types that request handlers use: Request, Response, Problem (an error) and Work."""
+"""The types that request handlers use: Request, Response, Problem and Work.
+
+A *Problem* is an error response that is raised. A request's *head* is its request line and headers.
+A *Work* says how to handle one request, and is chosen from the head before the body is read.
+"""
 
 import asyncio
 import json
@@ -90,7 +94,10 @@ Begin = Callable[[Request], Work | asyncio.Future[Work]]
 def refusing(
     problem: Problem, headers: Mapping[str, str], explain: Explain = Problem.response
 ) -> Work:
-    """Return the Work of a request that is refused because of its head."""
+    """Return a Work that refuses a request: its handler only answers with `problem`.
+
+    `explain` converts the problem to a response, and `headers` are added to that.
+    """
 
     async def answer(_: Request) -> Response:
         return explain(problem)

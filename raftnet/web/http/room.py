@@ -45,8 +45,11 @@ class Unread(Protocol):
 class Room:
     """The state that all connections of a server share.
 
-    `now` is the clock for all time limits. It advances with each `look`, and stands still while the
-    process is suspended, so that input which arrived meanwhile does not count as late.
+    `now` is the clock for all time limits. It advances with each periodic call of `look`. It stands
+    still while the process is suspended, so that input which arrived meanwhile is not late.
+
+    `idle` and `_slow_readers` are dicts that serve as ordered sets of connections. In each, the
+    connection that has been inactive longest comes first.
     """
 
     def __init__(self, limits: Limits) -> None:
@@ -59,7 +62,6 @@ class Room:
         self.empty = asyncio.Event()
         self.empty.set()
         self.connections: set[Connected] = set()
-        # Two ordered sets. In each, the connection that has been inactive longest comes first.
         self.idle: dict[Connected, None] = {}
         self._slow_readers: dict[Unread, None] = {}
         self._body_bytes = 0  # the counted bodies of all requests in flight
@@ -67,7 +69,10 @@ class Room:
         self.look()
 
     def look(self) -> None:
-        """Advance `now`, by at most two intervals, and update the Date header."""
+        """Advance `now`, and update the Date header. The server calls this every `look_s` seconds.
+
+        A much longer gap means that the process was suspended, so at most twice `look_s` is added.
+        """
         real_now = time.monotonic()
         self.now += min(real_now - self._last_look, 2 * self.limits.look_s)
         self._last_look = real_now
@@ -76,7 +81,11 @@ class Room:
     # --- connection slots
 
     def enter(self, client: Connected) -> None:
-        """Register a connection. If no slot is free, register it anyway and raise Problem."""
+        """Register a new connection. If the server is full, try to close an idle one to make room.
+
+        If that fails, raise Problem. The connection is registered even then, because it stays open
+        to send that error.
+        """
         is_full = len(self.connections) >= self.limits.connections_max and not self._evict_idle()
         self.connections.add(client)
         self.empty.clear()
@@ -91,7 +100,8 @@ class Room:
 
     @property
     def is_crowded(self) -> bool:
-        """Whether there are too many connections even to send a new one its refusal."""
+        """Whether even the extra connections that stay open to send "server full" errors are used
+        up. A new connection is then aborted without a response."""
         return (
             len(self.connections)
             > self.limits.connections_max + self.limits.refused_connections_max
@@ -142,7 +152,7 @@ class Room:
         self._unread_bytes += count - client.unread
         client.unread = count
         client.since = self.now
-        self._slow_readers.pop(client, None)
+        self._slow_readers.pop(client, None)  # so that it is added again at the end
         if count:
             self._slow_readers[client] = None
         while self._unread_bytes > self.limits.unread_bytes_max:

@@ -26,8 +26,9 @@ Wrap = Callable[[Connection], asyncio.BaseProtocol]
 class HttpServer:
     """An HTTP/1.1 server on the running event loop.
 
-    `begin` is called as soon as the head of a request has arrived. It returns the request's Work,
-    or raises Problem. `wrap` puts a layer such as TLS under each connection.
+    `begin` is called as soon as a request's headers have arrived. It returns a Work, which has the
+    request's handler, or raises Problem. `wrap` puts a layer such as TLS under each connection.
+    `_room` has the set of open connections, their limits, and the clock for their timeouts.
     """
 
     def __init__(
@@ -48,10 +49,13 @@ class HttpServer:
         )
         self._listeners.append(server)
         for listening in server.sockets:
-            # asyncio uses its `backlog` for both limits, so set the socket's own afterwards.
+            # asyncio uses `backlog` both as the number of accepts per loop turn and as the kernel's
+            # backlog. Raise the latter with a second `listen`. asyncio's socket wrapper lacks
+            # that method, so call it on a duplicate.
             with listening.dup() as duplicate:
                 duplicate.listen(_BACKLOG)
-                with contextlib.suppress(AttributeError, OSError):  # Windows has no such limit
+                # Limit the unsent bytes that the kernel buffers. Windows has no such option.
+                with contextlib.suppress(AttributeError, OSError):
                     duplicate.setsockopt(
                         socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, _UNSENT_BYTES
                     )
@@ -83,7 +87,7 @@ class HttpServer:
             server.close()
         for _ in range(2):
             await asyncio.sleep(0)  # first let the loop read the input that has already arrived
-        for harshly in (False, True):
+        for harshly in (False, True):  # the second round also cancels the remaining requests
             for connection in tuple(room.connections):
                 connection.stop(harshly)
             try:
@@ -92,5 +96,5 @@ class HttpServer:
                 continue
             break
         for connection in tuple(room.connections):
-            connection.give_way()
+            connection.give_way()  # aborts it
         self._timer.cancel()
