@@ -56,7 +56,7 @@ def load_context(
 def read_context(folder: str) -> ssl.SSLContext:
     """Return the TLS context for the files in the folder. Raises RaftnetError."""
     certificate, key = paths_in(folder)
-    _read_pem(certificate, "CERTIFICATE")
+    _read_pem(certificate, "CERTIFICATE")  # only to check it, for a clearer error than OpenSSL's
     if b"ENCRYPTED" in _read_pem(key, "PRIVATE KEY"):
         raise RaftnetError(
             f"{key!r} is encrypted, and passphrases are not supported: decrypt it "
@@ -89,9 +89,10 @@ def validity(pem: bytes) -> tuple[datetime, datetime] | None:
     if block is None:
         return None
     try:
+        # `_split_der` returns the contents of the first element, and the elements after it.
         certificate, _ = _split_der(base64.b64decode(block[1]))
-        fields, _ = _split_der(certificate)
-        if fields[0] == _DER_VERSION_TAG:
+        fields, _ = _split_der(certificate)  # the signed part (tbsCertificate)
+        if fields[0] == _DER_VERSION_TAG:  # skip the version, which is optional
             _, fields = _split_der(fields)
         for _ in range(3):  # skip the serial number, the algorithm and the issuer
             _, fields = _split_der(fields)
@@ -174,7 +175,8 @@ def _create(certificate: str, key: str, names: list[str]) -> None:
 
 
 def _subject_names(host: str, allowed: Iterable[str]) -> list[str]:
-    """Return the addresses and names under which clients may reach this process."""
+    """Return the addresses and names for a new certificate: the listening `host`, the names that
+    `--allowed-host` has `allowed`, and this machine's own names."""
     if host in _WILDCARD_ADDRESSES:
         names = _own_addresses()
     else:
@@ -183,7 +185,7 @@ def _subject_names(host: str, allowed: Iterable[str]) -> list[str]:
     for given in allowed:
         name = given
         if not _is_address(given):
-            name = name_of(given)
+            name = name_of(given)  # in lower case, and without a port
         with contextlib.suppress(UnicodeError):
             name = name.encode("idna").decode()
         if not _is_usable(name):

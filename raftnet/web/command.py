@@ -1,7 +1,8 @@
 """`raftnet web`: serves the HTTP API and the dashboard of a cluster, until Ctrl-C.
 
 The exit status is 0 after a stop, and 2 for wrong arguments. It is 1, with one line of explanation,
-if the process cannot listen or use the certificate, or if the cluster was replaced.
+if the process cannot listen or use the certificate, or if a different cluster has replaced the
+original one at its addresses.
 
 The process prints its address on stdout. After that, it prints only its own problems and changes of
 its certificate, on stderr. SIGHUP reloads the certificate, and ends the process only if its
@@ -86,6 +87,7 @@ For Amazon SQS clients, set AWS_ENDPOINT_URL=http://localhost:8080.
 def main(argv: list[str]) -> int:
     """Serve until a signal arrives, and return the exit status."""
     parser = _parser()
+    # `meant_words` corrects mistakes that come from copying a command, such as long dashes.
     arguments = parser.parse_args(meant_words(argv, lambda: names_of(parser)))
     host, port = arguments.listen
     logging.basicConfig(format=f"{_PROGRAM}: %(asctime)s %(levelname)s %(message)s")
@@ -100,7 +102,7 @@ def main(argv: list[str]) -> int:
             "not be authenticated: use --secret or a raftnet:// URL, or add --insecure if "
             "you trust everyone who can reach that address"
         )
-    if arguments.read_only is None:
+    if arguments.read_only is None:  # neither --read-only nor --no-read-only was given
         arguments.read_only = is_unprotected
     try:
         certificate = _https(arguments, endpoint)
@@ -117,6 +119,7 @@ def _https(arguments: argparse.Namespace, endpoint: Endpoint) -> "ServedCertific
     if folder is None:
         if is_loopback(host) or arguments.insecure:
             return None
+        # HTTPS is the default here. Keep the certificate next to the file of the dashboard's plots.
         if arguments.plots:
             parent = os.path.dirname(arguments.plots)
         else:
@@ -144,7 +147,7 @@ async def _serve(
         # not loop.add_signal_handler, which Windows lacks
         signal.signal(number, lambda *_: loop.call_soon_threadsafe(stopped.set))
     _handle_sighup(stopped, certificate)
-    wrap = certificate.wrap if certificate else None
+    wrap = certificate.wrap if certificate else None  # adds TLS to a connection
     is_https = wrap is not None
     host, port = arguments.listen
     has_tokens = bool(endpoint.credentials)
@@ -181,7 +184,8 @@ async def _serve(
             text = _listen_error_text(error, format_address(host, port))
             print(f"{_PROGRAM}: {text}", file=sys.stderr)
             return 1
-        # Before the next `await`, because a token's Service keeps the page that it finds.
+        # Create the dashboard (`page`) before the next `await` lets a request in. The Service of a
+        # token copies `service.page` at its first request, and would otherwise keep None.
         plots = arguments.plots or default_path(client.servers, port)
         service.page = Stream(
             service.observer,
@@ -192,14 +196,14 @@ async def _serve(
         )
         replaced = service.page.replaced  # gets an error text if the cluster is replaced
         replaced.add_done_callback(lambda _: stopped.set())
-        if host == _HOST:  # localhost may be IPv4 and IPv6, and some clients try only the first
+        if host == _HOST:  # also listen on ::1, because some clients try only that for localhost
             with contextlib.suppress(OSError):
                 await server.listen(_HOST_6, bound_port)
         async with service.page:
             _print_url(bound_host, bound_port, is_https)
             await stopped.wait()
             await server.close()
-            await service.acks.settled(limits.stop_s)
+            await service.acks.settled(limits.stop_s)  # for messages that were just dequeued
 
     status = 0
     if replaced.done():
@@ -223,7 +227,7 @@ def _handle_sighup(stopped: asyncio.Event, certificate: "ServedCertificate | Non
         if is_terminal_closed:
             stopped.set()
         elif certificate:
-            certificate.asked.set()
+            certificate.asked.set()  # wakes the task that reloads the certificate
 
     signal.signal(signal.SIGHUP, lambda *_: loop.call_soon_threadsafe(hang_up))
 
@@ -249,12 +253,14 @@ def _connections_max(has_tokens: bool) -> int:
         from raftnet.server.system.descriptors import allow_descriptors
     except ModuleNotFoundError:  # Windows, which has no such limit
         return wanted
+    # Besides the HTTP connections, the process needs descriptors for itself, and for each token's
+    # connections to the nodes. `allow_descriptors` raises the limit, and returns the new one.
     for_callers = _CALLER_DESCRIPTORS if has_tokens else 0
     needed = wanted + for_callers + _OWN_DESCRIPTORS
     available = allow_descriptors(needed) - _OWN_DESCRIPTORS
-    if has_tokens:
+    if has_tokens:  # if possible, get more in case the tokens must connect to several shards
         allow_descriptors(needed + _SHARDS_DESCRIPTORS)
-    # If there are too few, connections and tokens share them in proportion.
+    # HTTP connections and tokens share the available descriptors in proportion to their needs.
     return max(1, available * wanted // (wanted + for_callers))
 
 
@@ -263,13 +269,14 @@ def _print_url(host: str, port: int, is_https: bool) -> None:
     scheme = "https" if is_https else "http"
     loopback_for_wildcard = {"0.0.0.0": _HOST, "::": _HOST_6}
     address = format_address(loopback_for_wildcard.get(host, host), port)
-    with contextlib.suppress(OSError):  # nobody reads stdout, and nothing depends on that
+    with contextlib.suppress(OSError):  # stdout may be a closed pipe, which does no harm
         print(f"raftnet web: open {scheme}://{address}/", flush=True)
 
 
 class _Parser(RepeatWarningParser):
     def error(self, message: str) -> NoReturn:
         """Print the error, with a hint for a misspelled option, and exit with status 2."""
+        # The message may be, for example, "unrecognized arguments: --lisen=80".
         kind, _, words = message.partition(": ")
         if kind == "unrecognized arguments":
             before_value, _, _ = words.partition("=")

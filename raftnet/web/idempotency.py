@@ -62,7 +62,7 @@ SEEN_MAX = 100_000
 # The limit on the size of the commands in flight, including those whose clients have hung up.
 UNDER_WAY_BYTES_MAX = 64 * 1024 * 1024
 _REPLY_OVERHEAD_BYTES = 100  # the size of a stored reply, apart from its results
-_LOOK_S = 1.0  # the cluster's statistics are read again after this time
+_REFRESH_S = 1.0  # the cluster's statistics are read again after this time
 _LOOK_KEYS = 1_000  # they are also read again after this many new keys
 _FULL_RETRY_S = 10
 _GONE = (
@@ -110,15 +110,20 @@ class _Shared(NamedTuple):
     client: AsyncClient  # the process's own client, not a token's
     # By session, oldest first: the time (session_clock) after which it is looked up, not executed.
     seen: dict[bytes, float]
-    rooms: dict[int, "_Room"]  # by shard; 0 in a cluster without shards
+    rooms: dict[int, "_Capacity"]  # by shard; 0 in a cluster without shards
     first_shard: FirstShard
 
 
 class Idempotency:
     """The requests with an Idempotency-Key of one web process or token, sent through `client`.
 
-    A token's `scope` keeps its sessions apart from all others. It shares only the limits of the
-    process's `parent`, never a request or a reply."""
+    Each token has its own instance, whose `scope` is hashed into its session names, so no token can
+    get another's reply. `parent` is the process's own instance, whose limits all tokens share.
+
+    `_under_way` has the task that is sending each session's command. `_seen` has the sessions that
+    this process has used, each with the time from which its command is only looked up. `_rooms` has
+    each shard's _Capacity for new keys.
+    """
 
     def __init__(
         self, client: AsyncClient, scope: str = "", parent: "Idempotency | None" = None
@@ -146,6 +151,8 @@ class Idempotency:
         Raises Problem (422) if the stored reply belongs to a different command."""
         task = self._under_way.get(session)
         if task is None:
+            # `checked_form` makes the cluster return a fuller reply, which shows whether it fits
+            # this command. `plain_reply` checks that, and converts the reply to its usual form.
             task = self._begin(session, command._replace(command=checked_form(command.command)))
         reply = await asyncio.shield(task)  # the command continues if this request is cancelled
         try:
@@ -156,10 +163,13 @@ class Idempotency:
     def _begin(self, session: bytes, command: Command[Any]) -> "asyncio.Task[Reply]":
         """Start a task that sends the command. Raises Problem if too many bytes are in flight."""
         size = len(command.command)
-        subjects = subjects_of(command.command[OPERATION_AT:])  # the queues and keys that it names
+        # `command.command` has the encoded bytes. The first queue or key that they name determines
+        # the shard; it is 0 if the cluster is not sharded.
+        subjects = subjects_of(command.command[OPERATION_AT:])
         first_subject = subjects[0] if subjects else None
         shard = shardmap.shard_of(self._client, first_subject)
         in_flight_bytes = self._under_way_bytes[shard]
+        # A command that is the only one in flight is admitted whatever its size.
         if in_flight_bytes and in_flight_bytes + size > UNDER_WAY_BYTES_MAX:
             raise Problem(
                 503,
@@ -168,7 +178,7 @@ class Idempotency:
             )
         self._under_way_bytes[shard] += size
         if shard not in self._rooms:
-            self._rooms[shard] = _Room(self._shared.client, shard)
+            self._rooms[shard] = _Capacity(self._shared.client, shard)
         task = asyncio.create_task(self._send(session, command, self._rooms[shard]))
         self._under_way[session] = task
         task.add_done_callback(functools.partial(self._ended, session, shard, size))
@@ -181,7 +191,7 @@ class Idempotency:
         if not task.cancelled():
             task.exception()  # retrieve it, or asyncio would log it if no request is waiting
 
-    async def _send(self, session: bytes, command: Command[Any], room: "_Room") -> Reply:
+    async def _send(self, session: bytes, command: Command[Any], capacity: "_Capacity") -> Reply:
         """Send the command in its session, and return the reply.
 
         The command is only looked up if it may have been executed long ago, or if the cluster has
@@ -192,12 +202,14 @@ class Idempotency:
         lookup_only_from = self._seen.get(session)
         is_new = lookup_only_from is None
         if lookup_only_from is None:
-            why_full = await room.why_full()
+            why_full = await capacity.why_full()
             if why_full:  # still look the key up, because another process may have sent it
                 lookup_only_from = now
             else:
+                # Retries may execute the command until then. Later, its session may have expired,
+                # and a retry could execute it a second time.
                 lookup_only_from = now + ASKS_ONLY_S
-                room.sessions += 1
+                capacity.sessions += 1
             self._remember(session, lookup_only_from)
 
         is_lookup = now >= lookup_only_from
@@ -206,33 +218,39 @@ class Idempotency:
                 self._client, session, command, is_lookup, self._shared.first_shard
             )
         except RefusedError as error:
-            if is_new:
+            if is_new:  # nothing was executed, so the key stays unused
                 self._seen.pop(session, None)
             if error.code != ErrorCode.SESSION_EXPIRED:
                 raise
+            # The cluster has no such session, and so no stored reply.
             if why_full:
                 raise Problem(503, why_full, {"Retry-After": str(_FULL_RETRY_S)}) from error
             raise Problem(410, _GONE, code=ErrorCode.SESSION_EXPIRED.name) from error
         except NoAnswerError as error:
-            if is_new and error.resume is None:  # nothing was sent
+            if is_new and error.resume is None:  # no resume token means that nothing was sent
                 self._seen.pop(session, None)
             raise
 
         self._remember(session, lookup_only_from=0.0)  # never execute it again
         result_bytes = sum(len(payload) for _, payload in reply.results or ())
-        room.kept_bytes += _REPLY_OVERHEAD_BYTES + result_bytes
+        capacity.kept_bytes += _REPLY_OVERHEAD_BYTES + result_bytes
         return reply
 
     def _remember(self, session: bytes, lookup_only_from: float) -> None:
-        """Record from when a session is only looked up. At the limit, forget the oldest one."""
+        """Record the time from which a session's command is only looked up, and never executed. If
+        SEEN_MAX sessions are recorded already, forget the oldest one."""
         if session not in self._seen and len(self._seen) >= SEEN_MAX:
             del self._seen[next(iter(self._seen))]
         self._seen[session] = lookup_only_from
 
 
-class _Room:
-    """One cluster's capacity for sessions and stored replies. `sessions` and `kept_bytes` count
-    this process's additions since it last read the cluster's statistics."""
+class _Capacity:
+    """An estimate of how much of one cluster's capacity for sessions and stored replies is in use.
+
+    `_limits` has (name, used, maximum) from the cluster's statistics, which the background task
+    `_looking` refreshes. `sessions` and `kept_bytes` count the sessions and the bytes of replies
+    that this process has added since the last refresh.
+    """
 
     def __init__(self, client: AsyncClient, shard: int) -> None:
         self.sessions = 0
@@ -240,18 +258,20 @@ class _Room:
         self._client = client
         self._shard = shard
         self._limits: Iterable[Limit] = ()
-        self._looked_at = -math.inf  # when the last attempt to read the statistics ended
+        self._refreshed_at = -math.inf  # when the last attempt to read the statistics ended
         self._looking: asyncio.Task[None] | None = None  # the task that is reading them
 
     async def why_full(self) -> str:
         """Return an error text if the cluster has no capacity for a new key, and otherwise "".
 
-        Stale statistics are refreshed in the background. They may admit a key, but a refusal waits
-        for the refresh.
+        If the statistics are old, start a refresh. If the old statistics show enough capacity,
+        accept the key without waiting. Otherwise wait for the refresh and check again, so that no
+        key is refused because of outdated numbers.
         """
         if self._looking is None:
-            is_stale = clock() >= self._looked_at + _LOOK_S or self.sessions >= _LOOK_KEYS
-            if is_stale:
+            # The statistics count as old after _REFRESH_S seconds, or after _LOOK_KEYS new keys.
+            is_old = clock() >= self._refreshed_at + _REFRESH_S or self.sessions >= _LOOK_KEYS
+            if is_old:
                 self._looking = asyncio.create_task(self._read_statistics())
         text = self._check_limits()
         if text and self._looking is not None:
@@ -260,7 +280,8 @@ class _Room:
         return text
 
     def _check_limits(self) -> str:
-        """Return an error text if half of a limit is in use by the last statistics, else ""."""
+        """Return an error text if at least half of the sessions or of the space for replies is in
+        use, and otherwise "". The use is that in the statistics plus this process's additions."""
         added = {"sessions_max": self.sessions, "kept_reply_bytes_max": self.kept_bytes}
         for name, used, maximum in self._limits:
             if name in added and 2 * (used + added[name]) >= maximum:
@@ -272,18 +293,22 @@ class _Room:
         return ""
 
     async def _read_statistics(self) -> None:
-        """Read the cluster's statistics, and stop counting the additions that they include."""
+        """Refresh `_limits` from the cluster's statistics.
+
+        The new numbers include what this process added before the read. So subtract that from
+        `sessions` and `kept_bytes`, or it would be counted twice.
+        """
         sessions_before = self.sessions
         kept_bytes_before = self.kept_bytes
         try:
-            async with asyncio.timeout(_LOOK_S):
+            async with asyncio.timeout(_REFRESH_S):
                 self._limits = (await shardmap.statistics(self._client, self._shard)).limits
         except RefusedError:  # a node of a version that has no statistics
             self._limits = ()
         except (RaftnetError, TimeoutError):
             return  # the requests themselves will report that there is no leader
         finally:
-            self._looked_at = clock()
+            self._refreshed_at = clock()
             self._looking = None
         self.sessions -= sessions_before
         self.kept_bytes -= kept_bytes_before

@@ -27,7 +27,14 @@ _LOG.setLevel(logging.INFO)
 
 
 class ServedCertificate:
-    """The certificate for new connections. Arguments and errors are those of `load_context`."""
+    """The certificate for new connections, from cert.pem and key.pem in `folder`.
+
+    If neither file exists, a self-signed pair is created for `host` and the `allowed` names, and
+    `say` is called with a notice. Raises RaftnetError if the files are unusable.
+
+    `_last_read` has the contents of both files, as [certificate, key], at the last check.
+    `_last_tried` has them at the last attempt to load them, whether or not that succeeded.
+    """
 
     def __init__(
         self, folder: str, host: str, allowed: Iterable[str], say: Callable[[str], None]
@@ -37,7 +44,6 @@ class ServedCertificate:
         self._paths = certificates.paths_in(folder)
         before = self._read_files()  # first, so that a change during the load is noticed
         self._context = certificates.load_context(folder, host, allowed, say)
-        # The contents of the certificate and the key, at the last check and at the last load.
         if any(before):
             self._last_read = before
         else:  # `load_context` has just created the files
@@ -51,7 +57,10 @@ class ServedCertificate:
         return TlsLayer(self._context, connection)
 
     async def follow(self) -> None:
-        """Check the files until cancelled. A thread does that, because a network disk may hang."""
+        """Check the files every _CHECK_S, and at once when a reload is `asked` for by SIGHUP.
+
+        This runs until it is cancelled. Each check runs in a thread, as a network disk may hang.
+        """
         while True:
             is_asked = self.asked.is_set()
             self.asked.clear()
@@ -91,7 +100,7 @@ class ServedCertificate:
             _LOG.warning("still serving the previous certificate: %s", hide_tokens(str(error)))
             return
         self._validity = certificates.validity(self._last_tried[0])
-        self._warn_at = 0.0
+        self._warn_at = 0.0  # if the new certificate expires soon too, warn at once
         valid_until = ""
         if self._validity:
             _, end = self._validity
@@ -106,6 +115,7 @@ class ServedCertificate:
         start, end = self._validity
         left_s = end.timestamp() - now
         lifetime_s = (end - start).total_seconds()
+        # "Soon" is within 30 days, or within the last fifth of the lifetime if that is shorter.
         if left_s <= min(_WARN_S, lifetime_s / _WARN_PART):
             self._warn_at = now + _DAY_S
             _LOG.warning(

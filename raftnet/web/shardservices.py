@@ -1,7 +1,12 @@
 """ShardServices: a client, an observer and a dashboard stream for each requested shard.
 
-A *store* is a set of shards, each of which is a cluster. Its *map* lists the shards. The observer
-of a web process polls one of them, normally the first in `--servers`.
+A *store* is a set of shards, each of which is a cluster. Its *map* lists the shards, numbered from
+1, and is None if no shard is known. A shard's *service* has the state for requests about it.
+
+The *observer* of a web process polls one shard, normally the first in `--servers`. `observer.shard`
+is that shard's number, or 0 without shards. The process's client is normally connected to the same
+cluster, which then needs no separate service. `observer.has_other_cluster` says that it is not,
+because the client's shard was removed or was restored from a backup.
 """
 
 import asyncio
@@ -46,7 +51,7 @@ class ShardServices:
         observer = self._observer
         store = observer.store
         if store.map is None or number > len(store.map.shards):  # the shard may be new
-            has_answered = await observer.locate()
+            has_answered = await observer.locate()  # asks the nodes, which updates the map
             if not has_answered and store.map is None and number > 1:
                 raise Problem(
                     503, f"no node is reachable to find shard {number}: retry later", RETRY
@@ -61,9 +66,10 @@ class ShardServices:
 
         shard = store.map.shards[number - 1]
         async with self._lock:
-            made_for = (shard, number == observer.shard)
+            made_for = (shard, number == observer.shard)  # its row in the map; is it observed?
             if number in self._services and self._services[number].made_for != made_for:
-                # The shard was restored, or has new members.
+                # The cached service is outdated, for example because the shard has new members or
+                # was restored. Close it in the background.
                 self._start(self._services.pop(number).stack.aclose())
             if number not in self._services:
                 stack = contextlib.AsyncExitStack()
@@ -74,14 +80,19 @@ class ShardServices:
             return self._services[number].service
 
     async def default(self) -> Any:
-        """Return the service of the observed shard, or None if that is the client's own cluster."""
+        """Return the service for a request that names no shard, which is that of the observed
+        shard. Return None if that is the client's own cluster."""
         if self._observer.has_other_cluster:
             return await self.get(self._observer.shard)
         return None
 
     async def health(self) -> Health:
-        """Return the health of the process's cluster. In a store, one serving shard of the server
-        list is enough, so that a load balancer keeps sending requests for the healthy ones."""
+        """Return the health of the process's cluster.
+
+        A sharded store is healthy if any shard in `--servers` serves requests, so that a load
+        balancer keeps sending requests for the healthy shards. But if `--servers` also names a node
+        of an unrelated cluster (`is_split`), only the observer's check counts, which reports that.
+        """
 
         async def health_of_shard(number: int) -> Health:
             service = await self.get(number)
@@ -90,11 +101,11 @@ class ShardServices:
         observer = self._observer
         if not observer.other_shards:
             health = await observer.health()
-            # The check itself may have found other shards.
+            # That check may have discovered other shards. If so and it failed, try them below.
             if health.serves or not observer.other_shards or observer.is_split:
                 return health
             own_check = asyncio.sleep(0, health)  # a coroutine that returns the known result
-        elif observer.is_split:  # a listed server is outside the store
+        elif observer.is_split:
             return await observer.health()
         else:
             own_check = observer.health()

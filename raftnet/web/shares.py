@@ -1,7 +1,8 @@
 """Shares: how much of a web process's connections and memory the requests for one shard may hold.
 
-Requests for a shard that is down pile up until they time out. So a shard may hold at most three
-times as much as is still free: one shard three quarters, and each of two shards three sevenths.
+Requests for a shard that is down pile up until they time out. They must not crowd out the requests
+for healthy shards. So a shard's requests are refused once they hold three times as much as is still
+free. For example, of 10,000 connections one shard can hold 7,500, which leaves 2,500 free.
 """
 
 import contextlib
@@ -27,7 +28,8 @@ class Shares:
     def held(self, shard: int, body_bytes: int) -> Iterator[None]:
         """Count a request while it is answered. Raises Problem if its shard has used its share.
 
-        `shard` is 0 for a request that is not about one name, such as a transaction or a listing.
+        `shard` is 0 for a request that may involve several queues or keys, such as a transaction or
+        a listing. All such requests count as one further shard.
         """
         limits = self._limits
         size = 0  # a small body is not counted
@@ -54,6 +56,7 @@ class Shares:
 
 
 def _has_used_share(held: Counter[int], shard: int, maximum: int) -> bool:
-    """Return whether a shard holds at least _TIMES_FREE times what is left of `maximum`."""
+    """Return whether a shard has used up its share of a resource. `held` has the amount that each
+    shard holds, and `maximum` is the limit for all shards together."""
     free = maximum - held.total()
     return held[shard] >= _TIMES_FREE * free

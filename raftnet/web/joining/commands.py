@@ -3,6 +3,9 @@
 Requests are *joined* when their messages or receipts are sent in one command (joiner.py). A command
 costs the nodes far more than a further message or receipt in it. Each token has its own
 JoinedCommands, with its own client, so the requests of different tokens are never joined.
+
+A Joiner's `run(key, items)` combines concurrent calls with equal keys, and returns a result for
+each of the caller's own items. A lease has no real items, so it passes one None per wanted message.
 """
 
 from collections.abc import Awaitable, Callable
@@ -70,10 +73,10 @@ class JoinedCommands:
         self._enqueues = Joiner(self._enqueue)
         self._acks = Joiner(self._ack)
         self._leases = Joiner(self._lease, give_back)
-        self._receives = Joiner(
+        self._receives = Joiner(  # leases for SQS, whose results wrap the messages
             self._receive, lambda received: give_back([item.message for item in received])
         )
-        self._polls_until_try = POLLS_BETWEEN_TRIES  # long polls that still wait at once
+        self._polls_until_try = POLLS_BETWEEN_TRIES  # long polls until one tries to join others
 
     # --- enqueueing
 
@@ -113,8 +116,12 @@ class JoinedCommands:
     # --- acknowledging
 
     def ack(self, receipts: list[Receipt]) -> Awaitable[list[Outcome]]:
-        """Acknowledge messages. Only receipts of one slot (the unit by which a store is sharded)
-        are joined, because the shards of different slots can fail separately."""
+        """Acknowledge messages, and return the outcome for each receipt.
+
+        A receipt's delivery number contains its queue's *slot*, a hash bucket that one shard owns.
+        Only receipts of the same slot are joined, so that a shard that is down does not fail the
+        acks for other shards.
+        """
         slots = {slot_of_delivery(delivery) for _, delivery in receipts}
         if len(slots) > 1:
             return self._ack(None, receipts)
@@ -129,15 +136,18 @@ class JoinedCommands:
     def lease(
         self, source: Source, count: int, wait_s: float
     ) -> Awaitable[list[AsyncLeasedMessage]]:
-        """Lease up to `count` messages. Only leases of one message are joined, because others
-        could be cut short by the size limit of a shared reply."""
+        """Lease up to `count` messages.
+
+        A request for several messages is sent alone. If it were joined, the size limit of the
+        shared reply could leave it with fewer messages than it would get alone.
+        """
         if count > 1:
             return self._lease(source, [None] * count, wait_s)
         return self._take(self._leases, self._lease, source, count, wait_s)
 
     def receive(self, source: Source, count: int, wait_s: float) -> Awaitable[list[Received]]:
-        """Lease up to `count` messages for a standard queue of SQS, with receipts that still work
-        after the lease has ended (LATE)."""
+        """Lease up to `count` messages for a standard (not FIFO) queue of SQS. The receipts still
+        work after the lease has expired, until the message is delivered again."""
         return self._take(self._receives, self._receive, source, count, wait_s)
 
     async def _take(
@@ -150,8 +160,9 @@ class JoinedCommands:
     ) -> list[_Taken]:
         """Lease up to `count` messages, joined by `joiner` if possible, or else alone with `send`.
 
-        A command that waits cannot be shared. So a long poll first tries a joined command that does
-        not wait. If that finds no message, the next POLLS_BETWEEN_TRIES long polls skip the try.
+        A command that waits for messages cannot be shared. So a long poll first tries a joined
+        command that does not wait, and waits alone only if that finds nothing. On an empty queue
+        that try is wasted, so after such a miss the next POLLS_BETWEEN_TRIES long polls skip it.
         """
         wanted = [None] * count  # a Joiner takes one item for each wanted result
         if not wait_s:
@@ -185,5 +196,5 @@ class JoinedCommands:
             len(wanted),
             wait_s,
             source.consumer,
-            LATE,
+            LATE,  # the receipts still work after the lease has expired
         )

@@ -1,7 +1,8 @@
 """Joiner: sends the items of concurrent calls, such as messages or receipts, in one command.
 
-The calls of one turn of the event loop leave together, so none waits for a timer or for another
-call's reply. While no other call is running, a call is sent at once.
+The calls that are made in one turn of the event loop form a *batch*, and are sent together. So none
+waits for a timer or for another call's reply. While no other call is running, a call is sent at
+once. Each call in a batch awaits its own future, `results`, where None means "send it again alone".
 
 A call is sent again alone only if the joined command has certainly done nothing for it. Any other
 error, such as an unknown outcome, goes to all callers.
@@ -43,8 +44,10 @@ class _Batch(Generic[Item, Result]):
 class Joiner(Generic[Key, Item, Result]):
     """Joins calls with equal keys.
 
-    `send` sends one command, and returns a result for each item, in order. A lease may return fewer
-    results. `give_back` gets the results of a caller that was cancelled."""
+    `send` sends one command, and returns a result for each item, in order. Only a lease, whose
+    items each ask for a message, may return fewer results. `give_back` gets the results of a caller
+    that was cancelled, so that it can return leased messages to their queue.
+    """
 
     def __init__(
         self,
@@ -64,7 +67,7 @@ class Joiner(Generic[Key, Item, Result]):
             results = None
             if self._running > 1:
                 results = await self._join(key, items)
-            if results is None:
+            if results is None:  # there is no other call, or the items must be sent again alone
                 results = await self._send(key, items)
             return results
         finally:
@@ -88,8 +91,12 @@ class Joiner(Generic[Key, Item, Result]):
             raise
 
     def _leave(self, key: Key, batch: _Batch[Item, Result], call: _Call[Item, Result]) -> None:
-        """Clean up after a cancelled call. The last caller to leave cancels the command."""
-        if not call.results.cancelled():  # the call's outcome had just arrived
+        """Clean up after a call whose task was cancelled.
+
+        If its results had just arrived, nobody will use them, so give them back. Otherwise, if all
+        calls of the batch are now cancelled, cancel the batch's command too.
+        """
+        if not call.results.cancelled():  # the future was already done
             if call.results.exception() is None:
                 self._abandon(call.results.result())
         elif all(other.results.cancelled() for other in batch.calls):
@@ -125,17 +132,21 @@ class Joiner(Generic[Key, Item, Result]):
             start += len(call.items)
             if call.results.cancelled():
                 self._abandon(own_results)
-            elif (
-                results and not own_results
-            ):  # the queue may have more messages than fit in a reply
-                call.results.set_result(None)  # so the caller tries again alone
+            elif results and not own_results:
+                # The lease got messages, but too few for this call. The reply may have been full
+                # rather than the queue empty, so let the caller try again alone.
+                call.results.set_result(None)
             else:
                 call.results.set_result(own_results)
 
     def _fail(self, calls: list[_Call[Item, Result]], error: Exception) -> None:
-        """Pass the error of a joined command to its callers. After a refusal, let each caller try
-        again alone instead, because its own items may be accepted."""
-        # The client reports a full disk only when the time limit of all these calls is over.
+        """Pass the error of a joined command to its callers.
+
+        A refusal may be due to the items of only one caller. So in that case, let each caller try
+        again alone instead.
+        """
+        # A full disk is the exception. The client has already retried that until its timeout, which
+        # has used up the time of all these calls.
         may_work_alone = (
             len(calls) > 1 and isinstance(error, RefusedError) and error.code != ErrorCode.DISK_FULL
         )
