@@ -3,6 +3,9 @@
 A node normally gets the whole timeout. A node that is already known to be unreachable gets only a
 little longer than the others needed. While a node keeps the roll call waiting, the others are asked
 again, because a leader may have given that node up in the meantime.
+
+A node's *answer* is its status, or a text that says why there is none. A leader has *given up* a
+member that it reports as unreachable.
 """
 
 import math
@@ -41,7 +44,8 @@ def hears_a_quorum(leader: NodeStatus) -> bool:
 
 
 def given_up(answers: Iterable[NodeStatus | str]) -> list[MemberStatus]:
-    """Return the members at whose address no leader with a quorum reaches a node."""
+    """Return the members that a leader reports as unreachable. Only leaders with a quorum count. A
+    member is left out if such a leader reaches any member at the same address."""
     members: list[MemberStatus] = []
     for status in answers:
         if isinstance(status, NodeStatus) and status.role == "leader" and hears_a_quorum(status):
@@ -74,7 +78,8 @@ class RollCall:
         self._replies: queue.SimpleQueue[_Reply] = queue.SimpleQueue()
 
     def run(self, addresses: Iterable[str]) -> dict[str, Answer]:
-        """Return each node's answer. An abandoned request ends by itself, after its timeout."""
+        """Ask the nodes, and return each one's answer by address. A request that is no longer
+        waited for is not cancelled: its thread ends after its timeout."""
         self._wanted = dict.fromkeys(addresses)
         asked_again_at = clock()
         while True:
@@ -83,6 +88,7 @@ class RollCall:
                 break
             self._send(missing)
             ends_at = max(map(self._deadline, missing))
+            # While waiting, ask the nodes that have answered again, at this time.
             again_at = asked_again_at + max(_AGAIN_S, 2 * self._slowest_s)
             wait_s = max(0.0, min(ends_at, again_at) - clock())
             try:
@@ -109,7 +115,7 @@ class RollCall:
     def _send(self, addresses: Iterable[str]) -> None:
         """Ask each node that has no request in flight, in a thread of its own. At most
         NODES_ASKED_AT_ONCE requests are in flight."""
-        timeout_s = max(self._timeout_s, 2 * self._slowest_s)
+        timeout_s = max(self._timeout_s, 2 * self._slowest_s)  # longer on a slow network
         for address in addresses:
             if address not in self._in_flight and len(self._in_flight) < NODES_ASKED_AT_ONCE:
                 self._in_flight[address] = clock()
@@ -132,7 +138,8 @@ class RollCall:
         self._replies.put(_Reply(address, answer, clock() - began))
 
     def _record(self, reply: _Reply) -> None:
-        """Record a reply. A node's status is replaced only by a newer status."""
+        """Record a reply, and add the further addresses that it names. An error text never replaces
+        a node's earlier answer."""
         address, answer, took_s = reply
         del self._in_flight[address]
         if isinstance(answer, Exception):
@@ -144,19 +151,23 @@ class RollCall:
         else:
             self._answers.setdefault(address, answer)
         self._wanted |= dict.fromkeys(self._follow(answer))
+        # A node that was already known to be unreachable keeps its time.
         self._unreachable_since = {
             node: self._unreachable_since.get(node, clock()) for node in self._known_unreachable()
         }
 
     def _known_unreachable(self) -> set[str]:
-        """Return the addresses that are known to be unreachable. Without any status there are none,
-        because the network's speed is unknown."""
+        """Return the addresses that are known to be unreachable, and so get only a short wait.
+        There are none until some node has answered, because that wait depends on the network's
+        speed."""
         statuses = self._statuses
         if not statuses:
             return set()
         unreachable = {member.address for member in given_up(statuses.values())}
 
-        # If the server list has other names for the nodes, it may have one for each lost member.
+        # The server list may name nodes differently than the cluster does, such as by host name. An
+        # unanswered address that is no member's may then be another name of an unreachable member.
+        # Assume so, unless there are more such addresses than unreachable members.
         members: set[str] = set()
         for status in statuses.values():
             members.update(member.address for member in status.members)
@@ -165,7 +176,7 @@ class RollCall:
         if has_other_names and len(unknown) <= len(unreachable):
             unreachable |= unknown
 
-        # For a node that was asked a moment ago, only that answer counts.
+        # If the earlier roll call asked a node, its result overrides the leader's opinion.
         failed = {address for address, answer in self._earlier.items() if isinstance(answer, str)}
         return unreachable.difference(self._earlier) | failed
 
@@ -178,11 +189,13 @@ class RollCall:
             for member in status.members:
                 if member.address == address and member.rtt_ms != UNKNOWN_AGE:
                     round_trip_ms = max(round_trip_ms, member.rtt_ms)
-        near_deadline = max(
+        # Wait briefly, but at least twice as long as the slowest node took to answer. A distant
+        # node gets a few of its round trips on top.
+        deadline = max(
             self._unreachable_since[address] + _BRIEF_S,
             self._in_flight[address] + 2 * self._slowest_s,
         )
-        return near_deadline + _ROUND_TRIPS * round_trip_ms / 1000
+        return deadline + _ROUND_TRIPS * round_trip_ms / 1000
 
     def _substitute_answer(self, address: str) -> Answer:
         """Return the answer to report for a node that is no longer waited for: its earlier answer,

@@ -4,6 +4,9 @@ security is turned on or the secret is changed (docs/security.md).
 Both procedures take two *rounds* of restarts. After the first round, the nodes accept the old and
 the new way to connect. After the second, they accept only the new way. An *outdated caller* is a
 client or node that still connects in the old way.
+
+`now` is the polled cluster, and `now.look` has each node's answers by the address that was asked.
+`now.nodes` has the members that answered. `before`, an earlier poll, is not needed here.
 """
 
 from collections.abc import Iterator
@@ -89,7 +92,9 @@ def refusals(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
 
 
 def rounds(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
-    """Report a procedure of which the second round is not finished."""
+    """Report that security is being turned on, or the secret changed, if some member still accepts
+    the old way to connect. In a node's statistics, `secrets` is the number of secrets that it
+    accepts, and `accepts_plain` is 1 if it accepts connections without TLS."""
     members = {  # the numbers in each member's statistics, by address
         status.address: now.look.statistics[asked].numbers
         for asked, status in now.look.answered.items()
@@ -110,8 +115,9 @@ def _next_step(
     """Return the finding that says how to continue a procedure. `accepting` has the addresses of
     the nodes that are between the rounds, and `unsecured` those of the nodes without a secret."""
     text = f"{change.accepted} still accepted by {', '.join(accepting)}"
-    connected, disconnected = _callers(now, change)
-    # Any other node has either not begun or finished. In the first case it is an outdated caller.
+    connected, disconnected = _callers(now, change)  # the outdated callers
+    # A node that is not in `accepting` has had either no restart or both. If it has had none, it
+    # still connects to the other nodes in the old way.
     not_begun = []
     for member in now.members:
         is_outdated_caller = member.address in connected and member.address not in accepting
@@ -147,15 +153,16 @@ def _callers(now: ClusterView, change: _Change) -> tuple[list[str], list[str]]:
     """Return two lists of outdated callers: those that are connected, and those that were connected
     recently. An entry of the second list also says how long ago that was."""
     members = {member.address for member in now.members}
-    silent_ms: dict[str, int | None] = {}  # by caller; None if it is connected to any node
+    # By caller: the time since its last connection closed, or None if it is connected to any node.
+    silent_ms: dict[str, int | None] = {}
     for statistics in now.look.statistics.values():
         rows = {
             describe_name(name): row
             for name, row in statistics.rows(OUTDATED_CALLERS).items()
-            if row.get("plain") == change.plain
+            if row.get("plain") == change.plain  # 1: without TLS; 0: with the old secret
         }
-        # Without a credential, the connection that asked for these statistics is outdated itself.
-        # Leave it out if it is the only connection of a client.
+        # If this client has no credential, it has no TLS, so the node lists it as outdated too. If
+        # the node lists just one client connection, that must be this one, so leave it out.
         if change.plain and not now.look.has_credential:
             clients = [
                 name for name, row in rows.items() if row.get("connections") and name not in members

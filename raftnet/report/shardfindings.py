@@ -1,10 +1,14 @@
-"""The findings about shards. Some follow from one shard's own state, and the web process reports
-these too. For the others, `why` compares all shards of a store.
+"""The findings of the command `why` about shards. Some follow from one shard's own state, and the
+web process reports these too. For the others, `why` compares all shards of a store.
 
-A *store* is a set of clusters, its *shards*. Names are divided into *slots*, and the store's *map*
-says which shard owns each slot. A shard's *view* is its own number and its own copy of the map. A
-*parcel* holds the slots that are moving from one shard to another. A *look* has the answers of the
-nodes that were asked (clusterview.py).
+A *store* is a set of clusters, its *shards*, which are numbered from 1. Names are divided into
+*slots*, and the store's *map* says which shard owns each slot. A shard's *view* is its own number
+and its own copy of the map. A *parcel* holds the slots that are moving to another shard. A shard is
+*lost* if an operator has given it up, and *in use* unless it was removed and owns no slots. A
+*sync* (`raftnet shards sync`) brings the maps and tokens of all shards up to date.
+
+A *look* has the answers of one poll of the nodes. `look.shard` is the number of the shard that was
+polled, and `look.store` the newest map. `now` is the cluster that a look shows.
 """
 
 from collections.abc import Iterator
@@ -34,7 +38,8 @@ _DOWN = ("nobody_answers", "no_quorum", "quorum_lost", "shard_replaced")
 
 
 def view_of(now: ClusterView) -> View | None:
-    """Return the cluster's view if the cluster is the shard that the look is about, else None."""
+    """Return the polled cluster's view. Return None if it has none, or if the cluster is not the
+    expected shard of the expected store."""
     view = now.look.views.get(now.cluster_id)
     store = now.look.store
     if view is None or store is None:
@@ -52,7 +57,7 @@ def retired(now: ClusterView) -> Finding | None:
     number = now.look.shard
     if store is not None and number in store.lost and not now.look.answered:
         advice = "Replace its addresses in the server list by those of other shards"
-        if number in store.owners:
+        if number in store.owners:  # the map still gives it slots
             advice = (
                 "Its slots have no owner yet: "
                 f"run `raftnet shards remove {number} --accept-loss` again"
@@ -63,6 +68,7 @@ def retired(now: ClusterView) -> Finding | None:
 
     if view.number not in store.in_use():
         is_lost = view.number in store.lost
+        # A removed shard is harmless if it knows that it has no slots left.
         if not (view.map.slots_of(view.number) or view.is_restored or is_lost):
             return Finding(
                 "shard_removed",
@@ -75,6 +81,8 @@ def retired(now: ClusterView) -> Finding | None:
         if is_lost:
             fate = "given up"
     else:
+        # A shard that is restored from a backup gets a new cluster id. So if only this cluster's
+        # own map still lists its id, the restored cluster has taken its place.
         id_in_own_map = view.map.shards[view.number - 1].cluster_id
         id_in_newest_map = store.shards[view.number - 1].cluster_id
         is_replaced = now.cluster_id == id_in_own_map and now.cluster_id != id_in_newest_map
@@ -153,7 +161,8 @@ class Checked(NamedTuple):
 
 
 def token_ids(look: Look, endpoint: Endpoint, timeout_s: float, deadline: float) -> set[int] | None:
-    """Return the IDs of a shard's tokens; None without a leader, or if the role is too low."""
+    """Return the IDs of a shard's access tokens. Return None if the shard has no leader, or if the
+    request fails, as it does if this client's role may not list tokens."""
     now = ClusterView(look)
     if now.leader is None or view_of(now) is None:
         return None
@@ -175,8 +184,10 @@ def token_ids(look: Look, endpoint: Endpoint, timeout_s: float, deadline: float)
 
 
 def unchecked(checked: list[Checked], newest: ShardMap) -> list[int]:
-    """Return the numbers of the shards that `why` has yet to check. If a checked cluster is no
-    longer part of the store, its shard counts as checked only if all of the shard's addresses in
+    """Return the numbers of the shards that `why` has yet to check.
+
+    A checked cluster may have left the store, for example because its backup has replaced it. Its
+    shard may then run at other addresses, so it counts as checked only if all of its addresses in
     the newest map were asked."""
     done = set()
     for shard in checked:
@@ -204,6 +215,7 @@ def of_store(checked: list[Checked], newest: ShardMap) -> list[Finding]:
     master = _master_tokens(in_use, newest)
     for cluster, shard in in_use:
         differences = list(_differences(cluster, shard.token_ids, newest, master, is_moving))
+        # If a difference is a real problem, drop the shard's own finding that all is well.
         is_wrong = any(difference.wrong for difference in differences)
         for finding in shard.findings:
             if not (is_wrong and finding.kind == "all_well"):
@@ -213,14 +225,16 @@ def of_store(checked: list[Checked], newest: ShardMap) -> list[Finding]:
 
 
 def _urgency(finding: Finding) -> tuple[bool, bool, bool, int]:
-    """Return a sort key: problems first, the red ones before the others, and then notes. Within
-    each of these, the kinds in LEADING come first, and then the shard's number decides."""
+    """Return a sort key: urgent problems (level NOW) first, then other problems, and then mere
+    notes, which are not `wrong`. Within each of these, the kinds in LEADING come first, and then
+    the shard's number decides."""
     is_lesser_problem = finding.wrong and KINDS[finding.kind].level != NOW
     return not finding.wrong, is_lesser_problem, finding.kind not in LEADING, finding.shard
 
 
 class _Tokens(NamedTuple):
-    """One shard's copy of the tokens. `ids` is None if they could not be listed."""
+    """One shard's copy of the access tokens. `serial` is the highest serial number of a token.
+    `ids` is None if the tokens could not be listed."""
 
     serial: int
     ids: set[int] | None
@@ -232,8 +246,9 @@ class _Tokens(NamedTuple):
 
 
 def _master_tokens(shards: list[tuple[ClusterView, Checked]], newest: ShardMap) -> _Tokens | None:
-    """Return the master copy of the tokens, which the owner of the slot FIRST_SHARD has. Return
-    None if that shard has no leader, or if its own map and the newest one disagree on the owner."""
+    """Return the master copy of the tokens. The store's first shard has it, which the maps express
+    as owning the pseudo-slot FIRST_SHARD. Return None if that shard has no leader, or if its own
+    map and the newest one disagree on which shard is the first."""
     for cluster, shard in shards:
         view = view_of(cluster)
         if cluster.leader is None or view is None:
@@ -258,6 +273,7 @@ def _differences(
     listed = newest.shards[number - 1]
     if view is None or leader is None or view.is_restored:
         return
+    # The map lists this cluster, but the cluster does not know yet that it is a shard.
     if not view.number and leader.cluster_id == listed.cluster_id:
         yield Finding("shard_needs_sync", "it has not joined the store yet", SYNC)
         return
@@ -270,9 +286,10 @@ def _differences(
         return
 
     outdated = []
+    # The shard's map is outdated if it would learn anything from the newest one.
     if view.map.merged(newest, number) != view.map and not is_moving:
         outdated.append("map")
-    actual = entry_of(leader)
+    actual = entry_of(leader)  # the cluster's current id and addresses
     if (listed.cluster_id, listed.addresses) != (actual.cluster_id, actual.addresses):
         outdated.append("addresses")
     if master is not None and _Tokens(view.token_serial, ids).differs_from(master):

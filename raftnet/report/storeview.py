@@ -1,9 +1,13 @@
 """Sorts the nodes of a server list by shard, because a list may name any shards of one store.
 
-A *store* is a set of clusters, its *shards*, which its *map* lists with their addresses. A shard's
-*view* is its own number and its own copy of the map. The view is read from one node's own state, so
-a shard without a leader has one too. A *look* has the answers of the nodes that were asked
-(clusterview.py).
+A *store* is a set of clusters, its *shards*, which are numbered from 1. Its *map* lists them with
+their addresses. A shard is *lost* if an operator has given it up. A shard's *view* is its own
+number and its own copy of the map. The view is read from one node's own state, so a shard without a
+leader has one too.
+
+A *look* is the result of one poll of the nodes. `servers` is the server list. `found` has a status
+or an error text for each address that was asked, and `answered` only the statuses. `store` is the
+newest known map, and `shard` the number of the shard that the look is about.
 """
 
 from collections.abc import Iterable
@@ -24,7 +28,8 @@ _Value = TypeVar("_Value")
 
 
 def has_view(status: NodeStatus) -> bool:
-    """Return whether the node can report a view: it is in a cluster that is new enough."""
+    """Return whether the node can report a view: it belongs to a cluster, and that cluster's state
+    version supports the operation SHARDS, which reads the view."""
     return bool(status.members) and status.state_version >= Operation.SHARDS.row.since
 
 
@@ -58,8 +63,8 @@ def with_views(look: Look, endpoint: Endpoint, timeout_s: float, deadline: float
 
 
 def merged(newest: ShardMap | None, views: Iterable[View]) -> ShardMap | None:
-    """Return the map merged with the views of its store. Without a map, the first shard's view
-    decides which store that is."""
+    """Return the map `newest`, updated with the maps in these views. Views of other stores are
+    ignored. If `newest` is None, start with the map of the first view that comes from a shard."""
     for view in views:
         if not view.number:  # the cluster is not a shard
             continue
@@ -71,8 +76,9 @@ def merged(newest: ShardMap | None, views: Iterable[View]) -> ShardMap | None:
 
 
 def split(look: Look) -> list[Look]:
-    """Return a look for each shard in the server list, in that order, or the same look if there is
-    none. The first shard that answers also gets the addresses that belong to no shard."""
+    """Split a look into one for each shard in the server list, in the order of that list. If the
+    list has no shard, the result is a single look with all answers. Addresses that belong to no
+    shard go to the first shard that answers."""
     store = merged(look.store, look.views.values())
     if store is None:
         return [look]
@@ -85,6 +91,7 @@ def split(look: Look) -> list[Look]:
     numbers = {shard.cluster_id: number for number, shard in enumerate(store.shards, 1)}
     numbers |= running
     cluster_of = _clusters(look.answered, store, numbers, running)
+    # The cluster ids of the server list, in its order and without repeats.
     listed = dict.fromkeys(cluster_of[address] for address in look.servers if address in cluster_of)
     if not listed:
         return [_as_lost_shard(look, store)]
@@ -94,7 +101,7 @@ def split(look: Look) -> list[Look]:
     shard_looks = []
     for cluster_id in listed:
         own = {address for address in look.found if cluster_of.get(address, first) == cluster_id}
-        own_and_named = set(own)
+        own_and_named = set(own)  # with the addresses that these nodes list, such as their peers
         for address, status in look.answered.items():
             if address in own:
                 own_and_named.update(named_by(status))
@@ -108,7 +115,7 @@ def split(look: Look) -> list[Look]:
 
 def _as_lost_shard(look: Look, store: ShardMap) -> Look:
     """If no node has answered and the server list has an address of a lost shard, return the look
-    as one of that shard. Otherwise return it unchanged."""
+    labelled with that shard's number. Otherwise return it unchanged."""
     if not look.answered:
         for number in sorted(store.lost):
             if set(store.shards[number - 1].addresses) & set(look.servers):
@@ -122,9 +129,9 @@ def _clusters(
     numbers: dict[bytes, int],
     running: dict[bytes, int],
 ) -> dict[str, bytes]:
-    """Return the shards' cluster ids by address. A node's own answer counts most, then the list of
-    members of a shard, and then the map. `numbers` has the number of every shard by cluster id, and
-    `running` that of each shard that gave a view."""
+    """Return the cluster id of the shard that each address belongs to, starting from the addresses
+    in the map. `numbers` has the number of every shard by cluster id, and `running` that of each
+    shard that gave a view."""
     running_id_of = {number: cluster_id for cluster_id, number in running.items()}
     cluster_of: dict[str, bytes] = {}
     for number in store.in_use():
@@ -134,6 +141,7 @@ def _clusters(
             cluster_id = running_id_of.get(number, cluster_id)
         cluster_of |= dict.fromkeys(shard.addresses, cluster_id)
 
+    # The addresses that a node lists, such as its members, override the map.
     for address, status in answered.items():
         if status.cluster_id in numbers:
             cluster_of |= dict.fromkeys(named_by(status), status.cluster_id)
@@ -141,6 +149,7 @@ def _clusters(
             for member in named_by(status):
                 cluster_of.setdefault(member, cluster_of[address])
 
+    # A node's own answer overrides both.
     for address, status in answered.items():
         if status.cluster_id in numbers:
             cluster_of[address] = status.cluster_id
