@@ -1,7 +1,12 @@
-"""The findings of `why` about backlogs: old ready messages, and queues that held calls fill up.
+"""The findings of the command `why` about backlogs: old ready messages, and queues that held calls
+fill up.
 
-A *held* call stays in its queue as a delayed message until its database transaction commits. These
-findings are notes, never `wrong`, because the cluster itself works. backlogs.py reads the facts.
+A *held* call is a task that was enqueued within a database transaction. It stays in its queue as a
+delayed message until that transaction commits.
+
+`now` is the polled cluster, and `now.look.backlogs` has the queues that backlogs.py has found.
+`before`, an earlier poll, is not needed here. These findings are only notes (`wrong=False`),
+because the cluster itself works.
 """
 
 from collections.abc import Iterator

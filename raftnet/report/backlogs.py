@@ -3,6 +3,10 @@
 The leader's statistics name the candidates, and a few reads of the leader's own state then check
 each of them. The numbers of rows and candidates are bounded, and nothing is written. All ages come
 from the leader's clock.
+
+`leader` is the leader's address. A function that returns `Steps` is a generator: it yields each
+request, and receives the reply. `caller` is the state of the client that runs it. A *held* call is
+a task that stays delayed until its database transaction commits.
 """
 
 from typing import NamedTuple
@@ -68,11 +72,12 @@ def read_backlogs(caller: CallerState, leader: str, told: Statistics) -> Steps[B
 def _queues_by_column(
     leader: str, statistics: Statistics, column: str
 ) -> Steps[list[QueueStatistics]]:
-    """Return the queues with the highest values in a column, the highest first. The leader scans
-    its queues again only if `statistics` does not list all of them."""
+    """Return the queues with the highest values in a column, the highest first. `statistics` is an
+    earlier reply of the leader. If that lists only some of the queues, the leader is asked again,
+    to sort all of them by this column."""
     rows = statistics.queues
     if len(rows) < (statistics.all_queues.get("queues") or 0):
-        # Folding leaves out the queues NAME.dead, whose messages are often the oldest.
+        # `fold_dead` leaves out the queues NAME.dead, whose messages are often the oldest.
         scanned = yield from cluster.statistics(
             leader,
             ROWS_MAX,
@@ -93,6 +98,7 @@ def _old_queues(caller: CallerState, leader: str, statistics: Statistics) -> Ste
         return []
     rows = yield from _queues_by_column(leader, statistics, OLDEST_READY_MS)
     candidates = _old_candidates(rows, statistics)
+    # Messages are stamped with the cluster's replicated time, so the threshold uses it too.
     old_before_ms = statistics.numbers.get("replicated_ms", 0) - 1000 * OLD_S
     old_queues: list[OldQueue] = []
     for row in candidates[:CHECKED_MAX]:
@@ -111,11 +117,11 @@ def _old_queues(caller: CallerState, leader: str, statistics: Statistics) -> Ste
 
 
 def _old_candidates(rows: list[QueueStatistics], statistics: Statistics) -> list[QueueStatistics]:
-    """Return the rows with an old message, the most likely stalls first. Queues that the leader's
-    own note `no_consumer` covers are left out."""
+    """Return the rows with an old message, the most likely stalls first. A queue without a consumer
+    is left out if the leader reports it in a note, because that becomes a finding of its own."""
     notes = [note for note in notes_in(statistics) if note.kind == NoteKind.NO_CONSUMER]
     noted_queues = {note.queue for note in notes}
-    # The leader names only some of the queues that have no consumer.
+    # `note.queues` counts all queues without a consumer, but only some of them get a note.
     has_unnamed = any(note.queues > len(notes) for note in notes)
     candidates = []
     for row in rows:
@@ -126,16 +132,16 @@ def _old_candidates(rows: list[QueueStatistics], statistics: Statistics) -> list
         if to_bytes(row.name) in noted_queues or (has_unnamed and is_unattended):
             continue
         candidates.append(row)
-    # Queues with waiting consumers come last, because consumers wait beside ready messages only if
-    # a limit holds the messages back. Queues with leases come first, because dead-letter queues
-    # seldom have any.
+    # Only the first candidates are checked, so put the probably harmless ones last. If consumers
+    # wait although messages are ready, a limit holds the messages back. A queue without leases may
+    # be a dead-letter queue.
     candidates.sort(key=lambda row: (bool(row.waiting), not row.leased))
     return candidates
 
 
 def _is_exempt(caller: CallerState, leader: str, name: bytes, old_before_ms: int) -> Steps[bool]:
-    """Return whether old messages are normal in a queue: it has a limit, or holds dead letters. A
-    replicated time before `old_before_ms` counts as old."""
+    """Return whether old ready messages are normal in a queue, because a limit slows its deliveries
+    or because it holds dead letters. A time before `old_before_ms` counts as old."""
     description = yield from queues.describe(caller, name, leader)
     settings = description.settings
     if settings.get(Setting.RATE_PER_DAY) or settings.get(Setting.LEASED_MAX):
@@ -155,12 +161,12 @@ def _is_exempt(caller: CallerState, leader: str, name: bytes, old_before_ms: int
         preview=1,
         requests_max=1,
     )
-    if not ready or ready[0].origin:
+    if not ready or ready[0].origin:  # only a dead letter has a queue of origin
         return True
     if not has_group_limit:
         return False
-    # The age of a message with a group includes the time for which it waited for its turn, so a
-    # stall needs other evidence.
+    # A message in a group may be old only because it had to wait for the earlier messages of its
+    # group. So only an old message without a group proves a stall.
     if any(not message.group and message.sent_ms < old_before_ms for message in ready):
         return False
     if description.waiting:  # consumers are free, so the group limit holds the messages back
@@ -196,10 +202,10 @@ def _crowded_queues(
             crowded = _near_its_limit(name, description)
             if crowded is None:
                 continue
-            # A held call has a marker key. One such key is proof enough.
+            # Each held call has a marker key under this prefix, so list at most one such key.
             _, markers = yield keys.page(name + HELD.folder_bytes, b"", 1, leader)
-        except (RefusedError, MalformedError):  # it has moved, or its name fits into no key
-            continue
+        except (RefusedError, MalformedError):
+            continue  # the queue has moved to another shard, or its name is too long for a key
         if markers:
             crowded_queues.append(crowded)
         if len(crowded_queues) == NAMED_MAX:
@@ -208,12 +214,15 @@ def _crowded_queues(
 
 
 def _is_mostly_delayed(row: QueueStatistics) -> bool:
+    """Return whether a queue has more delayed messages than all others together. `behind` counts
+    the messages that wait for their turn in a group."""
     others = (row.ready or 0) + (row.leased or 0) + (row.behind or 0)
     return (row.delayed or 0) > others
 
 
 def _near_its_limit(name: bytes, description: Description) -> CrowdedQueue | None:
-    """Return a queue's numbers if it is near its maximum length or size."""
+    """Return a queue's numbers if it is near its maximum length or size, or else None."""
+    # `behind` counts the messages that wait for their turn in a group.
     count = description.ready + description.leased + description.delayed + description.behind
     for option, setting, used in (
         ("--max-messages", Setting.MESSAGES_MAX, count),

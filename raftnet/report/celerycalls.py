@@ -82,7 +82,8 @@ def celery_object(data: bytes) -> Object:
 
 
 def _string_headers(data: bytes) -> dict[str, _Header]:
-    """Return the leading headers whose values are strings, by name."""
+    """Return the headers at the start of a message, by name. Those whose value is not a string are
+    skipped. `data` may end within a value, which is then marked as cut."""
     start = data[:_READ_BYTES].decode(errors="replace")
     position = start.index('"task"')
     headers: dict[str, _Header] = {}
@@ -91,17 +92,18 @@ def _string_headers(data: bytes) -> dict[str, _Header]:
         if match is None:
             return headers
         position = match.end()
-        if match["text"] is None:
+        if match["text"] is None:  # null, a boolean or a number
             continue
         text = json.loads(f'"{match["text"]}"', strict=False)
-        is_cut = match["quote"] is None
+        is_cut = match["quote"] is None  # the closing quote is missing
         if is_cut:
-            text = _HALF_OF_A_PAIR.sub("", text)
+            text = _HALF_OF_A_PAIR.sub("", text)  # the cut may have split a surrogate pair
         headers[match["name"]] = _Header(text, is_cut)
 
 
 def _arguments(args: _Header, kwargs: _Header) -> str:
-    """Return the text between the parentheses of a call."""
+    """Return the text between the parentheses of a call. For example, the headers `(1, 2)` and
+    `{'width': 80}` give `1, 2, width=80`."""
     positional = _without_brackets(args, [("(", ")"), ("[", "]")])
     if args.text.startswith("(") and args.text.endswith(",)"):
         positional = positional.removesuffix(",")  # the comma of a tuple with one item
@@ -109,13 +111,15 @@ def _arguments(args: _Header, kwargs: _Header) -> str:
     if kwargs.text.startswith("{"):
         keywords = _as_keywords(keywords)
     if positional.endswith(_UNKNOWN) and keywords == _UNKNOWN:
-        return positional
+        return positional  # one ellipsis is enough
     return ", ".join(part for part in (positional, keywords) if part)
 
 
 def _without_brackets(header: _Header, brackets: list[tuple[str, str]]) -> str:
-    """Return a container's repr without its outer brackets, which are one of the pairs in
-    `brackets`. A producer's own text is returned unchanged. A header that was cut ends in "…"."""
+    """Return a header's text without its outer brackets, which are one of the pairs in `brackets`.
+
+    The text is normally the repr of a tuple, list or dict. A producer may set any other text, which
+    is returned unchanged. If the header was cut, the result ends in "…"."""
     if not header.text:
         return _UNKNOWN
     for opening, closing in brackets:
@@ -131,8 +135,9 @@ def _without_brackets(header: _Header, brackets: list[tuple[str, str]]) -> str:
 
 
 def _as_keywords(items: str) -> str:
-    """Rewrite `'width': 80` as `width=80`, except inside the values."""
-    depth = 0
+    """Rewrite the items of a dict's repr, such as `'width': 80`, as `width=80`. The keys of nested
+    dicts stay as they are."""
+    depth = 0  # the number of open brackets
 
     def rewrite(token: re.Match[str]) -> str:
         nonlocal depth
@@ -148,4 +153,5 @@ def _as_keywords(items: str) -> str:
 
 
 def _escaped(text: str) -> str:
+    """Return the text with its unprintable characters escaped."""
     return shown(text.encode(errors="backslashreplace"), _READ_BYTES)

@@ -1,6 +1,10 @@
 """The findings of `why` about the wall clock: nodes whose clocks differ, and tokens that expire.
 
 Both come from the nodes' statistics. Older nodes do not report them, and are left out.
+
+`now` is the polled cluster, and `now.look` has each node's answers by the address that was asked.
+`before`, an earlier poll, is not needed here. A node's `unix_ms` is its wall-clock time in its
+statistics. `received_s` is when those arrived, by this process's monotonic clock.
 """
 
 from collections.abc import Iterator
@@ -19,12 +23,13 @@ _ADVICE = (
 
 def has_expired_on(address: str, now: ClusterView) -> bool:
     """Return whether that node finds this client's token expired, while the leader accepts it."""
-    answer = now.look.found.get(address)
+    answer = now.look.found.get(address)  # the node's status, or the text of an error
     return now.leader is not None and isinstance(answer, str) and auth.EXPIRED_HERE in answer
 
 
 def _offsets_ms(now: ClusterView) -> dict[str, int]:
-    """Return by how much each member's clock is ahead of this process's monotonic clock."""
+    """Return each member's wall clock minus this process's monotonic clock, by address. Only the
+    differences between these offsets have a meaning: they say how far two nodes' clocks differ."""
     offsets = {}
     for asked_address, status in now.look.answered.items():
         node = now.look.statistics.get(asked_address)
@@ -44,7 +49,7 @@ def differing_clocks(now: ClusterView, before: ClusterView | None) -> Iterator[F
     def support(address: str) -> tuple[int, bool]:
         """Return how many clocks agree with this node's, and whether the node wins a tie."""
         agreeing = [ms for ms in offsets.values() if abs(ms - offsets[address]) <= TOLERANCE_MS]
-        return len(agreeing), address == now.contact
+        return len(agreeing), address == now.contact  # the leader, if there is one
 
     reference = max(offsets, key=support, default="")  # the node whose clock counts as right
     for address, offset_ms in offsets.items():
@@ -61,7 +66,8 @@ def differing_clocks(now: ClusterView, before: ClusterView | None) -> Iterator[F
                 address=address,
             )
     for address in now.look.found:
-        if has_expired_on(address, now):  # so it returns no statistics
+        # A node that refuses the token returns no statistics, so it is missing from `offsets`.
+        if has_expired_on(address, now):
             yield Finding(
                 "clock_differs",
                 f"the clock of {address} is ahead of the leader's: it "
@@ -80,6 +86,7 @@ def expiring_tokens(now: ClusterView, before: ClusterView | None) -> Iterator[Fi
     left_ms: dict[str, int] = {}  # the time until each token expires, by name
     count = 0  # the number of expiring tokens, including those that the nodes do not name
     for node in now.look.statistics.values():
+        # Find the time of this node's reply: by the leader's clock, or else by the node's own.
         if leader_offset_ms is None or node.received_s is None:
             unix_ms = node.numbers.get("unix_ms", 0)
         else:

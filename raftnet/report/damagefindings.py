@@ -1,4 +1,8 @@
-"""Findings about damaged pages and files: a repair that runs, cannot finish, or has finished."""
+"""Findings about damaged pages and files: a repair that runs, cannot finish, or has finished.
+
+A *page* is a block on disk with the bodies of up to 256 messages. `now` is the polled cluster,
+and `before`, an earlier poll, is not needed here. A finding with `wrong=False` is only a note.
+"""
 
 from collections.abc import Iterator
 
@@ -21,7 +25,7 @@ def nodes_with(now: ClusterView, name: str) -> dict[str, int]:
 def damaged_pages(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
     """Report each member that has found damaged pages since its start."""
     stuck = nodes_with(now, "repair_stuck")
-    damaged = nodes_with(now, "damaged_pages")
+    damaged = nodes_with(now, "damaged_pages")  # the pages that are not repaired yet
     for address in stuck:
         yield Finding(
             "repair_stuck",
@@ -51,8 +55,9 @@ def damaged_pages(now: ClusterView, before: ClusterView | None) -> Iterator[Find
 
 
 def damaged_files(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
-    """Report each member that has found other damaged files since its start."""
-    damaged = nodes_with(now, "damaged_files")
+    """Report each member that has found a damaged file, such as a log or snapshot, since its start.
+    Damaged pages are reported separately."""
+    damaged = nodes_with(now, "damaged_files")  # the files that are not replaced yet
     for address, count in nodes_with(now, "damaged_files_found").items():
         if address in damaged:
             yield Finding(

@@ -1,6 +1,9 @@
 """The finding of `why` about a disk that has little free space, whichever program has filled it.
 
 findings.py reports the disks that are full, or too small for a snapshot of the cluster's data.
+
+`now` is the polled cluster, and `now.look` has each node's answers by the address that was asked.
+`before`, an earlier poll, is not needed here.
 """
 
 import math
@@ -60,12 +63,14 @@ def _low_disk_text(node: Statistics) -> str:
 
 
 def helpful_bytes(now: ClusterView) -> float | None:
-    """Return how much data is worth deleting to gain disk space, or None if no disk lacks space."""
+    """Return the least amount of data that is worth deleting to gain disk space, or None if no disk
+    lacks space. That amount is a small share of the free space that a short disk should have."""
     # Collect the free space that each short disk should have.
     wanted: list[float] = list(_snapshot_needs(now).values())
     wanted += [_wanted_free_bytes(node) for node in nodes_low_on_disk(now).values()]
     for limits in now.look.limits.values():
         near = near_limits(limits, leads=True, is_disk_full=False)
+        # A disk that is nearly at its limit counts with the size of the node's own files.
         wanted += [limit.used for limit in near if limit.name == DISK]
     if wanted:
         return _HELPFUL_SHARE * min(wanted)
@@ -75,11 +80,11 @@ def helpful_bytes(now: ClusterView) -> float | None:
 
 
 def _snapshot_needs(now: ClusterView) -> dict[str, int]:
-    """Return the space that a snapshot needs, by the address of the node whose disk the leader
-    finds too small."""
+    """Return {address: bytes that snapshots need} for a node whose disk has too little room for
+    them, according to the leader. The result is empty if there is no such node, or no leader."""
     if now.leader is None:
         return {}
-    leader = now.look.statistics.get(now.server)
+    leader = now.look.statistics.get(now.server)  # `server` is the leader's address
     if leader is None:
         return {}
     return {

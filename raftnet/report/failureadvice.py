@@ -1,5 +1,10 @@
 """The advice of `why` about a failing task. A pause stops every job of a queue, so `why` advises it
-only if the queue fails as a whole."""
+only if the queue fails as a whole.
+
+*Figures* are the statistics that worker pools publish about their tasks. A task's `periods` count
+its attempts and failures, each for a few seconds. `failing(periods)` is None unless most recent
+attempts have failed. `option` is the command-line option that selects the queue.
+"""
 
 from raftnet.client.values.checks import to_bytes
 from raftnet.client.values.poolfigures import Figures, TaskFigures, failing
@@ -31,13 +36,15 @@ def _celery_advice(option: str, tasks: list[TaskFigures]) -> str:
 
 
 def _fail_as_a_whole(tasks: list[TaskFigures]) -> bool:
-    """Return whether most attempts of a queue's tasks fail, in several jobs, and no task works."""
+    """Return whether a queue fails as a whole: none of its tasks works, most attempts fail, and the
+    failures come from several different jobs."""
     combined = TaskFigures()
     for task in tasks:
         if _is_working(task):
             return False
         combined.add(task)
-    # Pools of 0.2.0 publish no ids.
+    # A few jobs that keep failing may only have bad arguments. Pools of version 0.2.0 publish no
+    # job ids, so this check is skipped for them.
     if combined.failed_ids and len(set(combined.failed_ids)) < _JOBS_MIN:
         return False
     return failing(combined.periods) is not None

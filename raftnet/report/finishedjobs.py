@@ -1,4 +1,8 @@
-"""The records of a queue's history as JSON and sentences, for `inspect` and the dashboard."""
+"""The records of a queue's history as JSON and sentences, for `inspect` and the dashboard.
+
+A queue's *history* has a *record* for each finished job, if its worker pools keep one. The record
+of a workflow also lists the workflow's *steps*.
+"""
 
 from raftnet.client.calls.historysearch import Period
 from raftnet.client.values.history import MESSAGE_BYTES, Record
@@ -36,7 +40,8 @@ def record_object(record: Record) -> Object:
 
 
 def step_rows(record: Record) -> list[Step]:
-    """Return a record's steps in the form that the steps of an unfinished workflow have."""
+    """Return a record's steps as dicts, with the same keys as the steps of a running workflow.
+    There the number of a step's child jobs is called `count`."""
     rows = []
     for step in record.steps:
         row = step._asdict()
@@ -48,7 +53,8 @@ def step_rows(record: Record) -> list[Step]:
 
 
 def period_text(period: Period | None, now: float) -> str:
-    """Return how far back a history goes, as the end of a sentence about it."""
+    """Return how far back a history goes, to complete a sentence that starts with "the history".
+    `period` is None if the history has no records."""
     if period is None:
         return "is off or empty: to record finished jobs, run the pools with --history 7d"
     return (
@@ -57,7 +63,8 @@ def period_text(period: Period | None, now: float) -> str:
 
 
 def searched_text(find: str) -> str:
-    """Return what a search for this text can find, as the end of a sentence about a history."""
+    """Return a text that tells the user what a search for `find` covers. It is the end of a
+    sentence about the search of a history."""
     text = (
         f"covers only the first {MESSAGE_BYTES} bytes of each message, the task's name and the "
         "start of the failure reason"

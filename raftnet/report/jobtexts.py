@@ -1,4 +1,9 @@
-"""The sentences about a job and its workflow, for `inspect --id` and the dashboard."""
+"""The sentences about a job and its workflow, for `inspect --id` and the dashboard.
+
+A *workflow* is a job that runs in *steps*. A step may wait: for a time (its `kind` is "sleep"), for
+an event ("receive"), or for its *children*, the jobs that it has started ("gather"). A step's
+`until` is the end of its wait. Like `now`, it is a Unix time.
+"""
 
 from typing import Any
 
@@ -67,18 +72,19 @@ def step_text(step: Step, now: float) -> str:
 
 
 def status_text(message: Listed | None, now_ms: int, details: Details, now: float) -> str:
-    """Return the state of a job as the end of a sentence that starts with "job 7"."""
+    """Return the state of a job, to complete a sentence that starts with "job 7". `message` is None
+    if the job has left its queue. `now_ms` is the cluster's replicated time."""
     if message is None:
         return {
             "done": "is done",
             "failed": "has failed",
             "pending": "is pending, but its message has just moved",
         }.get(details.outcome.state, "is not in this queue, and has no stored result")
-    if message.origin:
+    if message.origin:  # only a dead letter has a queue of origin
         return "has failed, and is a dead letter"
     if details.is_held:
         return "is held: its database transaction is still open, or was rolled back"
-    if details.unstarted:
+    if details.unstarted:  # a worker could not start the job, and gave it back
         return details.unstarted.text
     if message.waiting and details.steps:
         return waits_text([step for step in details.steps if step["state"] == "waiting"], now)

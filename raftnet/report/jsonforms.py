@@ -2,6 +2,9 @@
 
 Bytes become a string. If they are not UTF-8, the string has \\xNN for the invalid bytes, and a
 second field has all bytes in base64. Times are in seconds or milliseconds, as their names say.
+
+`now_ms` is the cluster's replicated time, the clock of all timestamps of messages and leases. A
+lease's `delivery` identifies it, while `deliveries` counts the attempts of its message.
 """
 
 import base64
@@ -60,9 +63,10 @@ def printable(data: bytes) -> str:
 
 
 def text_object(name: str, data: bytes) -> Object:
-    """Return the bytes as a field `name`, plus a base64 field if they are not UTF-8."""
+    """Return the bytes as a field `name`. If they are not UTF-8, add the exact bytes in the field
+    NAME_base64, which is called just `base64` if `name` is "text"."""
     fields = {name: printable(data)}
-    if to_bytes(fields[name]) != data:
+    if to_bytes(fields[name]) != data:  # invalid bytes were replaced by escapes
         base64_name = f"{name}_base64"
         if name == "text":
             base64_name = "base64"
@@ -150,8 +154,9 @@ def description_object(name: str, found: Description) -> Object:
     numbers = found._asdict()
     settings = numbers.pop("settings")
     bound = None
-    if found.bound:
+    if found.bound:  # the limit that is holding back ready messages
         bound = describe_number(Bound, found.bound)
+    # `behind`, `groups`, `subscribers` and `bound` are plain attributes, which `_asdict` omits.
     return (
         {"queue": printable(to_bytes(name))}
         | numbers
@@ -166,7 +171,8 @@ def description_object(name: str, found: Description) -> Object:
 
 
 def settings_object(settings: dict[int, int | bytes], queue: str) -> Object:
-    """Return the settings by name. `dead_letter` is the queue in effect, or None."""
+    """Return a queue's settings by name instead of by number. `dead_letter` names the queue that
+    gets its dead letters, even if that is the default. It is None if there is no such queue."""
     by_name: Object = {}
     for setting, value in sorted(settings.items()):
         shown: object = value
@@ -227,7 +233,8 @@ def inspected_object(message: Inspected, now_ms: int) -> Object:
 
 
 def history_object(message: Inspected, now_ms: int) -> Object:
-    """Return the fields `origin`, which is None unless it is a dead letter, and `history`."""
+    """Return the fields `origin` and `history`. `origin` is the queue that a dead letter came from,
+    and None for other messages. `history` lists events such as failed attempts."""
     origin = None
     if message.origin:
         origin = printable(message.origin)
@@ -251,11 +258,12 @@ def history_object(message: Inspected, now_ms: int) -> Object:
 
 
 def _state_object(message: Inspected, now_ms: int) -> Object:
-    """Return the fields that only a listing by state, id or text has."""
+    """Return the fields about a message's state. Only a `Listed` message, which comes from a
+    listing by state, id or text, has them. For any other the result is empty."""
     if not isinstance(message, Listed):
         return {}
     lease = None
-    if message.delivery:
+    if message.delivery:  # 0 unless the message is leased
         lease = lease_object(
             LeaseUnderWay(
                 message.id,
@@ -285,7 +293,7 @@ def id_outcome_objects(outcomes: IdOutcomes) -> list[Object]:
 
 
 def reason_name(event: Event) -> str:
-    """Return the name of an event's reason, even if that reason is newer than this program."""
+    """Return the name of an event's reason, or "reason N" if this version does not know it."""
     try:
         return Reason(event.reason).name.lower()
     except ValueError:
@@ -314,21 +322,23 @@ def item_object(key: bytes, found: KvItem | None, left_ms: int | None, index: in
 
 
 def watched_object(event: watching.Event) -> Object:
-    """Convert an event of a watch."""
+    """Convert an event of a watch: a key was put or deleted, a queue's size has changed (SIZE), or
+    changes were missed (GONE)."""
     fields: Object = {"index": event.index, "type": event.type}
     if event.type == watching.SIZE:
+        ready = event.version  # a size event uses this field for the ready messages
         leased, delayed, size_bytes = event.sizes
         return (
             fields
             | text_object("queue", event.name)
-            | {"ready": event.version, "leased": leased, "delayed": delayed, "bytes": size_bytes}
+            | {"ready": ready, "leased": leased, "delayed": delayed, "bytes": size_bytes}
         )
     fields |= text_object("key", event.name)
     if event.type != watching.GONE:
         fields["version"] = event.version
     if event.type == watching.PUT:
         fields |= text_object("value", event.value)
-    if event.listed:
+    if event.listed:  # part of a listing of the current keys, not a change
         fields["listed"] = True
     return fields
 
@@ -337,7 +347,8 @@ def watched_object(event: watching.Event) -> Object:
 
 
 def outcome_object(outcome: Any) -> Object:
-    """Convert the result of one operation of a transaction."""
+    """Convert the result of one operation of a transaction. Only the result's type tells which kind
+    of operation it was."""
     if isinstance(outcome, QueueSize):
         return {"size": outcome.messages, "bytes": outcome.bytes}
     if isinstance(outcome, KvItem):

@@ -4,6 +4,12 @@ keys or deduplication ids are short. A small user of a resource is not reported.
 The names come from the leader's scans (node/serving/largestqueues.py, largestkeys.py), which a
 token with a prefix cannot request. An older leader ranks no keys. If it does not rank its queues
 either, those in its reply are compared by the size of their messages.
+
+The leader's statistics have tables, which `rows(name)` returns as {row name: {column: number}}. The
+table LARGEST has a row for each of the largest queues. Each of the KEY_TABLES covers one kind of
+key, with a row for each of its largest prefixes, and its total in the row b"".
+
+`now` is the polled cluster, `now.look` has the nodes' answers, and `before` is an earlier poll.
 """
 
 import math
@@ -63,7 +69,8 @@ KEY_ADVICE = {kind: advice.replace("{}", "PREFIX") for kind, _, advice in _KEYS.
 
 
 def key_count(told: Statistics) -> int:
-    """Return the number of keys in the cluster, according to a node's statistics."""
+    """Return the number of keys in the cluster. A node's statistics (`told`) report it as the used
+    part of the limit `keys_max`."""
     return sum(limit.used for limit in told.limits if limit.name == "keys_max")
 
 
@@ -71,7 +78,7 @@ def largest_queues(now: ClusterView, before: ClusterView | None) -> Iterator[Fin
     """Report the queues and keys that use the most of each resource that is short."""
     if now.leader is None:
         return
-    leader = now.look.statistics.get(now.server)
+    leader = now.look.statistics.get(now.server)  # `server` is the leader's address
     if leader is None:
         return
     near = _near_limit_names(now)
@@ -85,8 +92,9 @@ def largest_queues(now: ClusterView, before: ClusterView | None) -> Iterator[Fin
     most_ids = _ranked(leader, LARGEST, "dedup_ids")
     id_bytes = DEDUP_ID_BYTES * sum(count for count, _ in most_ids)
 
-    # Each resource that is short sets a threshold, below which a user is not worth reporting. Keys
-    # use all three resources, so the lowest threshold applies to them.
+    # Three resources may be short: the number of keys, memory, and disk space. Each sets a
+    # threshold in bytes, below which a user of it is not worth reporting. Keys use all three, so
+    # the lowest threshold applies to them.
     users: list[tuple[int, Iterator[Finding]]] = []  # (bytes used, findings)
     key_threshold = math.inf
     if "keys_max" in near:
@@ -100,7 +108,7 @@ def largest_queues(now: ClusterView, before: ClusterView | None) -> Iterator[Fin
             _SHARE_OF_USED * min(use.used for use in now.look.memory.values()),
         )
         key_threshold = min(key_threshold, threshold)
-        queue_bytes = message_bytes + key_bytes[PENDING_KEYS]
+        queue_bytes = message_bytes + key_bytes[PENDING_KEYS]  # with the keys of pending jobs
         if queue_bytes >= threshold:
             users.append((queue_bytes, _queues_finding(leader, "memory_bytes", "memory")))
         if id_bytes >= threshold:
@@ -134,7 +142,8 @@ def _near_limit_names(now: ClusterView) -> set[str]:
 
 
 def _dedup_ids_finding(ranked: list[tuple[int, bytes]]) -> Finding:
-    """Return the finding about the queues with the most deduplication ids."""
+    """Return the finding about the queues with the most deduplication ids. `ranked` has pairs
+    (number of ids, queue), the highest first."""
     named = ", ".join(f"{shown_name(name)} ({count:,})" for count, name in ranked)
     _, first_queue = ranked[0]
     return Finding(
@@ -156,7 +165,9 @@ def _message_bytes(leader: Statistics) -> int:
     count = sum(sums.get(state) or 0 for state in ("ready", "leased", "delayed", "behind"))
     total = MESSAGE_BYTES * count
     if not largest:
-        return total + (sums.get("held_bytes") or 0)
+        return total + (sums.get("held_bytes") or 0)  # the size of all bodies
+    # A row's `memory_bytes` includes the overhead, which `total` already has, and the queue's
+    # deduplication ids, which are not messages.
     for row in largest:
         overhead = MESSAGE_BYTES * (row.get("messages") or 0)
         id_bytes = DEDUP_ID_BYTES * (row.get("dedup_ids") or 0)
@@ -172,14 +183,16 @@ def _keys_finding(leader: Statistics, table: str) -> Iterator[Finding]:
     total = sizes.pop(b"")  # the row without a name has the table's total
     prefix_texts = []
     for prefix, size in sizes.items():
+        # Leave out a prefix that is much smaller than the largest one.
         if size >= _SHARE_OF_DATA * max(sizes.values()):
             keys = counted(rows[prefix].get("keys") or 0, "key")
             prefix_texts.append(f"{shown_name(prefix)} ({readable_size(size)}, {keys})")
     named = ", ".join(prefix_texts)
+    largest_prefix = next(iter(sizes), None)
     yield Finding(
         key_kind,
         f"{subject} use about {readable_size(total)} of memory; the largest prefixes: {named}",
-        advice.replace("{}", _prefix_argument(next(iter(sizes), None))),
+        advice.replace("{}", _prefix_argument(largest_prefix)),
         wrong=False,
     )
 

@@ -1,8 +1,10 @@
-"""The findings of `why` about queues: losses, dead letters, no consumer, a long job, a pause.
+"""The findings of the command `why` about queues: losses, dead letters, no consumer, a long job, a
+pause. None is marked as `wrong`, because the cluster itself works.
 
-They are notes, never `wrong`: the cluster itself works. The leader finds them while it scans its
-queues (node/serving/queuenotes.py). Older nodes do not, and a token with a prefix cannot read
-statistics.
+While the leader scans its queues, it writes a *note* about each queue with such a problem
+(node/serving/queuenotes.py). The notes arrive in its statistics. Older nodes write none, and a
+token with a prefix cannot read statistics. In a note about dead letters, `queue` is the dead-letter
+queue and `origin` the queue that they came from. In other notes `origin` is empty.
 """
 
 from collections import Counter
@@ -44,14 +46,15 @@ def notes_of(view: ClusterView) -> list[QueueNote]:
     """Return the leader's notes, the most important first."""
     if view.leader is None:
         return []
-    statistics = view.look.statistics.get(view.server)
+    statistics = view.look.statistics.get(view.server)  # `server` is the leader's address
     if statistics is None:
         return []
     return notes_in(statistics)
 
 
 def queue_notes(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
-    """Report each queue that the leader names, and how many more have the same note."""
+    """Yield a finding for each of the leader's notes. The leader names only some queues of each
+    kind, so the last finding of a kind also says how many more there are."""
     notes = notes_of(now)
     named_count = Counter(note.kind for note in notes)
     last_of_kind = {note.kind: note for note in notes}
@@ -60,6 +63,7 @@ def queue_notes(now: ClusterView, before: ClusterView | None) -> Iterator[Findin
             f"the queue {shown_name(note.origin or note.queue)} {_PROBLEMS[note.kind]}: "
             f"{facts(note)}"
         )
+        # `note.queues` counts all queues with this problem, including those without a note.
         unnamed = note.queues - named_count[note.kind]
         if note is last_of_kind[note.kind] and unnamed > 0:
             text += f"; the same applies to {counted(unnamed, 'more queue')}"
@@ -100,7 +104,8 @@ def loss_advice(note: QueueNote) -> str:
 
 
 def _advice(note: QueueNote) -> str:
-    """Return what to do about a note. Commands are left out if they cannot name the queue."""
+    """Return what to do about a note. Commands are left out if the queue's name cannot be written
+    on a command line."""
     if note.kind == NoteKind.LOSING_MESSAGES:
         return loss_advice(note)
     option = queue_option(note.queue)
@@ -116,6 +121,7 @@ def _advice(note: QueueNote) -> str:
         if option:
             return f"Start a consumer, or show the messages with `inspect {option}`"
         return "Start a consumer"
+    # The remaining kind is LONG_JOB.
     advice = "If the consumer is stuck, stop it, and the job is retried when its lease expires"
     if option:
         advice += f". Show the job with `inspect {option} --id {note.message_id}`"

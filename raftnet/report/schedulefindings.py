@@ -2,6 +2,9 @@
 
 Only the leader knows its clock, its zones and why a tick was refused, so it names the stuck
 schedules in its statistics. Older nodes do not, and a token with a prefix cannot read statistics.
+
+A *tick* is one due time of a schedule. `now` is the polled cluster, and `now.server` the address at
+which its leader was asked. `before`, an earlier poll, is not needed here.
 """
 
 from collections import Counter
@@ -14,8 +17,8 @@ from raftnet.wire.stuckschedules import DELAYS, TABLE, TEXTS, Problem
 
 
 def stuck_schedules(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
-    """Report the schedules that are late, that the leader cannot plan, or that are planned too far
-    ahead."""
+    """Report the schedules that are late, whose next tick the leader cannot compute, or whose next
+    tick is too far ahead. The leader's table has a row for each, with its `problem`."""
     if now.leader is None or now.server not in now.look.statistics:
         return
     rows = now.look.statistics[now.server].rows(TABLE)
@@ -26,7 +29,7 @@ def stuck_schedules(now: ClusterView, before: ClusterView | None) -> Iterator[Fi
                 continue
             cause, advice = TEXTS[problem]
             span = duration(1000 * (row.get("seconds") or 0))
-            if problem in DELAYS:
+            if problem in DELAYS:  # a problem that can end by itself, such as a full queue
                 kind = "late"
                 state = f"is {span} late"
             else:

@@ -1,4 +1,8 @@
-"""The task and the arguments of a call, read from the start of its message."""
+"""The task and the arguments of a call, read from the start of its message.
+
+A *call* of a task is stored as JSON with the fields `task`, `args` and `kwargs`, or in Celery's
+format. A *preview* is the first bytes of a message.
+"""
 
 import json
 import re
@@ -23,7 +27,7 @@ class StoredCall(NamedTuple):
 
 def stored_call(preview: bytes) -> StoredCall:
     """Return the call in a message, or in its first bytes."""
-    if preview.startswith(MARK):
+    if preview.startswith(MARK):  # SQS attributes precede the body
         preview = unwrap(preview).body
     celery = celery_call(preview)
     if celery is not None:

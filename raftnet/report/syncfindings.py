@@ -1,8 +1,9 @@
-"""The finding of `why` about slow disk syncs.
+"""The finding of the command `why` about slow disk syncs.
 
-A node counts its syncs since its start. A reader that has earlier counts, as the web process does,
-subtracts them, so its finding is about the last few minutes. `why` has none, so it also
-compares its two looks: a node that has run for long hides new slow syncs among its old ones.
+A node counts its syncs since its start, so on a node that has run for long, the old syncs hide new
+slow ones. The web process therefore subtracts a *baseline*, the node's statistics of a few minutes
+ago. The command has no baseline, so it also compares its two polls of the nodes: `now`, and
+`before` from a moment earlier. Their `look` has the nodes' answers, by the address that was asked.
 """
 
 from collections.abc import Iterator
@@ -53,9 +54,10 @@ def slow_syncs(now: ClusterView, before: ClusterView | None) -> Iterator[Finding
 
 
 def _slow_span(asked_address: str, now: ClusterView, before: ClusterView | None) -> _Syncs | None:
-    """Return a node's syncs in a span in which too many were slow, or None. The span starts at the
-    node's baseline. Without a baseline it starts at the node's start, or else at the earlier
-    look."""
+    """Return a node's counts of syncs if too many of them were slow, or else None.
+
+    With a baseline, only the syncs since then are checked. Without one, all syncs since the node's
+    start are checked first, and then those since the poll `before`."""
     current = now.look.statistics[asked_address]
     baseline = now.look.baselines.get(asked_address)
     syncs = _syncs_since(baseline, current)
@@ -70,7 +72,8 @@ def _slow_span(asked_address: str, now: ClusterView, before: ClusterView | None)
 
 
 def _syncs_since(baseline: Statistics | None, current: Statistics) -> _Syncs:
-    """Return the syncs since the baseline, or since the node's start if that is later."""
+    """Return the syncs since the baseline. If there is none, or if the node has restarted since,
+    return the syncs since its start. `starts` counts a node's starts."""
     syncs = _syncs_since_start(current)
     if baseline is None or baseline.numbers.get("starts") != current.numbers.get("starts"):
         return syncs
@@ -81,7 +84,7 @@ def _syncs_since(baseline: Statistics | None, current: Statistics) -> _Syncs:
 
 
 def _syncs_since_start(current: Statistics) -> _Syncs:
-    row = current.rows(DURATIONS).get(b"disk_sync", {})
+    row = current.rows(DURATIONS).get(b"disk_sync", {})  # a cumulative histogram
     total = row.get("count") or 0
     quick = row.get(f"up_to_{SLOW_MS}_ms") or 0
     return _Syncs(total, total - quick, current.numbers.get("uptime_ms", 0))

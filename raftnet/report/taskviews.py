@@ -2,6 +2,10 @@
 
 *Figures* are the statistics that worker pools publish: one record for each pool and queue, with the
 outcomes and durations of its tasks, and the jobs that are running.
+
+A task's `periods` count its attempts and failures, each for a few seconds. `failing(periods)`
+returns the sum of the recent ones if most of their attempts have failed, or else None. A function
+that returns `Steps` is a generator: it yields each request to the cluster, and receives the reply.
 """
 
 import contextlib
@@ -99,6 +103,7 @@ def add_arguments(rows: list[Object]) -> Steps[None]:
     # List each queue's leased messages, and then look up by id the jobs that those listings missed.
     running_counts = Counter(row["queue"] for row in rows)
     for queue, running in running_counts.items():
+        # A pool may have leased jobs that it has not started yet, so list some more.
         leased = yield from _leased(queue, running + _PREFETCHED)
         fill_in(queue, leased)
     missed = [row for row in rows if row["arguments"] is None]
@@ -128,7 +133,7 @@ def _leased(queue: str, limit: int, id: int | None = None) -> Steps[list[Listed]
 def missing(figures: Figures) -> list[str]:
     """Return a sentence for each reason why the figures may be incomplete."""
     pools = figures.pools()
-    texts = list(figures.gaps)
+    texts = list(figures.gaps)  # sentences about the figures that could not be read
     silent = [pool.name for pool in pools if pool.state == "silent"]
     if silent:
         texts.append(
@@ -183,8 +188,11 @@ class Failure(NamedTuple):
 
 
 def failures(figures: Figures | None) -> list[Failure]:
-    """Return the worst failures. If a queue fails as a whole, it takes the place of its tasks,
-    unless exactly one task fails and that task has a name."""
+    """Return the failing tasks, those with the most failed attempts first.
+
+    If most attempts of a whole queue fail, one failure for the queue replaces those of its tasks.
+    The exception is a queue with just one failing task whose name is known, since that name says
+    more."""
     if not figures:
         return []
     queue_totals: dict[bytes, TaskFigures] = {}
@@ -192,13 +200,15 @@ def failures(figures: Figures | None) -> list[Failure]:
     for (queue_name, task_name), task in figures.tasks().items():
         queue = to_bytes(queue_name)
         period = failing(task.periods)
-        task.blocks_ticks = bool(task.blocks_ticks and period)  # reported only for a failing task
+        # That a task's failed job holds up a schedule is reported only while the task is failing.
+        task.blocks_ticks = bool(task.blocks_ticks and period)
         queue_totals.setdefault(queue, TaskFigures()).add(task)
         if period:
             by_queue.setdefault(queue, []).append(Failure(queue, task_name, period, task))
 
     for queue, total in queue_totals.items():
         failed_tasks = by_queue.get(queue, [])
+        # FUNCTION and UNKNOWN are placeholders for a task without a name.
         if len(failed_tasks) == 1 and failed_tasks[0].task not in (FUNCTION, UNKNOWN):
             continue
         period = failing(total.periods)
@@ -213,7 +223,8 @@ def failures(figures: Figures | None) -> list[Failure]:
 
 
 def failing_jobs(now: ClusterView, before: ClusterView | None) -> Iterator[Finding]:
-    """Report the failures as notes, because the cluster itself works."""
+    """Yield a finding of `why` for each failing task or queue of the polled cluster `now`. None is
+    marked as `wrong`, because the cluster itself works."""
     figures = now.look.figures or Figures()
     for failure in failures(figures):
         yield Finding(

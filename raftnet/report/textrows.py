@@ -1,4 +1,9 @@
-"""Converts results to the text rows that `mqclient` prints and `raftnet web` returns."""
+"""Converts results to the text rows that `mqclient` prints and `raftnet web` returns.
+
+A row is a name and a value. With `readable`, the rows are for people and have units. Without it,
+they are for scripts. A queue's `settings` are a dict by setting number, and their rows are named
+after the options of the command `configure`.
+"""
 
 from raftnet.client.values.checks import to_bytes
 from raftnet.client.values.settings import NAMES, TIMES, WORDS
@@ -50,7 +55,9 @@ def _yes_or_no(value: int) -> str:
 
 
 def _added_rows(description: Description, readable: bool) -> list[Row]:
-    """Return the rows about groups, subscribers and limits. Scripts get only the rows in use."""
+    """Return the rows about groups, subscribers and `bound`, the limit that is holding back ready
+    messages. People also get an explanation of each number. Scripts get these rows only if the
+    queue uses the feature."""
     rows: list[Row] = []
     if readable or description.groups:
         rows += [("behind", str(description.behind)), ("groups", str(description.groups))]
@@ -70,15 +77,17 @@ def _added_rows(description: Description, readable: bool) -> list[Row]:
 
 
 def bound_option(bound: int) -> str:
-    """Return the option of `configure` that sets the limit which holds messages back."""
+    """Return the name of the `configure` option for a `Bound`, the kind of limit that is holding
+    back a queue's ready messages."""
     if bound == Bound.LEASED_MAX:
         return "max-leased"
     return describe_number(Bound, bound)
 
 
 def settings_for_scripts(settings: dict[int, int | bytes]) -> dict[int, int | bytes]:
-    """Drop the settings of groups and limits that have their defaults. Otherwise a script that
-    runs `grep leased` on the rows of any queue would also find max-leased."""
+    """Return the settings without those of groups, limits and pausing that have their defaults.
+    Otherwise a script that runs `grep leased` on the rows of any queue would also find max-leased.
+    These settings are GROUP_LIMIT and all with higher numbers."""
     return {
         setting: value
         for setting, value in settings.items()
@@ -93,7 +102,7 @@ def setting_rows(settings: dict[int, int | bytes], queue: str, readable: bool = 
     """
     rows: list[Row] = []
     for setting, value in sorted(settings.items()):
-        option = _OPTIONS[setting - 1]
+        option = _OPTIONS[setting - 1]  # settings are numbered from 1
         if isinstance(value, bytes):  # only DEAD_LETTER is bytes
             rows.append((option, value or _default_dead_letter_text(queue)))
         else:
@@ -110,7 +119,7 @@ def _default_dead_letter_text(queue: str) -> bytes:
 
 def _number_text(setting: int, option: str, value: int, readable: bool) -> str:
     """Return the value of a numeric setting as its option of `configure` takes it."""
-    if option in WORDS:
+    if option in WORDS:  # the value is one of a few words, and is stored as a number
         return next(word for word, number in WORDS[option].items() if number == value)
     if setting in TIMES:
         if readable:
