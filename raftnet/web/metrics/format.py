@@ -28,7 +28,8 @@ Sample = tuple[str, Number | Buckets]  # the labels, formatted by pairs(), and t
 
 
 def label_of(name: bytes) -> str:
-    """Return a name as the value of a label."""
+    """Return a name as the value of a label. Bytes that are not UTF-8 become \\xNN. If the result
+    contains \\x, the name's own backslashes are doubled, so that no two names get one label."""
     text = name.decode("utf-8", "backslashreplace")
     if "\\x" not in text:
         return text
@@ -51,7 +52,8 @@ def _escaped(value: str) -> str:
 
 
 def lines(name: str, samples: Iterable[Sample]) -> Iterator[str]:
-    """Yield the lines of a metric's samples: one for a number, and several for a histogram."""
+    """Yield the lines of a metric's samples: one for a number, and several for a histogram. A
+    histogram's `times` is its number of observations."""
     for labels, value in samples:
         if isinstance(value, Buckets):
             edges = [f"{edge:g}" for edge in value.edges]

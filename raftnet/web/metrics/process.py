@@ -11,7 +11,7 @@ _MAX_FDS = re.compile(r"^Max open files +(\d+)", re.MULTILINE)
 def resident_memory_bytes() -> int | None:
     """Return the size of the process's resident memory."""
     try:
-        pages = int((_PROC / "statm").read_text().split()[1])
+        pages = int((_PROC / "statm").read_text().split()[1])  # the second field is the RSS
     except (OSError, ValueError, IndexError):
         return None
     return pages * os.sysconf("SC_PAGE_SIZE")

@@ -1,15 +1,17 @@
 """Counters of queues that never jump or fall, so that a scraper can compute rates from them.
 
-Each node counts for itself, from its own start. So the next leader may report other numbers, and
-`rate()` would take the difference for messages. A scrape labels only some queues by name (the
-*named* queues), and sums all others as the *rest*. That sum would jump too, whenever one of its
-queues becomes a named one.
+A scrape labels only some queues by name (the *named* queues), and sums all others as the *rest*.
+The leader's raw counters could jump for two reasons. Each node counts from its own start, so the
+next leader may report other numbers. And the rest loses a queue's counts when that queue becomes
+named. Prometheus would mistake either jump for messages.
 
-So a counter rises only by the events that certainly happened between two scrapes. The events of a
-queue count only in the rest while the queue is not named. Nodes that have counted since the cluster
-began have the same numbers, and are treated as one source. The counters of any other node are shown
-from 0, so that a restart of the web process causes no jump either. The exception is a node that has
-been the leader ever since it started.
+So a shown counter rises only by the events that certainly happened between two scrapes. It is the
+raw counter minus an *offset*, which absorbs every other change.
+
+Two replies can be compared if they have the same *source*: the same run of the same node. All nodes
+that have counted since the cluster began have the same numbers, and are one source, WHOLE_HISTORY.
+The counters of any other node are shown from 0, so that a restart of the web process causes no jump
+either. The exception is a node that has been the leader ever since it started.
 """
 
 from collections.abc import Mapping
@@ -65,6 +67,7 @@ class Rising:
         source = source_of(leader)
         is_same_source = source == self._source
         self._source = source
+        # `leader_changes` is 1 on a node that has seen no leader but itself.
         needs_no_offset = source == WHOLE_HISTORY or leader.numbers.get("leader_changes", 0) <= 1
         self._scrape += 1
 
@@ -72,33 +75,34 @@ class Rising:
         named_events = _ZEROS  # the new events of named queues, which the rest must not count
         for name, queue in queues.items():
             raw = tuple([getattr(queue, column) or 0 for column in COUNTED])
-            known = self._known.get(name)
-            if known is None:
+            previous = self._known.get(name)
+            if previous is None:
                 if is_same_source and self._named_all_queues:  # the queue is new
                     offset = _ZEROS
                     named_events = _sum(named_events, raw)
                 elif needs_no_offset:
                     offset = _ZEROS
-                else:
+                else:  # show the counters from 0
                     offset = raw
             else:
-                change = _difference(raw, known.raw)
-                was_named_last_time = known.scrape == self._scrape - 1
+                change = _difference(raw, previous.raw)
+                was_named_last_time = previous.scrape == self._scrape - 1
                 # A counter has fallen if the node had forgotten the queue in the meantime.
-                if is_same_source and was_named_last_time and all(map(ge, raw, known.raw)):
-                    offset = known.offset
+                if is_same_source and was_named_last_time and all(map(ge, raw, previous.raw)):
+                    offset = previous.offset
                     named_events = _sum(named_events, change)
                 else:  # continue from the values that were shown last
-                    offset = _sum(known.offset, change)
+                    offset = _sum(previous.offset, change)
             self._known[name] = _Known(raw, offset, self._scrape)
             shown[name] = _difference(raw, offset)
 
+        # The rest gets the new events of all queues, minus those of the named queues.
         totals = tuple([sums.get(column) or 0 for column in COUNTED])
         if is_same_source:
             totals = tuple(map(max, totals, self._totals))  # the node may be a moment behind
             all_events = _difference(totals, self._totals)
             self._rest = _sum(self._rest, _difference(all_events, named_events))
-        elif self._scrape == 1 and needs_no_offset:
+        elif self._scrape == 1 and needs_no_offset:  # the first scrape can show raw values
             for counters in shown.values():
                 named_events = _sum(named_events, counters)
             self._rest = _difference(totals, named_events)

@@ -1,9 +1,9 @@
-"""Answers a scrape: asks the observer, and formats all metrics.
+"""Answers a scrape of Prometheus: has the observer poll the nodes, and formats all metrics.
 
-The fullest queues are labelled by name. The rest are summed under the empty name, which no queue
-has. Celery's reply queues are left out, because each health check would start new series. An
-unreachable node has no samples, and does not fail the scrape. Work that is slow with many queues
-runs in a thread, off the event loop.
+The fullest queues are labelled by name (the *named* queues). The *rest* are summed under the empty
+name, which no queue has. Celery's reply queues are left out, because each health check would start
+new series. An unreachable node has no samples, and does not fail the scrape. Work that is slow with
+many queues runs in a thread, off the event loop.
 """
 
 import asyncio
@@ -35,10 +35,11 @@ class Scraper:
         self._all_queues_lock = asyncio.Lock()  # one scrape of all queues at a time
 
     async def text(self, with_all_queues: bool) -> Iterator[str]:
-        """Return the metrics text in pieces."""
+        """Poll the nodes, and return the metrics text in pieces. With `with_all_queues`, every
+        queue is labelled by name, and not only the fullest ones."""
         report = await self._observer.look()
-        leader = report.leader
-        queues = report.queues
+        leader = report.leader  # the leader's statistics
+        queues = report.queues  # the counters of the fullest queues, and the sums of all
         rows: list[tuple[str, QueueStatistics]] = []
         if leader is not None and queues is not None:
             if with_all_queues:
@@ -47,7 +48,7 @@ class Scraper:
                     rows = await asyncio.to_thread(_rows, self._all, leader, named, queues.sums)
             else:
                 rows = _rows(self._fullest, leader, queues.queues, queues.sums)
-        # A node may have been asked at two addresses.
+        # `told` has the statistics by the address that was asked, and a node may have two of those.
         nodes = {statistics.address: statistics for statistics in report.told.values()}
         scrape = Scrape(
             nodes=list(nodes.values()),
@@ -72,13 +73,14 @@ def _rows(
     replies = {name: queue for name, queue in named.items() if is_celery_replies(to_bytes(name))}
     named = {name: queue for name, queue in named.items() if name not in replies}
     sums = sums_without(sums, replies.values())
+    # Replace the leader's raw counters by ones that never jump or fall.
     counters, rest_counters = rising.take(leader, named, sums)
 
     rows = []
     for name, queue in named.items():
         label = pairs(queue=label_of(name.encode("utf-8", "surrogateescape")))
         columns = queue.columns() | dict(zip(COUNTED, counters[name], strict=True))
-        rows.append((label, queue.of(name, columns)))
+        rows.append((label, QueueStatistics.of(name, columns)))
 
     rest = {}
     for column in _GAUGES:

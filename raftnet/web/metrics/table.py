@@ -4,6 +4,9 @@ The names follow prometheus.io/docs/practices/naming: units are base units, coun
 and no label has an unbounded set of values, such as ids, clients or keys. A value that a node does
 not report has no sample. The manual has the same table (monitoring.md, Metrics), and a test
 compares them.
+
+A *sample* is a pair of labels and a value. `pairs` formats labels as `a="1",b="2"`. In the
+functions that define a metric, `kind` is its Prometheus type and `text` its help text.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -84,7 +87,10 @@ def _queue(
     name: str, kind: str, columns: str | dict[str, str], text: str, label: str = "reason"
 ) -> Metric:
     """Define a metric about queues. `columns` names the column of the queue statistics that has the
-    value. If it is a dict, it has a column for each value of the additional label `label`."""
+    value.
+
+    A dict gives each queue several samples, which the additional label `label` tells apart. For
+    example, {"nack": "returned_nack"} shows the column `returned_nack` with reason="nack"."""
     labels: dict[str, tuple[str, ...]] = {"queue": ()}
     if isinstance(columns, str):
         column_by_suffix = {"": columns}
@@ -108,6 +114,7 @@ def _queue(
 
 
 def _by_reason(event: str, *reasons: str) -> dict[str, str]:
+    """Return the column of an event's count for each reason, as in {"ttl": "dropped_ttl"}."""
     return {reason: f"{event}_{reason}" for reason in reasons}
 
 
@@ -127,7 +134,8 @@ def _node(name: str, kind: str, number: str, text: str) -> Metric:
 
 
 def _schedule_late(scrape: Scrape) -> Iterator[Sample]:
-    """Yield the leader's value only: a follower that lags has not seen the newest ticks."""
+    """Yield by how many seconds the most overdue schedule is late. Only the leader's value is used,
+    because a follower that lags has not seen the schedules' newest ticks."""
     for node in scrape.nodes:
         numbers = node.numbers
         if numbers.get("is_leader") and "schedule_late_ms" in numbers:
@@ -210,7 +218,8 @@ def _connections(scrape: Scrape) -> Iterator[Sample]:
 
 
 def _shard(name: str, number: Callable[[View], Number], text: str) -> Metric:
-    """Define a gauge that only a shard has. `number` returns the value from the shard's view."""
+    """Define a gauge that only a shard of a sharded store has. `number` returns the value from the
+    shard's `View`, which is what the shard knows about itself and the store."""
 
     def samples(scrape: Scrape) -> Iterator[Sample]:
         if scrape.view is not None:
@@ -226,7 +235,8 @@ def _round_trip_s(peer: PeerStatistics) -> Number | None:
 
 
 def _move_age_s(view: View) -> Number:
-    """Return the age of the shard's parcel, the slots that it is moving out, or 0 without one."""
+    """Return for how long a shard has been moving data to another shard, or 0 if it is not.
+    `view.parcel` describes the data that it has packed for the move."""
     if not view.parcel:
         return 0
     return (view.now_ms - view.parcel.packed_ms) / _MS

@@ -1,9 +1,12 @@
 """Asking: requests to individual nodes for their status and statistics, each with a short time
 limit.
 
-The nodes are asked concurrently, so silent nodes delay a poll by one time limit, however many there
-are. Later polls wait much less for them. Every other request to a named node ends when that node is
-found to be silent (contact.py).
+A node is *silent* if its answer to a status request is overdue (contact.py). The nodes are asked
+concurrently, so silent nodes delay a poll by one time limit, however many there are. Later polls
+wait much less for them. Any other request to a node fails as soon as that node is found silent.
+
+A cluster's *view* says whether it is a shard of a sharded store: it has the shard's number, or 0,
+and the cluster's copy of the store's map.
 """
 
 import asyncio
@@ -57,10 +60,12 @@ class Asking:
         """Ask the `wanted` nodes for their status, and also every node that their answers name.
 
         Each status, or a text that says why there is none, is put into `found` by address. `heard`
-        is called with the address of each node that gives its status. A cluster's view of its store
-        is read if it is not in `views` yet, and a shard's view each time that its leader
-        answers."""
-        # By address: done when a leader reports that node as unreachable.
+        is called with the address of each node that gives its status.
+
+        This also fills `self.views`. A cluster's view is read once. If the cluster is a shard, its
+        view is read again whenever its leader answers."""
+        # A node's future is completed when a leader reports it as unreachable. That shortens the
+        # wait for the node.
         is_given_up: dict[str, asyncio.Future[None]] = defaultdict(asyncio.Future)
 
         def begin(addresses: list[str]) -> None:
@@ -93,7 +98,7 @@ class Asking:
     async def statistics(self, address: str, queues: int = 0, **page: Any) -> Statistics | str:
         """Return a node's statistics with up to `queues` queues, or a text that says why there are
         none. `page` has further arguments for Client.statistics."""
-        if queues:
+        if queues:  # the node has to scan all of its queues
             limit_s = _PAGE_S
         else:
             limit_s = 2 * self.limit_s(address)  # `guard` notices a silent node sooner
@@ -117,7 +122,8 @@ class Asking:
 
     async def reason(self, address: str) -> str:
         """Return a text that says what a node without a cluster is waiting for. The node states
-        that reason when it refuses a read."""
+        that reason when it refuses a read, so send it any read. If that succeeds, it has just begun
+        to serve."""
         try:
             await ask_node(
                 self._client.endpoint.only(address),

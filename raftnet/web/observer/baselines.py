@@ -21,13 +21,16 @@ class Baselines:
         self._samples: dict[str, deque[_Sample]] = {}
 
     def advance(self, at: float, statistics: dict[str, Statistics]) -> dict[str, Statistics]:
-        """Note the statistics of this time, and return a baseline for each node: its newest sample
-        that is at least WINDOW_S old, or else its first. The baseline of a node that has run for
-        less than WINDOW_S is empty, so that all of its counts apply."""
+        """Record the nodes' statistics of the time `at`, and return each node's baseline.
+
+        The baseline is the newest sample that is at least WINDOW_S old, or else the oldest sample.
+        The caller subtracts it from the current counts. A node that started less than WINDOW_S ago
+        gets an empty baseline, because all of its counts are recent."""
         baselines = {}
         for address, current in statistics.items():
             samples = self._samples.setdefault(address, deque())
             if not samples or at - samples[-1].at >= _APART_S:
+                # Keep only the tables that a baseline needs.
                 tables = [table for table in current.tables if table.name in (NUMBERS, DURATIONS)]
                 samples.append(_Sample(at, Statistics(current.address, current.version, tables)))
             while len(samples) > 1 and at - samples[1].at >= WINDOW_S:

@@ -15,6 +15,9 @@
         limits          as in `stats`: {name: {used, maximum}}
 
 Unknown values are null.
+
+A *look* has the nodes' answers to one poll, and a *finding* is one statement of the command `why`
+about them. A finding is `wrong` if it is a problem, and not only a note.
 """
 
 from functools import cached_property
@@ -39,9 +42,9 @@ class Moment(NamedTuple):
 
 
 class ClusterReport:
-    """The state of the cluster. `earlier` is a look from at least a second before; without it, work
-    in progress seems stuck. `told` has each node's statistics and `answered` the time of its last
-    answer, both by the address that was asked."""
+    """The state of the cluster. `earlier` is a look from at least a second before, if there is one.
+    Only a comparison with it can tell stuck work from work in progress. `told` has each node's
+    statistics and `answered` the time of its last answer, both by the address that was asked."""
 
     def __init__(
         self,
@@ -81,12 +84,14 @@ class ClusterReport:
 
     @cached_property
     def findings(self) -> list[Finding]:
-        """Return the findings of `why`."""
-        return why.explain(self.look, self._earlier, bool(self._answered))
+        """Return the findings of `why`. `has_run` tells it that some node has answered before, so
+        that it does not advise creating a new cluster."""
+        return why.explain(self.look, self._earlier, has_run=bool(self._answered))
 
     @property
     def is_sure(self) -> bool:
-        """Return whether the findings need no confirmation by another look a second later."""
+        """Return whether the findings are final. They are not if they report a problem and there is
+        no earlier look, because work in progress then looks the same as stuck work."""
         return (
             self._earlier is not None
             or not self.look.answered
@@ -95,11 +100,12 @@ class ClusterReport:
 
     @cached_property
     def confirmed_findings(self) -> list[Finding]:
-        """Return the findings without those that work in progress would cause too."""
+        """Return the findings that are certain. Without an earlier look, that excludes those about
+        stuck work, because the work may be in progress."""
         if self.is_sure:
             return self.findings
-        # Compared with a look at which no node answered, nothing has stood still.
-        return why.explain(self.look, Look([], {}), bool(self._answered))
+        # Pass an empty look as the earlier one: compared with that, everything has made progress.
+        return why.explain(self.look, Look(servers=[], found={}), has_run=bool(self._answered))
 
     @cached_property
     def status(self) -> Object:
@@ -125,12 +131,13 @@ class ClusterReport:
         return header | status | {"nodes": nodes}
 
     def _next_indexes(self, last_index: int) -> dict[str, int]:
-        """Return the index that the leader sends to each peer next, by node id. `last_index` is
-        from the leader's status."""
+        """Return the index of the log entry that the leader sends to each peer next, by node id.
+        `last_index` is the end of the leader's log according to its status."""
         statistics = self.leader
         if statistics is None:
             return {}
-        # The statistics were fetched after the status, and may include newer entries.
+        # The statistics were fetched after the status, so they may include newer entries. Cap each
+        # index, so that the two agree.
         return {
             f"{peer.node_id:016x}": min(peer.next_index, last_index + 1)
             for peer in statistics.peers
@@ -149,7 +156,7 @@ class ClusterReport:
             numbers = dict(statistics.numbers)
             for limit in statistics.limits:
                 limits[limit.name] = {"used": limit.used, "maximum": limit.maximum}
-        if numbers.get("voted_for"):
+        if numbers.get("voted_for"):  # a node id, or 0 if the node has not voted
             numbers["voted_for"] = f"{numbers['voted_for']:016x}"
         elif "voted_for" in numbers:
             numbers["voted_for"] = None

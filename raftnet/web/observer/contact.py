@@ -1,8 +1,9 @@
 """Contact: asks one node for its status, and knows how long the node is worth waiting for.
 
-A live node answers a STATUS at once, however busy it is. So a node is silent if that request is
-overdue, and from then on callers wait only briefly for it. The request continues in the background.
-Its late answer shows that the node is back, or that it is far away and needs more time.
+A live node answers a STATUS request at once, however busy it is. So a node is *silent* if that
+request has been unanswered for `limit_s`, and from then on callers wait only briefly for it. The
+request continues in the background. Its late answer shows that the node is back, or that it is far
+away and needs more time.
 """
 
 import asyncio
@@ -26,7 +27,9 @@ _Request = asyncio.Task[NodeStatus | RaftnetError]
 
 
 class Contact:
-    """The state of one node, which all requests of a web process to that node share."""
+    """The state of one node, which all requests of a web process to that node share.
+    `_waiting_since` is when the first unanswered STATUS was sent. An answer resets it to
+    infinity."""
 
     def __init__(self, client: AsyncClient, address: str) -> None:
         self._client = client
@@ -34,19 +37,19 @@ class Contact:
         self._requests: list[_Request] = []  # the STATUS requests in flight, the oldest first
         self._asked_at = -inf  # when the newest request was sent
         self._waiting_since = inf  # when the first unanswered request was sent
-        self._measured_at = -inf  # when the latest duration was added to `_took_s`
-        self._took_s: deque[float] = deque(maxlen=2)  # the durations of the latest answers
+        self._measured_at = -inf  # when the latest duration was added to `_answer_times_s`
+        self._answer_times_s: deque[float] = deque(maxlen=2)  # how long the latest answers took
 
     @property
     def limit_s(self) -> float:
         """The time limit for a request that a live node answers at once."""
-        return max(NODE_S, self._far_s)
+        return max(NODE_S, self._limit_by_distance_s)
 
     @property
-    def _far_s(self) -> float:
-        """The time limit that the node's distance requires. It uses the quicker of the last two
-        answers, because a single slow answer was only a pause."""
-        return min(_NODE_S_MAX, _ROUND_TRIPS * min(self._took_s, default=0.0))
+    def _limit_by_distance_s(self) -> float:
+        """The time limit that a distant node needs: a few of its round trips. The round trip is the
+        quicker of the last two answers, because one slow answer may have been only a pause."""
+        return min(_NODE_S_MAX, _ROUND_TRIPS * min(self._answer_times_s, default=0.0))
 
     @property
     def _is_silent(self) -> bool:
@@ -55,14 +58,14 @@ class Contact:
     async def status(self, is_given_up: asyncio.Future[None]) -> NodeStatus | str:
         """Return the node's status, or why there is none. The caller completes `is_given_up` if a
         leader reports the node as unreachable, which shortens the wait."""
-        if self._is_silent:
+        if self._is_silent:  # do not pile up requests on a node that does not answer
             request = self._shared_request()
         else:
             request = self._new_request()
         deadline = clock() + self._left_s()
         await _wait_for_either(request, is_given_up, deadline - clock())
         if not request.done() and is_given_up.done():
-            brief_s = max(_BRIEF_S, self._far_s)
+            brief_s = max(_BRIEF_S, self._limit_by_distance_s)
             await asyncio.wait([request], timeout=min(brief_s, deadline - clock()))
         if request.done():
             answer = request.result()
@@ -92,20 +95,25 @@ class Contact:
                 else:
                     answer = self._no_reply()
                 if isinstance(answer, NoAnswerError):
-                    raise NoAnswerError(str(answer), known=True)  # a copy: the probe is shared
+                    # Raise a copy, because other callers share the probe and its error.
+                    raise NoAnswerError(str(answer), known=True)
                 await asyncio.wait([task], timeout=quiet_s)
             body = task.result()
-            self._waiting_since = inf  # only the probe's connection may be slow
+            # The reply shows that the node is alive, even if a probe is still unanswered.
+            self._waiting_since = inf
             return body
         finally:
             task.cancel()
 
     def _left_s(self) -> float:
-        """Return how long a caller may wait for a STATUS."""
+        """Return how long a caller may wait for a STATUS: until the node counts as silent, but at
+        least briefly."""
         until_silent_s = min(self.limit_s, self._waiting_since + self.limit_s - clock())
         return max(until_silent_s, min(_BRIEF_S, self.limit_s))
 
     def _no_reply(self) -> NoAnswerError:
+        """Return the error for a silent node. `known=True` says that the request changed
+        nothing."""
         return NoAnswerError(f"{self._address}: no reply within {self.limit_s:.2g} s", known=True)
 
     def _shared_request(self) -> _Request:
@@ -123,21 +131,25 @@ class Contact:
         return request
 
     async def _ask(self, began: float) -> NodeStatus | RaftnetError:
-        """Send a STATUS, and return its result or its error. Also note that the node is no longer
-        silent, and how long it took since `began`."""
+        """Send a STATUS, and return its result or its error. On an answer, note that the node is no
+        longer silent, and how long it has taken since `began`."""
         try:
             async with asyncio.timeout(self.limit_s + _LATE_S):
                 status: NodeStatus = await self._client.status(self._address)
         except TimeoutError:
             return self._no_reply()
         except RaftnetError as error:
-            if clock() - began < self.limit_s:  # a prompt error keeps nobody waiting
+            # A prompt error, such as a refused connection, delays no caller. So the node need not
+            # count as silent.
+            if clock() - began < self.limit_s:
                 self._waiting_since = inf
             return error
         self._waiting_since = inf
-        if began >= self._measured_at:  # overlapping requests would measure one pause twice
+        # Do not measure a request that overlaps the last measured one. A single pause of the node
+        # would slow both, and make it seem far away.
+        if began >= self._measured_at:
             self._measured_at = clock()
-            self._took_s.append(self._measured_at - began)
+            self._answer_times_s.append(self._measured_at - began)
         return status
 
 

@@ -1,7 +1,9 @@
 """The leader's counters of queues, and the rates between two of its scans.
 
-A *scan* is one reading of the counters of the queues. Each node counts for itself, so two scans can
-be compared only if they have the same *source*.
+A *scan* is one reading of the queues' counters. It lists some of the queues, and has the `sums` of
+all. A *column* is one of a queue's numbers, and RATED names the columns whose rates are computed.
+Each node counts from its own start, so two scans can be compared only if they have the same
+*source*: the same run of the same node, or nodes that have counted since the cluster began.
 """
 
 from collections import deque
@@ -27,7 +29,8 @@ def source_of(node: Statistics) -> Source:
     """Return a value that is equal for two replies whose counters can be compared. Each node
     counts for itself, from its start or from the last snapshot that it installed."""
     numbers = node.numbers
-    if numbers.get("counted_after", inf) <= 1:  # entry 1 founds the cluster
+    # The counters cover the log entries after `counted_after`. Entry 1 only founds the cluster.
+    if numbers.get("counted_after", inf) <= 1:
         return WHOLE_HISTORY
     return node.address, numbers.get("starts"), numbers.get("counted_after")
 
@@ -38,6 +41,7 @@ def sums_without(
     """Return the sums of all queues, minus the numbers of the given queues."""
     remaining = dict(sums)
     for queue in queues:
+        # The column "queues" is the number of queues, to which each one adds 1.
         for column, number in (queue.columns() | {"queues": 1}).items():
             total = remaining.get(column)
             if total and number:
@@ -46,8 +50,9 @@ def sums_without(
 
 
 class Counters:
-    """The result of one scan. `told` is the leader's reply, and `at` its time by clocks.clock. A
-    filtered scan may leave out any queue, and an unfiltered one only those beyond its limit."""
+    """The result of one scan. `told` is the leader's reply, and `at` its time by the monotonic
+    clock. The reply may list only some queues: those that match a filter, or only the fullest
+    ones."""
 
     def __init__(self, told: Statistics, at: float, is_filtered: bool = False) -> None:
         self.at = at
@@ -57,13 +62,15 @@ class Counters:
         self._lists_all = not is_filtered and len(self.queues) >= (self.sums.get("queues") or 0)
 
     def queue(self, name: str) -> QueueStatistics | None:
-        """Return a queue's counters, which are 0 if it did not exist, or None if not known."""
+        """Return a queue's counters. If the scan lists all queues but not this one, the queue did
+        not exist, and its counters are 0. If the scan may have left it out, return None."""
         if self._lists_all:
             return self.queues.get(name, _NEW_QUEUE)
         return self.queues.get(name)
 
     def continues(self, earlier: "Counters") -> bool:
-        """Return whether the differences from an earlier scan give current rates."""
+        """Return whether rates can be computed from an earlier scan to this one: both have the same
+        source, and they are not too far apart."""
         return self.source == earlier.source and 0 < self.at - earlier.at <= GAP_S_MAX
 
 
@@ -79,7 +86,8 @@ class Interval(NamedTuple):
 
     @property
     def has_gone_back(self) -> bool:
-        """Whether a total has fallen, as it does while a new leader applies its last entries."""
+        """Whether a total is lower in the later scan. That happens if a new leader has not yet
+        applied all entries that the old one had counted."""
         return any(
             (self.later.sums.get(column) or 0) < (self.earlier.sums.get(column) or 0)
             for column in RATED
@@ -132,13 +140,14 @@ class RateWindow:
             if counters.source != newest.source or counters.at - newest.at > GAP_S_MAX:
                 samples.clear()  # the earlier scans cannot be compared with this one
         while len(samples) > 1 and counters.at - samples[1].at >= self._span_s:
-            samples.popleft()
+            samples.popleft()  # the next sample is old enough to cover the whole span
         if not samples or counters.at - samples[-1].at >= self._apart_s:
             samples.append(counters)
         self.latest = counters
 
     def rates(self, name: str) -> Rates | None:
-        """Return a queue's rates up to the latest scan, or None if they are not known yet."""
+        """Return a queue's average rates up to the latest scan, from the oldest sample that knows
+        the queue. Return None if there is no such sample yet."""
         if self.latest is None or name not in self.latest.queues:
             return None
         for interval in self._intervals(self.latest):

@@ -1,8 +1,10 @@
 """KnownStore: the newest map of a sharded store, which all clients of a web process share.
 
-The map lists the shards with their addresses. Because it is shared, a client needs no particular
-shard to find the others, even if the client is new or was idle. A shard's *view* is its own number
-and its own copy of the map.
+A *store* is a set of clusters, its *shards*, which are numbered from 1. Its *map* lists them with
+their addresses. Because the map is shared, a client needs no particular shard to find the others,
+even if the client is new or was idle. A shard's *view* is its own number, which is 0 for an
+unsharded cluster, and its own copy of the map. `shardmap.meet` hands a view to a client, which
+updates its map from it.
 """
 
 import asyncio
@@ -20,8 +22,8 @@ _SURVEY_S = 5.0  # the least time between two reads of every shard's map
 
 
 class KnownStore:
-    """The map of the first client that is attached, which is the process's own. It is None as long
-    as no node has answered as a shard that serves."""
+    """The shared map. It is kept in the first client that is attached, which is the process's own
+    (`_own`). The map is None until a node has answered as a shard that serves."""
 
     def __init__(self) -> None:
         self._own: AsyncClient | None = None
@@ -53,15 +55,15 @@ class KnownStore:
         self._clients.add(client)
 
     def learn(self, address: str, cluster_id: bytes, view: View) -> None:
-        """Merge the view of the node at this address, if it is a shard of this store, and pass a
-        changed map on to all clients. The cluster id is NO_CLUSTER if the node has not reported
-        it."""
+        """Update the map from the view of the node at this address. If the map has changed, pass it
+        on to all clients. `cluster_id` is NO_CLUSTER if the node has not reported it."""
         if not view.number or self._own is None:
             return
         shardmap.meet(self._own, address, cluster_id, view)
         newest = self.map
         if not newest or newest == self._shared:
             return
+        # Clients take a map only as part of a view, so use this view if its shard is serving.
         is_in_store = view.map.store_id == newest.store_id and view.number in newest.in_use()
         if is_in_store and not view.is_restored:
             self._shared = newest

@@ -11,11 +11,15 @@ The first two return a ClusterReport. All are about one cluster: if the servers 
 store, about the shard that is listed first.
 
 Nodes are polled only on demand, and nothing is written to the log. Concurrent callers share one
-poll (a "look"), so 20 dashboards and a scraper cost as much as one dashboard. No poll waits long
-for a silent node (contact.py), or for a leader that has very many queues (scans.py).
+poll, so 20 dashboards and a scraper cost as much as one dashboard. No poll waits long for a node
+that does not answer (contact.py), or for a leader that has very many queues (scans.py).
 
-A *store* is a set of clusters, its *shards*, that share one *map* of their slots and addresses. A
-shard's *view* is its own number and its own copy of that map.
+A node's *answer* is its status, or a text that says why there is none. A *look* holds the answers
+of one poll, and `ClusterView(look)` derives the cluster's leader and members from it. A *health
+check* is a lighter poll, which asks only for statuses. A *scan* reads the leader's queue counters.
+
+A *store* is a set of clusters, its *shards*, that share one *map* of their addresses. Shards are
+numbered from 1. A shard's *view* is its own number (0 if unsharded) and its own copy of that map.
 """
 
 import asyncio
@@ -52,12 +56,12 @@ from raftnet.wire.statistics import QueueStatistics, Statistics
 EVERY_MAX = 100_000  # maximum number of queues from `every_queue`
 _COMPARABLE_S = 10.0  # an older poll cannot show what is stuck now
 _HEALTH_S = 0.7  # timeout of a health check
-_OTHERS_S = 0.1  # after a leader answered, other clusters' nodes get this long
+_OTHER_NODES_WAIT_S = 0.1  # after a leader answered, other clusters' nodes get this long
 _LED_S = 1.0  # a leader that answered this recently is not asked again
-_LED_S_MAX = 3.0  # a leader is trusted for this long, unless a node contradicts it
+_LEADER_TRUSTED_S = 3.0  # a leader is trusted for this long, unless a node contradicts it
 _FIGURES_S = 0.5  # a poll waits this long for the pools' figures, and then uses the earlier ones
 _BACKLOGS_S = 0.25  # a poll waits this long for the backlogs, and then uses the earlier ones
-_PAGES_MAX = 100  # cached queries for queues
+_CACHED_QUERIES_MAX = 100  # cached queries for queues
 
 
 class Health(NamedTuple):
@@ -67,13 +71,13 @@ class Health(NamedTuple):
     text: str  # one line
 
 
-class _Page:
+class _CachedQuery:
     """A query for queues, and its latest result."""
 
     def __init__(self) -> None:
         self.steady = RateWindow(STEADY_S)
         self.momentary = RateWindow(APART_S)
-        self.asked: asyncio.Task[tuple[Moment, Counters]] | None = None
+        self.request: asyncio.Task[tuple[Moment, Counters]] | None = None
         self.fresh_until = 0.0
 
 
@@ -81,6 +85,7 @@ def _rounded(rates: Rates | None) -> Rates:
     """Return the rates with three decimals. If they are unknown, each column is None."""
     if rates is None:
         return dict.fromkeys(RATED)
+    # A single rate may be None too, and then stays None.
     return {column: rate and round(rate, 3) for column, rate in rates.items()}
 
 
@@ -96,42 +101,45 @@ class Observer:
         self.shard = 0  # the number of the observed shard; 0 for an unsharded cluster
         self._listed_shards: set[int] = set()  # the numbers of the shards in the server list
         # looks
-        self._looking: asyncio.Task[ClusterReport] | None = None  # the latest poll
-        self._has_asked = False  # the running poll has sent its requests
+        self._poll_task: asyncio.Task[ClusterReport] | None = None  # the latest poll
+        self._has_poll_begun = False  # the running poll has sent its requests
         self._looks: Past[Look] = Past(_COMPARABLE_S)
         self._scans = Scans(self._asking)
         self._answered_at: dict[str, float] = {}  # time of the last answer, by address
-        self._pages: OrderedDict[tuple[object, ...], _Page] = OrderedDict()
+        self._cached_queries: OrderedDict[tuple[object, ...], _CachedQuery] = OrderedDict()
         self._figures = SharedRead[Figures]()
         self._backlogs = SharedRead[Backlogs]()
         self._baselines = Baselines()
         # health
         self._leader: NodeStatus | None = None  # the latest leader that had a quorum
-        self._led_at = -inf  # when that leader last reported a quorum
-        self._checking: asyncio.Task[Look] | None = None  # the latest health check
+        self._leader_confirmed_at = -inf  # when that leader last reported a quorum
+        self._check_task: asyncio.Task[Look] | None = None  # the latest health check
         self._check_answers: dict[str, NodeStatus | str] = {}  # the answers so far to that check
         # The answers of the last poll or check that has ended.
         self._complete_answers: dict[str, NodeStatus | str] = {}
-        self._has_run = False  # some node has answered this process
+        self._has_any_answered = False  # some node has answered this process
         self._leader_answered: asyncio.Future[None] | None = None  # done when a leader answers
 
     def guard(self, client: AsyncClient) -> None:
-        """End another client's requests to a named node when this observer finds it silent."""
+        """Make another client's requests to a node fail as soon as this observer finds that the
+        node does not answer."""
         shardmap.set_guard(client, self._asking.guard)
 
     # --- reports
 
     async def look(self) -> ClusterReport:
         """Return a report from a poll that started after this call did."""
-        running = self._looking
-        if running is not None and self._has_asked:
+        running = self._poll_task
+        # A poll that has already sent its requests may return data from before this call.
+        if running is not None and self._has_poll_begun:
             await asyncio.wait([running])
-            if self._looking is running:  # else another caller has started a new poll
+            if self._poll_task is running:  # else another caller has started a new poll
                 self._start_poll()
         return await self._join_poll()
 
     async def explained(self) -> ClusterReport:
-        """Return a report like `look`, polling again if its findings need confirmation."""
+        """Return a report like `look`. A single poll cannot tell stuck work from work in progress,
+        so if the report needs confirmation, poll again a second later."""
         report = await self.look()
         while not report.is_sure:
             await asyncio.sleep(report.moment.at + APART_S - clock())
@@ -140,19 +148,19 @@ class Observer:
 
     async def _join_poll(self) -> ClusterReport:
         """Return the result of the running poll, or start a new one."""
-        if self._looking is None or self._looking.done():
+        if self._poll_task is None or self._poll_task.done():
             self._start_poll()
-        assert self._looking is not None
-        return await asyncio.shield(self._looking)  # other callers may wait for it too
+        assert self._poll_task is not None
+        return await asyncio.shield(self._poll_task)  # other callers may wait for it too
 
     def _start_poll(self) -> None:
-        self._has_asked = False
-        self._looking = asyncio.create_task(self._look())
+        self._has_poll_begun = False
+        self._poll_task = asyncio.create_task(self._look())
 
     async def _look(self) -> ClusterReport:
         """Poll the nodes once: first for their statuses, and then for their statistics."""
-        await self._scans.rest()
-        self._has_asked = True
+        await self._scans.rest()  # the pause that spares the leader after a long scan
+        self._has_poll_begun = True
         moment = Moment(clock(), time.time())
         look = await self._ask_all({})
         answered = look.answered
@@ -184,14 +192,16 @@ class Observer:
             if memory_use:
                 memory[address] = memory_use
         look = look._replace(
-            said=dict(zip(outside, reasons, strict=True)),
+            said=dict(zip(outside, reasons, strict=True)),  # what those nodes are waiting for
             statistics=statistics,
             memory=memory,
             limits={address: node.limits for address, node in statistics.items()},
             baselines=self._baselines.advance(moment.at, statistics),
         )
+        # Only the nodes of a shard report the number "shard". If they do, or if no node gave
+        # statistics, the cluster may have become a shard, so its view has to be read again.
         if not self.shard and all("shard" in node.numbers for node in statistics.values()):
-            self._asking.views.clear()  # the cluster may have become a shard
+            self._asking.views.clear()
             if statistics:
                 self._start_check()
 
@@ -214,7 +224,8 @@ class Observer:
         )
 
     async def figures(self, leader: str, wait_s: float) -> Figures:
-        """Return recent figures of the pools. If they cannot be read, their `gaps` say why."""
+        """Return recent figures of the worker pools, which are their statistics about tasks. Waits
+        at most `wait_s` for new ones. If they cannot be read, the result's `gaps` say why."""
         result = await self._figures.get(
             lambda: perform(self._client, lambda _: surveys.figures_at(leader)), wait_s
         )
@@ -223,7 +234,8 @@ class Observer:
         return result
 
     async def _recent_backlogs(self, leader: str, statistics: Statistics) -> Backlogs:
-        """Return the recent backlogs, or none if they cannot be read."""
+        """Return the queues with a backlog that needs attention, from a recent read that all polls
+        share. The result is empty if that read failed."""
         result = await self._backlogs.get(
             lambda: perform(self._client, lambda caller: read_backlogs(caller, leader, statistics)),
             _BACKLOGS_S,
@@ -252,20 +264,20 @@ class Observer:
         the sums of all queues and their number (`queues`). `time` is in seconds since 1970.
         Raises NoAnswerError if no leader answers."""
         query = count, order, prefix, part, has_ready, after, fold_dead
-        page = self._pages.pop(query, None) or _Page()
-        self._pages[query] = page  # the most recently used is last
-        if len(self._pages) > _PAGES_MAX:
-            self._pages.popitem(last=False)
-        if page.asked is None or (page.asked.done() and clock() >= page.fresh_until):
-            page.asked = asyncio.create_task(self._ask_queues(page, *query))
-        moment, counters = await asyncio.shield(page.asked)
+        cached = self._cached_queries.pop(query, None) or _CachedQuery()
+        self._cached_queries[query] = cached  # the most recently used is last
+        if len(self._cached_queries) > _CACHED_QUERIES_MAX:
+            self._cached_queries.popitem(last=False)
+        if cached.request is None or (cached.request.done() and clock() >= cached.fresh_until):
+            cached.request = asyncio.create_task(self._ask_queues(cached, *query))
+        moment, counters = await asyncio.shield(cached.request)
         queues = []
         for name, queue in counters.queues.items():
-            # The polls' window comes first, because it is already full when a query is new.
-            steady = self._scans.window.rates(name) or page.steady.rates(name)
+            # Prefer the rates from the regular polls: a new query has no earlier counters yet.
+            steady = self._scans.window.rates(name) or cached.steady.rates(name)
             rates = {
                 "rates": _rounded(steady),
-                "momentary_rates": _rounded(page.momentary.rates(name)),
+                "momentary_rates": _rounded(cached.momentary.rates(name)),
             }
             queues.append(
                 text_object("queue", name.encode("utf-8", "surrogateescape"))
@@ -276,7 +288,7 @@ class Observer:
 
     async def _ask_queues(
         self,
-        page: _Page,
+        cached: _CachedQuery,
         count: int,
         order: str,
         prefix: str,
@@ -285,10 +297,12 @@ class Observer:
         after: QueueStatistics | None,
         fold_dead: bool,
     ) -> tuple[Moment, Counters]:
-        """Send a query for queues to the leader, and add the result to the page's rates. Returns
-        the time of the query, and the queues' counters."""
+        """Send a query for queues to the leader, and record the counters in `cached`, which
+        computes rates from them. Returns the time of the query, and the queues' counters."""
+        # Use the known leader if it was confirmed recently. Otherwise have the client find it. A
+        # client that belongs to another cluster would find the wrong leader, so ask the nodes then.
         leader = None
-        if clock() - self._led_at <= _LED_S_MAX:
+        if clock() - self._leader_confirmed_at <= _LEADER_TRUSTED_S:
             leader = self._leader
         if leader is None and self.has_other_cluster:
             leader = ClusterView(await self._ask_all({})).leader
@@ -311,15 +325,16 @@ class Observer:
         if isinstance(reply, str):
             raise NoAnswerError(reply, known=True)
         counters = Counters(reply, moment.at, is_filtered=True)
-        page.steady.add(counters)
-        page.momentary.add(counters)
+        cached.steady.add(counters)
+        cached.momentary.add(counters)
         now = clock()
-        page.fresh_until = now + max(APART_S, rest_s(reply, now - moment.at))
+        # Reuse the result for a second, or longer if the leader needs a pause after a slow scan.
+        cached.fresh_until = now + max(APART_S, rest_s(reply, now - moment.at))
         return moment, counters
 
     async def every_queue(self, leader: Statistics) -> dict[str, QueueStatistics]:
-        """Return the leader's queues, at most EVERY_MAX, or {} if it does not answer. The leader
-        scans all queues once for every few thousand that it returns."""
+        """Return the leader's queues by name, or {} if it does not answer. Each reply has a few
+        thousand queues, and costs the leader a scan of all queues. Stops once it has EVERY_MAX."""
         by_name: dict[str, QueueStatistics] = {}
         last = None
         while len(by_name) < EVERY_MAX:
@@ -339,15 +354,17 @@ class Observer:
 
     async def health(self) -> Health:
         """Return within a second whether the servers are one cluster, and its leader serves."""
-        if clock() - self._led_at > _LED_S or not self._complete_answers:
+        if clock() - self._leader_confirmed_at > _LED_S or not self._complete_answers:
             await self._check()
         answers = self._complete_answers
-        if self._checking is not None and not self._checking.done():
+        if self._check_task is not None and not self._check_task.done():
+            # Add the statuses that the running check has received so far.
             answers = answers | Look([], self._check_answers).answered
         cluster = ClusterView(self._own_look(answers))
-        if cluster.split_text:
+        if cluster.split_text:  # the servers belong to different clusters
             return Health(serves=False, text=cluster.split_text)
 
+        # A shard serves nothing if it was just restored from a backup, or has left its store.
         view = shardfindings.view_of(cluster)
         if view is not None and (view.is_restored or shardfindings.retired(cluster)):
             reasons = (
@@ -358,17 +375,17 @@ class Observer:
             return Health(serves=False, text=next(reasons))
 
         leader = self._leader
-        if leader is not None and clock() - self._led_at <= _LED_S_MAX:
+        if leader is not None and clock() - self._leader_confirmed_at <= _LEADER_TRUSTED_S:
             return Health(serves=True, text=f"{leader.address} leads in term {leader.term}")
-        findings = why.explain(self._own_look(self._check_answers), has_run=self._has_run)
+        findings = why.explain(self._own_look(self._check_answers), has_run=self._has_any_answered)
         return Health(serves=False, text=findings[0].line)
 
     def _start_check(self) -> asyncio.Task[Look]:
         """Return the running health check, or start a new one."""
-        if self._checking is None or self._checking.done():
+        if self._check_task is None or self._check_task.done():
             self._check_answers = {}
-            self._checking = asyncio.create_task(self._ask_all(self._check_answers))
-        return self._checking
+            self._check_task = asyncio.create_task(self._ask_all(self._check_answers))
+        return self._check_task
 
     async def _check(self) -> None:
         """Run a health check. It waits until all nodes have answered, or until shortly after a
@@ -384,7 +401,7 @@ class Observer:
                 await asyncio.wait(either, return_when=asyncio.FIRST_COMPLETED)
                 others_s = None  # the first check waits for all nodes
                 if self._complete_answers:
-                    others_s = _OTHERS_S
+                    others_s = _OTHER_NODES_WAIT_S
                 await asyncio.wait([checking], timeout=others_s)
         if checking.done() and not leader_answered.done():
             self._leader = None
@@ -398,8 +415,9 @@ class Observer:
                 to_ask, answers, lambda address: self._record_status(address, answers)
             )
             look = self._own_look(answers)
-            # If no member of the shard has answered, try its addresses in the map. The client does
-            # not know these nodes if its own shard has left the store.
+            # If no member of the observed shard has answered (the ClusterView has no `view`), try
+            # the shard's addresses in the map. The client may not have known these nodes, because
+            # its own shard has left the store.
             to_ask = []
             if look.store and look.shard:
                 for address in look.store.shards[look.shard - 1].addresses:
@@ -410,20 +428,22 @@ class Observer:
         return look
 
     def _record_status(self, address: str, answers: dict[str, NodeStatus | str]) -> None:
-        """Record the status that this address gave, for the map and the health check."""
+        """Update the store's map and the known leader from the status that this address has given.
+        A health check that waits for a leader is woken."""
         status = answers[address]
         assert isinstance(status, NodeStatus)
-        self._has_run = True
+        self._has_any_answered = True
         view = self._asking.views.get(status.cluster_id)
         if view:
             self.store.learn(address, status.cluster_id, view)
         knows_a_shard = any(known.number for known in self._asking.views.values())
         if knows_a_shard and address not in self._own_look(answers).found:
             return  # the node belongs to another shard
+        # A ClusterView of this one status has a `leader` only if the node leads with a quorum.
         leads_with_quorum = ClusterView(Look([], {status.address: status})).leader is not None
         if leads_with_quorum:
             self._leader = status
-            self._led_at = clock()
+            self._leader_confirmed_at = clock()
             if self._leader_answered is not None and not self._leader_answered.done():
                 self._leader_answered.set_result(None)
         elif self._leader is not None and self._leader.address == status.address:
@@ -440,6 +460,7 @@ class Observer:
             for cluster_id, view in self._asking.views.items()
             if cluster_id in running
         }
+        # Split the answers by shard, in the order of the server list.
         whole_look = Look(
             self._client.servers,
             answers,
@@ -459,8 +480,8 @@ class Observer:
 
     @property
     def has_other_cluster(self) -> bool:
-        """Whether the client is bound to another cluster than the observed shard, because its own
-        was removed, or replaced by a backup."""
+        """Whether the client belongs to a different cluster than the observed shard. That happens
+        if the client's own cluster was removed from the store, or replaced by a backup."""
         shard_map = self.store.map
         return (
             shard_map is not None
@@ -470,7 +491,8 @@ class Observer:
 
     @property
     def other_shards(self) -> set[int]:
-        """The other shards in the server list; all shards, if the listed ones were removed."""
+        """The numbers of the shards in the server list, without the observed one. If all listed
+        shards were removed, the store's remaining shards are used instead."""
         if not self.store.map:
             return set()
         in_use = set(self.store.map.in_use())
@@ -479,5 +501,6 @@ class Observer:
 
     @property
     def is_split(self) -> bool:
-        """Whether a server belongs to a cluster outside the store."""
+        """Whether the server list names clusters that do not belong together, such as a cluster
+        outside the store. Only then does a ClusterView have a `split_text`."""
         return bool(ClusterView(self._own_look(self._complete_answers)).split_text)

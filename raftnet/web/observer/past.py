@@ -8,8 +8,7 @@ _Value = TypeVar("_Value")
 
 class Past(Generic[_Value]):
     """Remembers two values that are at least APART_S apart, so that one of them is old enough
-    however often the cluster is polled. A value older than `far_s` says nothing about the
-    present."""
+    however often the cluster is polled. A value expires after `far_s` seconds."""
 
     def __init__(self, far_s: float) -> None:
         self._far_s = far_s
@@ -24,7 +23,8 @@ class Past(Generic[_Value]):
         return None
 
     def note(self, at: float, value: _Value) -> None:
-        """Remember the value of the time `at`, unless the newest one is less than APART_S old."""
+        """Remember a value with its time `at`, and forget all but one earlier value. Does nothing
+        if the newest value is less than APART_S old."""
         if not self._kept:
             self._kept = [(at, value)]
             return

@@ -1,7 +1,8 @@
 """Scans: the leader's scans of all queues for the observer's polls.
 
-Scanning very many queues takes the leader a long time, so a pause follows that is ten times as
-long. A poll waits only briefly for a scan or a pause. After that it uses the previous scan.
+A *scan* is a request for statistics that makes the leader go through all of its queues. With very
+many queues that takes long, so a pause (a *rest*) follows that is ten times as long. A poll waits
+only briefly for a scan or a pause. After that it uses the previous scan.
 """
 
 import asyncio
@@ -28,9 +29,9 @@ class Scan(NamedTuple):
 
 
 def rest_s(told: Statistics, took_s: float) -> float:
-    """Return the pause after a scan that took `took_s` and had the reply `told`. If there was
-    little to scan, then the network was slow or the leader was paused, and a pause would not
-    help."""
+    """Return the pause after a scan that took `took_s` and had the reply `told`. A quick scan needs
+    none. Neither does a scan of few queues: if that was slow, the cause was the network or a
+    stalled leader, and a pause would not help."""
     if took_s <= _QUICK_S or (told.all_queues.get("queues") or 0) <= _FEW_QUEUES:
         return 0.0
     return min(_REST * took_s, _REST_S_MAX)
@@ -49,7 +50,8 @@ class Scans:
         self._rests_until = 0.0
 
     async def rest(self) -> None:
-        """Wait for the end of the pause, unless that is far off."""
+        """Wait for the end of the pause after the last scan. If that would take longer than
+        _WAIT_S, do not wait, and the poll uses the previous scan."""
         left_s = self._rests_until - clock()
         if left_s > _WAIT_S:
             left_s = 0.0
@@ -57,10 +59,11 @@ class Scans:
 
     async def of_leader(self, address: str, term: int, at: float) -> Scan | None:
         """Return the newest scan for a poll that began at `at`, or None if the leader returns no
-        statistics. Starts a new scan if one is due. While the first scan is still running, the
-        result has no queues."""
+        statistics. Starts a new scan if one is due, and waits briefly for it. If the leader's first
+        scan takes longer, return its statistics without the queues."""
         if self._leader != (address, term):
             self._start_over(address, term)
+        # A scan is due if none is running, and the pause is over or nearly so.
         if not self._is_running and self._rests_until - clock() <= _WAIT_S:
             self._began = clock()
             self._task = asyncio.create_task(self._scan(address, at))

@@ -43,6 +43,8 @@ class SharedRead(Generic[Value]):
         return self._result
 
     async def _read(self, read: Callable[[], Awaitable[Value]]) -> None:
+        """Run the read, and store its result or its error's text. Then set how long that stays
+        fresh: the slower a successful read was, the longer."""
         rest_s = 0.0
         try:
             async with asyncio.timeout(self._limit_s):
