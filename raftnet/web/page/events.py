@@ -2,6 +2,10 @@
 
 A new leader is reported together with the time that the cluster had no leader. That time comes from
 the new leader, which knows when it was elected and when it last heard the old leader.
+
+A *report* is the result of one poll of the nodes, and `report.view` the cluster that it shows. An
+event is a dict with a Unix `time` and a `text`. Events are stored in the plots file (`Rings`), so
+the timeline includes those of earlier web processes.
 """
 
 from typing import Any
@@ -26,7 +30,8 @@ def _reworded(events: list[Event], old: str, new: str) -> list[Event]:
 
 
 class Events:
-    """The timeline. Call `look` with each report, in order."""
+    """The timeline. Call `look` with each report, in order. `all` has the events, the newest first.
+    `silent` has the members that are down, each with the start of its outage if that is known."""
 
     def __init__(self, rings: Rings) -> None:
         self._rings = rings
@@ -43,7 +48,8 @@ class Events:
         """Record the changes since the previous report."""
         view = report.view
         now = report.moment.time
-        if view.view is not None:
+        if view.view is not None:  # some member has answered
+            # If the file was about another cluster, this erases it.
             is_other_cluster = self._rings.begin(view.cluster_id)
             if is_other_cluster:
                 self.all = []
@@ -59,6 +65,7 @@ class Events:
         if new_events:
             self.all = sorted(new_events + self.all, key=lambda event: -event["time"])[:_KEPT]
             self.number += 1
+            # Older releases read the file too, so it keeps their wording for an outage.
             self._rings.write_events(_reworded(self.all, _DOWN, _DOWN_STORED))
 
     def _new_leader_event(self, report: ClusterReport, address: str, term: int) -> Event:
@@ -79,7 +86,7 @@ class Events:
             old_address, _ = self._leader
             old_leader = report.view.member_at(old_address)
         if old_leader is not None:
-            silent_ms = report.view.silent_ms(old_leader)
+            silent_ms = report.view.silent_ms(old_leader)  # since the new leader last heard it
             has_answered = isinstance(report.look.found.get(old_leader.address), NodeStatus)
             if silent_ms is not None and not has_answered:
                 text += f" after {duration(max(0, silent_ms - leading_ms))} without a leader"
@@ -117,7 +124,8 @@ class Events:
         now = report.moment.time
         answered_at = {node["address"]: node["answered"] or 0.0 for node in report.status["nodes"]}
         for member in view.members:
-            # A new leader counts every member as reachable before it has heard any.
+            # A new leader counts every member as reachable before it has heard any. Only a
+            # `match_index` proves that the member has replied.
             was_heard_by_leader = member.reachable and member.match_index
             if member.node_id in view.nodes or was_heard_by_leader:
                 self._seen_running.add(member.node_id)
@@ -128,7 +136,8 @@ class Events:
         for address, member in down.items():
             if address in self.silent:
                 continue
-            # Without a leader, nodes rarely hear from each other, so also count an answer to us.
+            # The outage began when the member was last heard, which is 0 if unknown. Without a
+            # leader, nodes rarely hear from each other, so an answer to this process counts too.
             heard_at = max(self._heard_by_nodes_at(report, member), answered_at.get(address, 0.0))
             heard_at = round(heard_at, 3)
             if member.node_id in self._seen_running:
@@ -151,14 +160,16 @@ class Events:
         if self._failed_leader is not None:
             address, failed_at = self._failed_leader
             if address == member.address:
-                return failed_at  # its successor counts from its own election
+                # Use the time noted at the election: the new leader counts silence only from then.
+                return failed_at
         silent_ms = report.view.silent_ms(member)
         if silent_ms is None:
             return 0.0
         return report.moment.time - silent_ms / 1000
 
     def _outage_began(self, address: str) -> float | None:
-        """Return the start of the node's open outage, which an earlier process may have noted."""
+        """Return when the timeline says that the node became unreachable, or None if it does not,
+        or if it also says that the node is back."""
         for event in self.all:
             if event["text"] == address + _DOWN:
                 return event["time"]

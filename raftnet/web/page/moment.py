@@ -1,5 +1,9 @@
 """A moment is one object with the cluster's state at one time, as the dashboard shows it. It has
-names, numbers and short texts; each view requests any further data itself."""
+names, numbers and short texts; each view requests any further data itself.
+
+A moment is built from a *report*, the result of one poll of the nodes. `report.view` is the cluster
+that the poll shows, and `report.status` the same as JSON. `events` is the cluster's timeline.
+"""
 
 from raftnet.client.values.advice import CLIENT_PROGRAM, NEW_ADDRESS, new_node_command
 from raftnet.report.jsonforms import Object
@@ -33,9 +37,10 @@ def moment_object(report: ClusterReport, events: Events, is_read_only: bool) -> 
     status = report.status
     leader = report.view.leader
     statuses = report.look.answered.values()
+    # `contact` is the node to name in the command that adds a node.
     if leader is not None:
         contact = leader.address
-        news = events.news(report.moment.time)
+        news = events.news(report.moment.time)  # a recent election, if any
     else:
         contact = report.look.servers[0]
         news = None
@@ -44,13 +49,13 @@ def moment_object(report: ClusterReport, events: Events, is_read_only: bool) -> 
         totals = message_totals(report.queues)
     moment = {
         "time": status["time"],
-        "page": version(),
+        "page": version(),  # a hash of the dashboard's files
         "read_only": is_read_only,
         "index": max((status.applied_index for status in statuses), default=0),
         "term": status["term"],
         "findings": finding_objects(report),
         "news": news,
-        "events": events.number,
+        "events": events.number,  # changes whenever the timeline does
         "totals": totals,
         "has_celery": bool(report.look.figures and report.look.figures.celery_queues()),
         "program": CLIENT_PROGRAM,
@@ -64,7 +69,8 @@ def moment_object(report: ClusterReport, events: Events, is_read_only: bool) -> 
 
 
 def shard_of(report: ClusterReport) -> int:
-    """Return the number of the shard that the report is about, or 0 if it is no shard."""
+    """Return the number of the shard that the report is about, or 0 for an unsharded cluster. The
+    nodes' statistics (`told`) may have the number before the poll itself knows it."""
     reported = [statistics.numbers.get("shard", 0) for statistics in report.told.values()]
     return max([report.look.shard, *reported])
 
@@ -85,8 +91,9 @@ def nodes(report: ClusterReport, events: Events) -> list[Object]:
         key = node_id or node["address"]
         if key in rows and (member is None or node["address"] != member.address):
             continue  # the same node under a second address
-        if member is None and not node["reachable"] and view.view is not None:
-            continue  # `why` reports this wrong server address
+        are_members_known = view.view is not None
+        if member is None and not node["reachable"] and are_members_known:
+            continue  # a wrong address in the server list, which a finding reports
         if member is not None:
             is_dead = not view.runs(member)
             address = member.address
@@ -103,7 +110,7 @@ def nodes(report: ClusterReport, events: Events) -> list[Object]:
             "leads": view.leader is not None and node_id == f"{view.leader.node_id:016x}",
             "member": member is not None,
             "dead": is_dead,
-            "since": events.silent.get(address),
+            "since": events.silent.get(address),  # the start of its outage
             "error": error,
             "voted_for": addresses_by_id.get(numbers.get("voted_for")),
             "disk_free": numbers.get("disk_free_bytes"),

@@ -1,7 +1,8 @@
 """The plots as the dashboard draws them: the rates and totals of one period, from rings.py.
 
-A plot has one point per *step* of time. A step is *watched* to the extent that the web process
-recorded figures during it.
+A plot has one point per *step* of time. The web process may have recorded only part of a step, and
+that fraction, from 0 to 1, is the step's *watched* share. A stored point's rate is its events
+divided by the whole step, so it is too low if the step was only partly watched.
 """
 
 import time
@@ -33,7 +34,7 @@ class Period:
 
     def axis(self) -> Object:
         """Return the time of the first point, and the seconds between points."""
-        first = int(self._now) // self._step - POINTS + 1
+        first = int(self._now) // self._step - POINTS + 1  # in steps since 1970
         return {"start": first * self._step, "step": self._step}
 
     def points(self, name: bytes) -> list[Point | None]:
@@ -49,24 +50,29 @@ class Period:
 
     def rates(self, points: list[Point | None], field: str) -> list[float | None]:
         """Return the events per second in each step, or None if too little of it was watched.
-        `field` names a field of Point. If a step was only partly watched, as the newest always is,
-        the previous step makes up the rest of its time."""
+        `field` names a rate of Point, such as "out".
+
+        The newest step is always only partly watched. So that its rate is steady, the unwatched
+        part of a step is filled in from the previous step."""
         rates: list[float | None] = []
-        previous_events = previous_watched = 0.0
+        previous_rate = previous_watched = 0.0
         for point, watched in zip(points, self._watched, strict=True):
-            events = getattr(point or _IDLE, field)
+            stored_rate = getattr(point or _IDLE, field)
             unwatched = max(0.0, 1 - watched)
+            # The fraction of the step that has data, once the previous step has filled in.
             covered = watched + unwatched * previous_watched
             if watched and covered * self._step >= _WATCHED_S_MIN:
-                rates.append(round((events + unwatched * previous_events) / covered, 3))
+                filled_rate = stored_rate + unwatched * previous_rate
+                rates.append(round(filled_rate / covered, 3))
             else:
                 rates.append(None)
-            previous_events = events
+            previous_rate = stored_rate
             previous_watched = watched
         return rates
 
     def plot(self, name: bytes) -> Object:
-        """Return all lines of a queue, and the number of events of each kind in the period."""
+        """Return the lines of a queue's plot, each with a number or None for every step. `totals`
+        has the number of events of each kind in the whole period."""
         points = self.points(name)
         stored = [point for point in points if point is not None]
         lines = {
@@ -77,5 +83,5 @@ class Period:
         totals = {}
         for line, field in _RATES.items():
             rate_sum = sum(getattr(point, field) for point in stored)
-            totals[line] = round(self._step * rate_sum)
+            totals[line] = round(self._step * rate_sum)  # seconds times events per second
         return self.axis() | lines | {"totals": totals}

@@ -3,6 +3,9 @@
 A *scan* is one reading of the leader's counters of all queues. Each interval between two scans is
 recorded exactly once, so a plot's points add up to the change of the leader's counters. An interval
 whose counters cannot be compared leaves a gap.
+
+A *point* has a queue's numbers of messages and its rates. `Rings` stores the points in the plots
+file. A scan lists the fullest queues, and its `sums` cover all queues.
 """
 
 from raftnet.client.values.checks import to_bytes
@@ -25,7 +28,7 @@ class Recorder:
         if earlier is not None and counters.continues(earlier):
             interval = Interval(earlier, counters)
             if interval.has_gone_back:
-                return
+                return  # a new leader is still catching up, so keep `earlier` for the next scan
             self._rings.add(_points(interval), time - interval.seconds, time)
         self._recorded = counters
 
@@ -39,6 +42,7 @@ def _totals(counters: Counters, hidden: dict[str, QueueStatistics]) -> dict[str,
     """Return the number of messages in each state, without those of the `hidden` queues."""
     visible_sums = sums_without(counters.sums, hidden.values())
     sums = {column: number or 0 for column, number in visible_sums.items()}
+    # Dead letters are ready messages, in queues named NAME.dead or in other dead-letter queues.
     dead = sums.get(DEAD_READY, 0) + sums.get(OTHER_DEAD_READY, 0)
     totals = {state: sums.get(state, 0) for state in ("leased", "delayed", "behind")}
     return totals | {"ready": max(0, sums.get("ready", 0) - dead), "dead": dead}
@@ -51,7 +55,7 @@ def _points(interval: Interval) -> list[tuple[bytes, Point]]:
     points = [(ALL, _point(totals["ready"], totals["leased"], interval.rates_without(hidden)))]
     for name, queue in interval.later.queues.items():
         point = _point(queue.ready, queue.leased, interval.rates(name) or {})
-        if any(point) and name not in hidden:
+        if any(point) and name not in hidden:  # an idle queue's point has only zeros
             points.append((to_bytes(name), point))
     return points
 
@@ -71,8 +75,9 @@ def _queues_without_plot(counters: Counters) -> dict[str, QueueStatistics]:
 
 
 def _has_no_plot(queue: QueueStatistics) -> bool:
-    """Return whether this is one of Celery's own queues, and has no backlog. A reply queue never
-    has a plot, because health checks would take all places in the file."""
+    """Return whether a queue is left out of the plots. That applies to Celery's internal queues,
+    unless they have a backlog. Its reply queues are always left out: each health check creates a
+    new one, and they would fill the plots file."""
     name = to_bytes(queue.name)
     if not is_celery_internal(name):
         return False

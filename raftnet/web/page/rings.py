@@ -1,14 +1,19 @@
 """Rings: the figures of the last hours for the plots, in a file of fixed size that survives
 restarts.
 
-The file has an area for events, and a fixed number of *slots*, one for each queue. The first slot
-is for all queues together. A slot has one *ring* of POINTS points for each of the STEPS, the
-lengths of time that a point can cover. A point's *moment* is its time divided by its step. The
-moment determines the point's position in the ring, and is stored with the point. So nothing is ever
-moved, and a point from an earlier turn of the ring is recognized as old.
+The file has an area for the timeline's events, and a fixed number of *slots*, one for each queue.
+The first slot, ALL, is for all queues together. A *point* has a queue's numbers for one *step* of
+time. A slot has one *ring* of POINTS points for each step length in STEPS, the shortest first.
 
-No caller may wait for the disk, so the file is mapped into memory. If no file is available, the
-figures are kept in memory only.
+A point's *moment* is the number of its step: its Unix time divided by the step length. The point is
+stored at position moment % POINTS of its ring, together with its moment. So nothing is ever moved,
+and a point from an earlier turn of the ring is recognized as old.
+
+A point's field `watched` says how much of its step was recorded, in *ticks*, of which a step has
+_TICKS. The flag _TICKS_FLAG is added to that number, to tell it from the format of older releases.
+
+No caller may wait for the disk, so the file is mapped into memory (`_map`). If no file is
+available, the figures are kept in memory only.
 """
 
 import contextlib
@@ -39,16 +44,16 @@ ALL = b""  # the name of the slot for all queues
 _ROOT = os.path.dirname(os.path.dirname(os.path.abspath(raftnet.__file__)))
 _MAGIC = b"raftnet plots 1\n"
 _EVENTS_BYTES = 1 << 16
-_EVENTS = struct.Struct("<I")  # the length of the JSON text that follows
+_EVENTS_LENGTH = struct.Struct("<I")  # the length of the JSON text that follows
 # A slot's header: the time of its last write, the length of the queue's name, and the name.
 _HEAD = struct.Struct("<IB255s")
 # Time / step, `watched`, `failed`, and the rest of a Point. For 0.1.0, `failed` is the upper half
 # of `watched`, which it leaves at 0.
 _POINT = struct.Struct("<IHe4f")
 _HALF_MAX = 65_504  # the largest 16-bit float
-# `watched` is _UNWATCHED plus the recorded time, in ticks of the step. Up to 0.3.0, it was a small
+# `watched` is _TICKS_FLAG plus the recorded time, in ticks of the step. Up to 0.3.0, it was a small
 # number of samples, and the point stood for its whole step.
-_UNWATCHED = 1 << 15
+_TICKS_FLAG = 1 << 15
 _TICKS = 10_000  # in one step
 _RING_BYTES = POINTS * _POINT.size
 _SLOT_BYTES = _HEAD.size + len(STEPS) * _RING_BYTES
@@ -81,6 +86,7 @@ class _Part(NamedTuple):
 def _parts(step: int, since: float, until: float) -> Iterator[_Part]:
     """Split the interval from `since` to `until` at the multiples of `step`."""
     for moment in range(int(since // step), math.ceil(until / step)):
+        # Where the interval starts and ends within this step, as fractions of the step.
         start = max(0.0, (since - moment * step) / step)
         end = min(1.0, (until - moment * step) / step)
         yield _Part(step, moment, end - start, round(end * _TICKS) - round(start * _TICKS))
@@ -88,9 +94,9 @@ def _parts(step: int, since: float, until: float) -> Iterator[_Part]:
 
 def _ticks(watched: int) -> int:
     """Return the recorded ticks of a step, from the `watched` field of its stored point."""
-    if watched >= _UNWATCHED:
-        return watched - _UNWATCHED
-    return _TICKS  # written by 0.3.0 or earlier
+    if watched >= _TICKS_FLAG:
+        return watched - _TICKS_FLAG
+    return _TICKS  # up to version 0.3.0, a point stood for its whole step
 
 
 def _ring(slot_offset: int, step: int) -> int:
@@ -112,10 +118,12 @@ def default_folder(servers: Iterable[str]) -> str:
 
 
 def default_path(servers: Iterable[str], port: int) -> str | None:
-    """Return the default path of a web process's plots file, or None to keep no file.
+    """Return the default path of a web process's plots file, or None to keep no file. A process on
+    port 0 gets a random port, and keeps none.
 
-    In a checkout, the file is kept next to the data directories of the nodes. If there is no such
-    directory, the process is taken for an experiment, and keeps no file."""
+    If raftnet runs from a source checkout, the file is kept next to the data directories of the
+    nodes. If there is no such directory, the process is taken for an experiment, and keeps no
+    file."""
     if not port:
         return None
     parent = default_folder(servers)
@@ -177,7 +185,7 @@ class Rings:
                 self._file.flush()
                 self._map = mmap.mmap(self._file.fileno(), SIZE)
                 stack.pop_all()
-        if self._map[: len(_MAGIC)] != _MAGIC:
+        if self._map[: len(_MAGIC)] != _MAGIC:  # new memory, or a file that a crash has zeroed
             self._map[:] = _MAGIC.ljust(SIZE, b"\0")
         self._find_slots()
 
@@ -185,6 +193,7 @@ class Rings:
         """Read the headers of the slots, to find each queue's slot and the free slots."""
         self._slot_offsets = {ALL: _FIRST}  # by name
         self._free_offsets: list[int] = []
+        # Go from the last slot to the second one, so that `pop` returns the first free slot.
         for offset in range(SIZE - _SLOT_BYTES, _FIRST, -_SLOT_BYTES):
             written_at, length, name = _HEAD.unpack_from(self._map, offset)
             if written_at and length:
@@ -199,7 +208,7 @@ class Rings:
         stored_id = self._map[id_offset : id_offset + _CLUSTER_BYTES]
         if stored_id == cluster_id:
             return False
-        if any(stored_id):
+        if any(stored_id):  # a new file has only zeros here
             self._map[id_offset:] = bytes(SIZE - id_offset)
             self._find_slots()
         self._map[id_offset : id_offset + _CLUSTER_BYTES] = cluster_id
@@ -232,18 +241,22 @@ class Rings:
                 self._add_to_ring(_ring(offset, part.step), part, point)
 
     def _add_to_ring(self, ring_offset: int, part: _Part, point: Point) -> None:
-        """Merge a point into the stored point of one step. The stored point keeps the highest
-        numbers of messages, and adds up the events."""
+        """Merge a point into the stored point of one step. `part` says which step that is, and how
+        much of it the new point covers. The stored point keeps the highest numbers of messages, and
+        adds up the rates."""
         offset = ring_offset + part.moment % POINTS * _POINT.size
         moment, watched, failed, ready, leased, into, out = _POINT.unpack_from(self._map, offset)
         if moment != part.moment:  # the stored point is from an earlier turn of the ring
-            watched = _UNWATCHED
+            watched = _TICKS_FLAG  # with 0 ticks
             failed = ready = leased = into = out = 0
+        # A rate is weighted by the share of the step that it covers. `failed` is a 16-bit float,
+        # too coarse for a long running sum, so the longer steps compute it from the next finer
+        # ring.
         if point.failed and part.step == STEPS[0]:
             failed += point.failed * part.share
         elif point.failed:
             failed = self._failed_in_finer_ring(ring_offset, part)
-        watched = min(_UNWATCHED + _ticks(watched) + part.ticks, _HALF_MAX)
+        watched = min(_TICKS_FLAG + _ticks(watched) + part.ticks, _HALF_MAX)
         _POINT.pack_into(
             self._map,
             offset,
@@ -260,7 +273,8 @@ class Rings:
         """Return a step's `failed` rate as the average of its points in the next finer ring. The
         field has 16 bits, which are too few for a long running sum."""
         finer_step = STEPS[STEPS.index(part.step) - 1]
-        ratio = part.step // finer_step
+        ratio = part.step // finer_step  # the number of finer steps in one step
+        # The finer ring is stored directly before this one.
         finer = _POINT.iter_unpack(self._map[ring_offset - _RING_BYTES : ring_offset])
         total = sum(failed for moment, _, failed, *_ in finer if moment // ratio == part.moment)
         return total / ratio
@@ -283,12 +297,13 @@ class Rings:
         return written_at
 
     def line(self, name: bytes, step: int, now: float) -> list[Point | None]:
-        """Return the stored points of a ring, the oldest first, with None for a step that has none.
-        Their rates are the events divided by the whole step, however much of it was watched."""
+        """Return the stored points of a queue's ring, the oldest first, with None for a step that
+        has none. A rate is the number of events divided by the whole step, even if only part of the
+        step was recorded."""
         by_moment = {
             moment: Point(ready, leased, into, out, failed)
             for moment, _, failed, ready, leased, into, out in self._stored_points(name, step)
-            if math.isfinite(failed + ready + leased + into + out)
+            if math.isfinite(failed + ready + leased + into + out)  # else the point is damaged
         }
         return [by_moment.get(moment) for moment in _moments(step, now)]
 
@@ -309,8 +324,10 @@ class Rings:
     def read_events(self) -> list[dict]:
         """Return the events that were written last, without the damaged ones."""
         start = _EVENTS_AT
-        (length,) = _EVENTS.unpack_from(self._map, start)
-        text = self._map[start + _EVENTS.size : start + _EVENTS.size + min(length, _EVENTS_BYTES)]
+        (length,) = _EVENTS_LENGTH.unpack_from(self._map, start)
+        text = self._map[
+            start + _EVENTS_LENGTH.size : start + _EVENTS_LENGTH.size + min(length, _EVENTS_BYTES)
+        ]
         try:
             events = json.loads(text)
         except ValueError:
@@ -324,8 +341,10 @@ class Rings:
         oldest."""
         while True:
             text = json.dumps(events).encode()
-            if len(text) <= _EVENTS_BYTES - _EVENTS.size:
+            if len(text) <= _EVENTS_BYTES - _EVENTS_LENGTH.size:
                 break
-            events = events[: len(events) * 3 // 4]
+            events = events[: len(events) * 3 // 4]  # drop the oldest quarter
         start = _EVENTS_AT
-        self._map[start : start + _EVENTS.size + len(text)] = _EVENTS.pack(len(text)) + text
+        self._map[start : start + _EVENTS_LENGTH.size + len(text)] = (
+            _EVENTS_LENGTH.pack(len(text)) + text
+        )

@@ -1,4 +1,7 @@
-"""Stream: sends moments (moment.py) to all open dashboards, and records points for the plots.
+"""Stream: sends the cluster's state to all open dashboards, and records points for the plots.
+
+Each poll of the nodes gives a *report*. A *moment* is the JSON object that dashboards get from a
+report (moment.py). Moments are numbered from 1. A *watcher* is an open dashboard.
 
 The nodes are polled once, however many dashboards are open. Only changes are sent, and they are
 encoded once. While there is no leader, polls are more frequent, so that an election is seen as it
@@ -66,7 +69,8 @@ class Stream:
         self.replaced: asyncio.Future[str] = asyncio.get_running_loop().create_future()
 
     def of_shard(self, observer: Observer) -> "Stream":
-        """Return a stream with the same settings for another shard."""
+        """Return a stream with the same settings for another shard of the store, which `observer`
+        polls. Its plots are kept in memory only."""
         return Stream(observer, None, self.is_read_only, bool(self._login), self._other_shards)
 
     async def __aenter__(self) -> Self:
@@ -100,38 +104,43 @@ class Stream:
         """Return the time until the next poll."""
         now = time.time()
         if not self._watchers:
-            # Poll just after the next step of the plots begins, so that each step has a point.
+            # The finest plot has a point for every STEPS[0] seconds. Poll 0.1 s after the next
+            # multiple of that time, so that no point is missing.
             return STEPS[0] + 0.1 - now % STEPS[0]
         if report is not None and report.view.leader is not None:
             self._leader_seen_at = now
         leaderless_s = now - self._leader_seen_at
         if 0 < leaderless_s < _ELECTION_S_MAX:
-            return _HASTE_S
+            return _HASTE_S  # an election is probably running
         return PAUSE_S
 
     async def _handle_report(self, report: ClusterReport) -> None:
         """Record a report's events and points, and publish its moment if a dashboard is open."""
         self._check_cluster(report)
         self.events.look(report)
-        if report.queues is not None:
+        if report.queues is not None:  # the leader's counters of the queues
             self._recorder.record(report.queues, report.time_of(report.queues.at))
         if self._watchers:
             moment = moment_object(report, self.events, self.is_read_only)
-            if self._other_shards and "shard" in moment:
+            if self._other_shards and "shard" in moment:  # the cluster is one shard of a store
                 problems = await self._other_shards.problems(moment["shard"])
                 moment["findings"] = with_other_shards(moment["findings"], problems)
-            self._publish(moment | self._login)
+            self._publish(moment | self._login)  # `_login` is empty unless the cluster has tokens
 
     def _check_cluster(self, report: ClusterReport) -> None:
-        """Set `replaced` to the reason to exit if another cluster has a leader, and no node of the
-        first one answers. The process's clients cannot move to another cluster."""
+        """Detect that the cluster has been replaced: another cluster has a leader, and no node of
+        the first one answers.
+
+        The process's clients cannot move to another cluster, so it has to exit. The future
+        `replaced` then gets the message to exit with."""
         leader = report.view.leader
         if leader is None or self.replaced.done():
             return
         self._cluster_id = self._cluster_id or leader.cluster_id
         first_id = self._cluster_id
         if report.look.shard and first_id == leader.cluster_id:
-            self._is_shard = True  # the other shards are served, whatever happens to this one
+            # The process also serves the store's other shards, so it never exits for this one.
+            self._is_shard = True
         elif not self._is_shard and all(
             status.cluster_id != first_id for status in report.look.answered.values()
         ):
@@ -154,13 +163,13 @@ class Stream:
             raise Problem(503, "The cluster has no leader. Retrying automatically.")
         address = report.view.leader.address
         if shard_of(report):
-            return OwnPart(address)
+            return OwnPart(address)  # with this type of str, a listing covers only this shard
         return address
 
     # --- sending to dashboards
 
     def _publish(self, moment: Object) -> None:
-        """Make this the current moment, note which fields have changed, and wake all followers."""
+        """Make this the current moment, note which fields have changed, and wake all watchers."""
         self._number += 1
         for name, value in moment.items():
             if name not in self._moment or self._moment[name] != value:
@@ -171,7 +180,8 @@ class Stream:
         self._next_moment = asyncio.get_running_loop().create_future()
 
     def _changes_since(self, number: int) -> bytes:
-        """Return a stream event with everything that has changed since moment `number`."""
+        """Return a server-sent event with the fields that have changed since moment `number`. The
+        event is cached, because most watchers need the same one."""
         event = self._encoded_changes.get(number)
         if event is None:
             changes = {
@@ -184,13 +194,14 @@ class Stream:
         return event
 
     async def follow(self) -> AsyncGenerator[bytes, None]:
-        """Yield the first moment in full, and then the changes."""
+        """Yield the server-sent events for one watcher: the first moment in full, and then the
+        changes."""
         self._watchers += 1
         sent_number = 0
         try:
             if self._watchers == 1:
                 self._first_watcher_came.set()
-            if _is_old(self._moment.get("time", 0.0)):
+            if _is_old(self._moment.get("time", 0.0)):  # none is made while no dashboard is open
                 await asyncio.shield(self._next_moment)
             while True:
                 if sent_number == self._number:

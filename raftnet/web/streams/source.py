@@ -4,6 +4,11 @@ All readers of the same topic share a source, as long as its buffer still has th
 need. The buffer is small. When it is full, the source waits for readers that keep taking events,
 and *leaves behind* the readers that do not. A reader that was left behind reconnects, and continues
 after the last event that it received.
+
+A *topic* is the key, prefix or queue that is watched. A *place* is a position among its changes: a
+log entry, and the number of that entry's changes that lie before the position. `behind(N)` is the
+place after all changes of entry N. If the nodes no longer know the changes that a watch needs, it
+skips them and sends a *listing* of the current keys instead. The source then has a *gap*.
 """
 
 import asyncio
@@ -77,8 +82,10 @@ class Source:
         self._oldest_number = 0  # the sequence number of the oldest event in the buffer
         self._bytes = 0  # the size of the events in the buffer
         self._readers: set[Reader] = set()
-        self._news: asyncio.Future[None] | None = None  # readers wait on this for an event
-        self._room: asyncio.Future[None] | None = None  # an event waits on this for buffer space
+        self._event_added: asyncio.Future[None] | None = None  # readers wait on this
+        # Set only while a new event waits for room in the buffer.
+        self._room_freed: asyncio.Future[None] | None = None
+        # A watch begins after the given entry, and `start` may be within its entry, so go back one.
         self._watch = AsyncWatching(
             client, topic.what, topic.name, start.entry - 1, None, self._say
         )
@@ -109,6 +116,7 @@ class Source:
             return behind(event.index)
         if watch.place is not None:
             return Place(*watch.place)
+        # An event without a place belongs to a listing, so the watch has skipped changes.
         self._is_gapless = False
         if watch.is_listing:  # a reader that stops within a listing needs all of it again
             return FIRST
@@ -125,18 +133,20 @@ class Source:
         """Add an event to the buffer. If it is full, first drop old events or wait for readers."""
         while self._events and self._bytes + len(data) > HELD_BYTES:
             if not self._drop_oldest():
-                self._room = asyncio.get_running_loop().create_future()
-                await asyncio.wait([self._room], timeout=_LOOK_S)
-        self._room = None
+                self._room_freed = asyncio.get_running_loop().create_future()
+                # Wake up when a reader takes events, or else to check again for stalled readers.
+                await asyncio.wait([self._room_freed], timeout=_LOOK_S)
+        self._room_freed = None
         self._received_up_to = place
         if self._is_gapless:
             self._append(place, data)
-        else:
+        else:  # after a gap, every reader needs the event, wherever it started
             self._append(None, data)
 
     def _drop_oldest(self) -> bool:
         """Drop the oldest event and return True, unless an active reader still needs it. Stalled
         readers that need the event are left behind."""
+        # Events are numbered in sequence, and `reader.number` is the one that a reader gets next.
         needing_oldest = [
             reader for reader in self._readers if reader.number <= self._oldest_number
         ]
@@ -144,7 +154,7 @@ class Source:
             if reader.waits or clock() - reader.took_at <= STALLS_S:
                 return False
         for reader in needing_oldest:
-            reader.is_left = True
+            reader.is_left = True  # left behind
             self._readers.discard(reader)
         place, data = self._events.popleft()
         self._oldest_number += 1
@@ -158,17 +168,18 @@ class Source:
         self._wake_readers()
 
     def _wake_readers(self) -> None:
-        if self._news is not None and not self._news.done():
-            self._news.set_result(None)
+        if self._event_added is not None and not self._event_added.done():
+            self._event_added.set_result(None)
 
     # --- reading from the buffer
 
     def has(self, start: Place, is_known: bool) -> bool:
-        """Return whether this source can deliver all events after `start`. `is_known` means that
-        the log has certainly reached that place."""
+        """Return whether this source can deliver all events after `start`. A reader may name a
+        place that the log has not reached. So unless the caller knows that it has (`is_known`), the
+        source itself must have reached `start`."""
         if self.is_over:
             return False
-        if self.topic.what == QUEUE:
+        if self.topic.what == QUEUE:  # a queue's reader needs only the newest size
             return True
         has_all_since_start = self._is_gapless and self._dropped_up_to <= start
         return has_all_since_start and (is_known or start <= self._reached)
@@ -178,14 +189,16 @@ class Source:
         """The latest place up to which the source has received every watched change. It may be
         later than the newest event."""
         watch = self._watch
-        if self._room is not None or self._task.done() or watch.is_listing:
+        # The watch's own position cannot be used if an event that it has delivered still waits for
+        # room, if it has ended, or if it is within a listing.
+        if self._room_freed is not None or self._task.done() or watch.is_listing:
             return self._received_up_to
         return max(self._received_up_to, behind(watch.index))
 
     def enter(self, start: Place) -> Reader:
         """Add and return a reader that wants the events after `start`."""
         number = self._oldest_number
-        if self.topic.what == QUEUE:  # the newest size is all there is to know
+        if self.topic.what == QUEUE:  # only the newest size matters, so start at the last event
             number = max(number, self._oldest_number + len(self._events) - 1)
         reader = Reader(number, start)
         self._readers.add(reader)
@@ -203,10 +216,10 @@ class Source:
         none arrived in time, if the source has ended, or if the reader was left behind."""
         data = self._take_buffered(reader)
         if not (data or self.is_over or reader.is_left):
-            if self._news is None or self._news.done():
-                self._news = asyncio.get_running_loop().create_future()
+            if self._event_added is None or self._event_added.done():
+                self._event_added = asyncio.get_running_loop().create_future()
             reader.waits = True
-            await asyncio.wait([self._news], timeout=wait_s)
+            await asyncio.wait([self._event_added], timeout=wait_s)
             reader.waits = False
             data = self._take_buffered(reader)
         return data
@@ -221,8 +234,9 @@ class Source:
         size = 0
         for place, data in islice(self._events, reader.number - self._oldest_number, None):
             reader.number += 1
-            # The high bits of an entry's index differ between shards. If they are lower than at the
-            # reader's start, the queue has moved, and the event is new although its place is lower.
+            # Skip the events that the reader had before it started. The bits of an index above
+            # INDEX_BITS name the shard. So if a queue has moved to a shard with a lower number, its
+            # events are new although their places are lower.
             if (
                 place is None
                 or place > reader.start
@@ -232,12 +246,12 @@ class Source:
                 size += len(data)
                 if size >= _PIECE_BYTES:
                     break
-        if self._room is not None and not self._room.done():
-            self._room.set_result(None)
+        if self._room_freed is not None and not self._room_freed.done():
+            self._room_freed.set_result(None)
         return b"".join(taken)
 
     def place_of(self, reader: Reader) -> Place:
         """Return the place from which a reader that has taken all events can continue later."""
-        if self._is_gapless:
+        if self._is_gapless:  # the reader may have started ahead of the source
             return max(reader.start, self._reached)
         return self._reached

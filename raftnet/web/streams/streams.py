@@ -7,6 +7,10 @@ A reader that reconnects with its last id gets every later change exactly once, 
 and after any change of leader. If those changes are no longer known, an event `gone` says so, and
 the current contents follow, marked as `listed`. A reader gets the current id at the start, and
 whenever nothing has happened for a while. Otherwise the id of a quiet stream would become too old.
+
+A *topic* is the key, prefix or queue that is watched. A *place* is the position that an id names,
+and `behind(N)` is the place after all changes of log entry N. FIRST is the earliest place. A
+*source* is one watch of a topic with a buffer of its events, which several readers share.
 """
 
 import re
@@ -48,9 +52,11 @@ class Streams:
     async def begin(self, topic: Topic, start: Place | None) -> AsyncIterator[bytes]:
         """Return a stream of the changes after `start`. With None, the stream starts at the
         present, and a stream of one key begins with that key's current value."""
+        # A queue's stream sends only its newest size, so it can start at FIRST without a read.
         if start is not None or topic.what == QUEUE:
             return self._pieces(topic, start or FIRST, is_known=start is None, first=b"")
-        # For a prefix, only the current log index is needed, and a read of any key gives that.
+        # Read the key, which also gives the current log index. For a prefix only that index is
+        # needed, so any key will do; "-" stands in for the empty prefix.
         item = await self._client.kv_get(topic.name or b"-")
         index = self._client.read_index or 0
         first = b""
@@ -72,7 +78,7 @@ class Streams:
                 data = await source.take(reader, HEARTBEAT_S)
                 if data:
                     yield data
-                elif reader.is_left or source.is_over:
+                elif reader.is_left or source.is_over:  # `is_left`: it was dropped as too slow
                     return
                 else:
                     yield b": nothing new\nid: %b\n\n" % str(source.place_of(reader)).encode()
