@@ -1,4 +1,9 @@
-"""Counts a queue's dead letters by reason and by origin, and caches the counts."""
+"""Counts a queue's dead letters by reason and by origin, and caches the counts.
+
+A dead letter's *origin* is the queue that it came from. A *scan* reads the ready messages of a
+dead-letter queue from the leader, whose address is `leader`. `stream` is the object that polls the
+cluster for all open dashboards.
+"""
 
 import asyncio
 import time
@@ -36,8 +41,9 @@ _CACHES: WeakKeyDictionary[Stream, dict[tuple[str, bytes], _Cached]] = WeakKeyDi
 
 
 async def summary(stream: Stream, queue: AsyncQueue, origin: bytes = b"") -> Object:
-    """Return the counts of the ready messages in a dead-letter queue. With `origin`, the reasons
-    are only those of that queue's dead letters. `stale` is true if the queue has changed since."""
+    """Return the counts of the dead letters in a queue, by reason and by origin. With `origin`,
+    only that queue's dead letters are counted by reason. The counts may come from the cache, and
+    `stale` is true if the queue has changed since they were made."""
     cache = _CACHES.setdefault(stream, {})
     key = (queue.name, origin)
     cached = cache.pop(key, _Cached())
@@ -55,18 +61,24 @@ async def summary(stream: Stream, queue: AsyncQueue, origin: bytes = b"") -> Obj
                 cached.summary = await _scan(queue, leader, origin)
                 cached.version = version
                 took_s = time.monotonic() - began
+                # Pause for _REST times as long as the scan took, to limit the leader's load.
                 cached.rest_until = began + (1 + _REST) * took_s
     return cached.summary | {"stale": version != cached.version}
 
 
 async def _version(stream: Stream, queue: AsyncQueue, leader: str) -> tuple:
-    """Return a value that changes when the queue's ready messages do. The counters may be a second
-    old. They start at 0 again after the queue was empty, but then its first message differs."""
+    """Return a value that changes when the queue's ready messages do: their number, the position of
+    the first one, and the queue's counters of enqueues and deliveries.
+
+    The counters alone are not enough. They may be a second old, and they may restart at 0 after the
+    queue was empty."""
     statistics, (_, first_page) = await asyncio.gather(
         stream.observer.queues(1, "name", prefix=queue.name),
         queue.inspect(1, leader, state="ready", preview=1),
     )
     first_positions = [message.position for message in first_page]
+    # The query is by prefix, so its row may be another queue's. A name that is not UTF-8
+    # (`queue_base64`) is accepted without a comparison.
     counters = [
         (row["enqueued"], row["delivered"])
         for row in statistics["queues"]
@@ -92,9 +104,11 @@ async def _scan(queue: AsyncQueue, leader: str, origin: bytes) -> Object:
             preview=1,
             requests_max=1,
         )
+        # An empty `origin` selects all dead letters.
         reasons.add(Counter(last_reason(dead) for dead in page if origin in (b"", dead.origin)))
         page_origins = Counter(dead.origin for dead in page if dead.origin)
         for name, count in page_origins.items():
+            # Count a limited number of origins, but always the requested one.
             if name in origins or name == origin or len(origins) < _ORIGINS_MAX:
                 origins[name] += count
         scanned += len(page)

@@ -1,4 +1,8 @@
-"""The data and route for a queue's largest groups. All dashboards share the leader's count."""
+"""The data and route for the largest message groups of a queue.
+
+The leader has to go through the queue to count them, so all dashboards share one count for each
+queue. `stream` is the object that polls the cluster for those dashboards.
+"""
 
 from weakref import WeakKeyDictionary
 
@@ -19,7 +23,8 @@ _COUNTS = WeakKeyDictionary[Stream, dict[bytes, SharedRead[list[tuple[bytes, int
 
 
 async def get_groups(call: Call) -> Response:
-    """Return a queue's largest groups, in the same form as the reasons of dead letters."""
+    """Return a queue's largest groups with their numbers of messages. The JSON has the same form as
+    the counts of dead letters by reason."""
     stream = stream_of(call)
     name = call.names["queue"]
     leader = await stream.leader()
@@ -32,7 +37,7 @@ async def get_groups(call: Call) -> Response:
     result = await shared_read.get(
         lambda: perform(call.client, lambda _: largest_groups(leader, name)), _WAIT_S
     )
-    if isinstance(result, str):
+    if isinstance(result, str):  # the text of an error
         raise Problem(503, f"The groups cannot be counted: {result}")
     groups = [
         {"key": path_of(group), "label": printable(group), "count": count}

@@ -1,12 +1,15 @@
-"""The findings of a moment, in the order and colour in which the dashboard shows them.
+"""The findings about a cluster, in the order and colour in which the dashboard shows them.
 
-A *finding* is one statement of `why` about the cluster, and a *note* is a finding about a queue.
-The level of a finding is its colour: WELL is green, SOON is amber and NOW is red.
+A *report* is the result of one poll of the nodes. A *finding* is one statement of the command `why`
+about it, and is `wrong` if it is a problem. A *note* is a finding about a queue. In a note about
+dead letters, `queue` is the dead-letter queue and `origin` the queue that they came from. For the
+dashboard, a finding becomes a dict. Its `level` is its colour: WELL is green, SOON is amber and NOW
+is red. Its `steps` are the lines below it, each a pair of a text and a command or None.
 
 The first finding is the headline. Red is for an outage, or for data in danger. Any other problem is
 amber, and so are the notes about queues, except that a pause is no problem in itself. Notes of one
 kind are joined, so they need little room. The headline is not green while the state shows a fault
-that a supplied alert reports (tests/report/test_alerts.py).
+that one of raftnet's Prometheus alerts reports (tests/report/test_alerts.py).
 """
 
 from itertools import groupby
@@ -90,6 +93,7 @@ def finding_objects(report: ClusterReport) -> list[Object]:
             problems[0]["headline"] += " The cluster is still serving."
         return [*problems, *notes, *others]
 
+    # Without problems, the first finding normally says that all is well.
     summary = others.pop(0)
     if summary["kind"] != "all_well":  # a shard that was removed
         return [summary]
@@ -120,22 +124,26 @@ def _is_problem(finding: Finding) -> bool:
     """Return whether a finding about nodes keeps the headline from being green."""
     if finding.wrong:
         return True
-    # A large disk that is 90 % full may have ample room, so no alert reports it either.
+    # WARNINGS count as problems because an alert reports the same. The exception is a disk near its
+    # limit: a large disk that is 90 % full may have ample room, so it has no alert.
     return finding.kind in WARNINGS and finding.limit != DISK
 
 
 def _outage_causes(report: ClusterReport) -> list[Finding]:
-    """Return the findings that stop the cluster because of the nodes that they are about."""
+    """Return the problems that keep the cluster from serving, and so are shown in red. Without a
+    leader, that is all problems."""
     view = report.view
     wrong = [finding for finding in report.confirmed_findings if finding.wrong]
     if view.leader is None:
         return wrong
     causes = []
     for finding in wrong:
+        # `server` is the address at which the leader was asked, which may differ from its own.
         is_about_leader = finding.address in (view.leader.address, view.server)
         stops_leader = is_about_leader and finding.kind in _STOP_THE_LEADER
         if stops_leader or finding.kind == "change_stuck":
             causes.append(finding)
+    # Voters that cannot store writes cause an outage if too few others remain for a quorum.
     voters = {member.address for member in view.heard_voters}
     stopped = [
         finding for finding in wrong if finding.kind in _STOP_A_VOTER and finding.address in voters
@@ -174,7 +182,8 @@ def _old_queue_object(queue: OldQueue) -> Object:
 
 
 def _crowded_queue_object(queue: CrowdedQueue) -> Object:
-    """Return the finding for a queue whose held calls take up much of its room."""
+    """Return the finding for a queue that is nearly full and has held calls. Such a call stays in
+    the queue until its database transaction commits."""
     advice = "Raise the limit, or cancel those calls. A job's view says whether it is held."
     return {
         "kind": "held_calls",
@@ -186,8 +195,9 @@ def _crowded_queue_object(queue: CrowdedQueue) -> Object:
 
 
 def _note_object(notes: list[QueueNote]) -> Object:
-    """Return one finding for the notes of one kind. `link` is the address of the worst queue. If
-    there are several, `queues` names them, and `more` counts the others."""
+    """Return one finding for the notes of one kind, which come with the worst queue first. `link`
+    leads to that queue. If there are several notes, `queues` lists them, and `more` counts the
+    further queues that the leader did not name. A note's `queues` is the total of both."""
     first = notes[0]
     headline_for_one, headline_for_several, _ = _NOTES[first.kind]
     kind = NoteKind(first.kind).name.lower()
@@ -225,7 +235,9 @@ def _short_fact(note: QueueNote) -> str:
 
 def _link(note: QueueNote) -> str:
     """Return the address of the tab that shows the note's messages."""
-    if note.origin and not note.is_direct:  # the origin's tab shows another dead-letter queue
+    # Dead letters are normally shown in a tab of their origin. If the origin now has a different
+    # dead-letter queue (not `is_direct`), link to the queue that holds them instead.
+    if note.origin and not note.is_direct:
         return _tab_link(note.queue, "ready")
     _, _, tab = _NOTES[note.kind]
     return _tab_link(note.origin or note.queue, tab)

@@ -1,4 +1,8 @@
-"""The data and route for a queue's finished jobs."""
+"""The data and route for a queue's finished jobs.
+
+A queue's *history* has a *record* for each finished job. `call` is the HTTP request, and
+`call.given` has its query parameters. `perform` runs an operation on a client.
+"""
 
 import time
 
@@ -38,13 +42,13 @@ async def list_finished(call: Call) -> Response:
         ),
     )
     document: Object = {"jobs": [record_row(match.record) for match in found.matches]}
-    if found.after is not None:
+    if found.after is not None:  # the search has not reached the end of the history
         document["after"] = str(found.after)
-    elif found.period is not None:
+    elif found.period is not None:  # the time that the history covers
         document["period"] = period_text(found.period, time.time())
     has_history = found.after is not None or found.period is not None
     if query.find and has_history:
-        document["searched"] = searched_text(query.find)
+        document["searched"] = searched_text(query.find)  # which parts of a job are searched
     return answers.document(document)
 
 
@@ -58,7 +62,8 @@ async def find_by_id(call: Call, job_id: int) -> Found:
 
 
 def record_row(record: Record) -> Object:
-    """Return a record without its steps. `call` is the task with its arguments, or the message."""
+    """Return the row of a finished job. Its field `call` is a text such as `resize(800)`, or the
+    message itself if that is not a call of a task."""
     row = record_object(record)
     stored = stored_call(as_bytes(record.message))
     if stored.task:

@@ -1,4 +1,7 @@
-"""A queue's groups, limits, subscriptions and schedules, for the dashboard."""
+"""A queue's groups, limits, subscriptions and schedules, for the dashboard.
+
+A *tick* is one due time of a schedule. `leader` is the address of the node whose state is read.
+"""
 
 import asyncio
 import time
@@ -44,7 +47,8 @@ async def jobs_object(
         for setting, value in description.settings.items()
         if setting in _LIMITS and value != SETTING_DEFAULTS[setting]
     }
-    schedules.sort(key=lambda schedule: schedule.next or 0)  # the late ones are always shown
+    # Sort by the next tick, so that the late schedules are among those that are shown.
+    schedules.sort(key=lambda schedule: schedule.next or 0)
     late_max_s = numbers.get("schedule_late_ms", 0) / 1000
     return {
         "behind": description.behind,
@@ -77,14 +81,15 @@ async def _nothing() -> list:
 
 
 def _bound(description: Description, idle_s: float) -> str | None:
-    """Return the option of the limit that holds back ready messages, or None if no limit does. The
-    description is as of the last log entry, so a rate may have allowed the next delivery since
-    then."""
+    """Return the `configure` option of the limit that is holding back ready messages, or None if no
+    limit is. `idle_s` is the time since the last log entry."""
     if description.bound == Bound.PAUSED:  # the view has a notice of its own for this
         return None
     if description.bound == Bound.RATE:
+        # The description is as old as the last log entry. If more than the interval between two
+        # deliveries has passed since then, the rate limit holds nothing back any longer.
         interval_s = DAY_S / int(description.settings[Setting.RATE_PER_DAY])
-        if idle_s > interval_s + 1:  # idle_s is only an estimate
+        if idle_s > interval_s + 1:  # one more second, because idle_s is only an estimate
             return None
     if not description.bound:
         return None

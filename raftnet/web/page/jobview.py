@@ -1,4 +1,9 @@
-"""The data and route for the view of one job, which may be on any shard."""
+"""The data and route for the view of one job, which may be on any shard.
+
+`call` is the HTTP request. A workflow is a job that runs in *steps*, and a step's *children* are
+the jobs that it has started. A queue's *history* has a *record* for each finished job. `job` is the
+JSON of the view, whose list `missing` tells the user what could not be read.
+"""
 
 import asyncio
 import time
@@ -55,17 +60,18 @@ async def _job(call: Call, id: int) -> Object:
             now_ms, page = await dead.inspect(1, id=id)
     message = next(iter(page), None)
     now = time.time()
+    # Read what the job's keys store: its result, its progress and its steps.
     stored: Details = await perform(
         call.client, lambda _: details(JobKeys(call.queue.name, id), message, now)
     )
 
     if message is None:
         state = stored.outcome.state
-    elif message.origin:
+    elif message.origin:  # only a dead letter has a queue of origin
         state = "dead"
     else:
-        state = tab_of(message)
-    grant = call.service.grant
+        state = tab_of(message)  # such as "ready" or "running"
+    grant = call.service.grant  # the rights of the request's token; None without tokens
     job: Object = {
         "queue": _link(call, call.queue.name),
         "stored_in": _link(call, queue.name),
@@ -95,7 +101,8 @@ def _link(call: Call, queue: str) -> Object:
 
 
 def _step_row(call: Call, step: Object, now: float) -> Object:
-    """Return a workflow's step with its text, and with links to the queues of its children."""
+    """Return a workflow's step with its text. Each child that has a job id gets a link to its
+    queue."""
     text = step_text(step, now)
     children = []
     for child in step.get("children", ()):
@@ -126,7 +133,7 @@ async def _add_record(call: Call, id: int, job: Object) -> None:
 
     record = found.matches[0].record
     if record.outcome == "failed" and job["state"] == "done":
-        return  # the job was redriven, and has no record of its success yet
+        return  # the job has succeeded in a later retry, which has no record yet
     job["record"] = record_row(record)
     job["steps"] = [
         step | {"text": step_text(step, job["now"]), "children": []} for step in step_rows(record)

@@ -43,7 +43,7 @@ async def list_folder(
                 folder = prefix + name + slash
                 folders.append({"name": printable(name), "path": path_of(folder)})
                 after = folder.ljust(_KEY_BYTES_MAX, b"\xff")  # the subfolder's last possible key
-                has_more = True
+                has_more = True  # keys may follow the subfolder, so ask again
             else:
                 keys.append(_row(prefix, key, version, value))
             if len(folders) + len(keys) == _SHOWN:
@@ -55,7 +55,8 @@ async def list_folder(
 async def search(
     stream: Stream, client: AsyncClient, prefix: bytes, find: bytes, after: bytes
 ) -> dict[str, Any]:
-    """Return the keys after `after` whose name contains `find` after the prefix, ignoring case.
+    """Return the keys in the folder `prefix` and its subfolders that contain `find`, ignoring case.
+    The prefix itself is not searched. The search starts after the key `after`.
 
     One call examines a bounded number of keys (`scanned`), so it may find none although there are
     some. `more` is the `after` for the next call, or None at the end."""

@@ -35,36 +35,36 @@ async def read_logs(
     `node` selects a single node's log. In the result, `before` is the index to continue from, or
     null. Raises Problem if no node answers."""
     report = await stream.newest()
-    commits = {
+    commit_indexes = {
         status.address: status.commit_index
         for status in report.look.answered.values()
         if node in (None, status.address)
     }
-    if not commits:
+    if not commit_indexes:
         problem = "No node is reachable"
         if node:
             problem = f"{node} is unreachable"
         raise Problem(503, f"{problem}. Retrying automatically.")
     members = {member.address for member in report.view.members if node in (None, member.address)}
-    unreachable = sorted(members - set(commits))
+    unreachable = sorted(members - set(commit_indexes))
 
     # Read backwards, one batch at a time. Each batch has the indexes in range(first, end).
     rows: list[Object] = []
-    end = min(before or 2**63, max(commits.values()) + 1)
+    end = min(before or 2**63, max(commit_indexes.values()) + 1)  # 2**63: no upper bound
     batch_size = _FIRST_BATCH
     bytes_read = 0
     searched = 0
     has_more = end > 1  # whether a node may still have entries below `end`
     while has_more and len(rows) < limit and bytes_read < _BYTES_MAX and searched < _SEARCHED_MAX:
         first = max(1, end - batch_size)
-        logs = await _fetch_entries(client, commits, first, end)
+        logs = await _fetch_entries(client, commit_indexes, first, end)
         for log in logs.values():
             bytes_read += sum(len(entry.data) for entry in log.values())
         matches = await asyncio.to_thread(_compare, logs, first, end, find)
         taken = matches[: limit - len(rows)]
         rows += taken
         searched += end - first
-        if len(taken) < len(matches):
+        if len(taken) < len(matches):  # the page is full, so the next one starts in this batch
             end = taken[-1]["index"]
         else:
             end = first
@@ -80,13 +80,13 @@ async def read_logs(
 
 
 async def _fetch_entries(
-    client: AsyncClient, commits: dict[str, int], first: int, end: int
+    client: AsyncClient, commit_indexes: dict[str, int], first: int, end: int
 ) -> Logs:
-    """Fetch the entries in range(first, end) that each node still has. `commits` has the commit
-    index of each node, by address. A node whose request fails has no entries in the result."""
+    """Fetch the entries in range(first, end) that each node still has. The nodes are the keys of
+    `commit_indexes`. A node whose request fails has no entries in the result."""
 
     async def ask(address: str) -> dict[int, Entry]:
-        if commits[address] < first:
+        if commit_indexes[address] < first:
             return {}
         try:
             return {
@@ -97,8 +97,8 @@ async def _fetch_entries(
         except RaftnetError:
             return {}
 
-    logs = await asyncio.gather(*map(ask, commits))
-    return dict(zip(commits, logs, strict=True))
+    logs = await asyncio.gather(*map(ask, commit_indexes))
+    return dict(zip(commit_indexes, logs, strict=True))
 
 
 def _compare(logs: Logs, first: int, end: int, find: str) -> list[Object]:
@@ -130,7 +130,8 @@ def _compare(logs: Logs, first: int, end: int, find: str) -> list[Object]:
 
 
 def _variant_object(data: bytes, entries: dict[str, Entry]) -> Object:
-    """Describe an entry that some nodes have instead of the most common one."""
+    """Describe an entry that some nodes have instead of the most common one. `data` is its content,
+    and `entries` has each node's entry at that index, by address."""
     nodes = sorted(address for address, entry in entries.items() if entry.data == data)
     entry = entries[nodes[0]]
     return {

@@ -2,6 +2,10 @@
 
 Everything is read from the leader's own state, which writes no log entry. Each call does a bounded
 amount of work and returns a cursor, with which the dashboard continues.
+
+A *tab* lists the messages in one state. A dead letter's `origin` is the queue that it came from. A
+message's `history` lists events such as its failed attempts. `queue.inspect(limit, leader)` returns
+a page, and the *replicated time*: the cluster's own clock, in ms, which stamps messages.
 """
 
 import codecs
@@ -45,7 +49,7 @@ class Clock:
     """A converter from replicated time to wall-clock time."""
 
     def __init__(self, now_ms: int) -> None:
-        self._start = time.time() - now_ms / 1000
+        self._start = time.time() - now_ms / 1000  # the Unix time at replicated time 0
 
     def time(self, ms: int) -> float | None:
         """Return seconds since 1970, or None if the time is unknown."""
@@ -67,7 +71,8 @@ class Selection(NamedTuple):
 
     @property
     def preview_bytes(self) -> int:
-        """The number of bytes to read of each body."""
+        """The number of bytes to read of each body. A filter by task needs the task's name and
+        arguments."""
         if self.task:
             return CALL_BYTES + len(to_bytes(self.task))
         return PREVIEW_BYTES
@@ -75,7 +80,7 @@ class Selection(NamedTuple):
     @property
     def id(self) -> int | None:
         """The id that `find` names, if it is a number."""
-        is_number = self.find.isascii() and self.find.isdecimal() and len(self.find) <= 20
+        is_number = self.find.isascii() and self.find.isdecimal() and len(self.find) <= 20  # a u64
         if is_number and 0 < int(self.find) <= U64_MAX:
             return int(self.find)
         return None
@@ -84,7 +89,7 @@ class Selection(NamedTuple):
         """Return whether a message passes the filters that the node does not apply itself."""
         if self.task and not _calls_task(message, self.task):
             return False
-        changed_ms = message.sent_ms
+        changed_ms = message.sent_ms  # the time of its last event, or else of its enqueue
         if message.history:
             changed_ms = message.history[-1].ended_ms
         return (
@@ -109,8 +114,8 @@ class Selected(NamedTuple):
 async def select(
     queue: AsyncQueue, leader: str, selection: Selection, after: str | None, limit: int
 ) -> Selected:
-    """Return up to `limit` selected messages after the cursor. The message with the selection's id
-    comes first, in addition to them."""
+    """Return up to `limit` selected messages after the cursor `after`. If the search text is a
+    message's id, that message comes first, and does not count towards the limit."""
     state = STATES[selection.tab]
     wanted_id = selection.id
     # The node searches for only one text. `admits` applies the other filters here.
@@ -134,12 +139,13 @@ async def select(
         return message.id != wanted_id and selection.admits(message)
 
     is_filtered_here = selection.reason or selection.origin or selection.task
-    in_full_pages = 0  # messages
-    partial_pages = 0  # pages that the node ended early
+    # These two serve to estimate the progress, if the requests are used up before the end.
+    in_full_pages = 0  # the messages examined in pages that were filled
+    partial_pages = 0  # the pages that the node ended early, at its work limit
     for _ in range(REQUESTS_MAX):
         needed = limit - len(messages)
         page_size = min(needed, PAGE_MAX)
-        if is_filtered_here:
+        if is_filtered_here:  # many of the messages may be dropped, so read a large page
             page_size = PAGE_MAX
         now_ms, page = await queue.inspect(page_size, leader, after=after, **options)
         positions = [position for position, message in enumerate(page) if is_match(message)]
@@ -150,7 +156,7 @@ async def select(
         messages += filter(is_match, page)
         after = page.after
         total = page.by_state.get(state, sum(page.counts))
-        if selection.group:
+        if selection.group:  # the client reads a whole page, and keeps only the group's messages
             in_full_pages += PAGE_MAX
         elif len(page) == page_size:
             in_full_pages += page_size
@@ -163,18 +169,21 @@ async def select(
 
 
 def _calls_task(message: Listed, task: str) -> bool:
-    """Return whether a message calls the task, whose name a worker may have cut and escaped."""
+    """Return whether a message calls this task. `task` is the exact name, or the name as a worker
+    reports it in its statistics: shortened, and with unprintable characters escaped."""
     name = stored_call(message.message).task
     reported = name[:_FIGURES_NAME_MAX]
     if not reported.isprintable():
-        reported = ascii(reported)[1:-1][:_FIGURES_NAME_MAX]
+        reported = ascii(reported)[1:-1][:_FIGURES_NAME_MAX]  # [1:-1] drops the quotes
     return task in (name, reported)
 
 
 def _task_text(task: str) -> bytes:
-    """Return a text that every call of the task contains, so that the node skips most others."""
+    """Return a text that every call of the task contains. The node searches for it, and so skips
+    most other messages."""
     if _NEVER_ESCAPED.fullmatch(task) and len(task) < _FIGURES_NAME_MAX:
         return f'"{task}"'.encode()
+    # The name may have been cut or escaped, so use its longest part that is certainly unchanged.
     before_escapes, _, _ = task.partition("\\")
     parts: list[str] = _NEVER_ESCAPED.findall(before_escapes)
     return max(parts, key=len, default="").encode()
@@ -192,6 +201,7 @@ async def _examined_share(
     if not page:
         return 0
     (sample,) = page
+    # The node counts one unit of work for a message, for each KiB of it, and for each event.
     work_per_message = 1 + sample.size // 1_024 + len(sample.history)
     if sample.state == "delayed":
         total = page.counts.scheduled + page.counts.retrying
@@ -202,9 +212,9 @@ async def _examined_share(
 
 
 def tab_of(message: Listed) -> str:
-    """Return the tab that shows a message of the queue itself."""
+    """Return the name of the tab that shows a message, unless that is a dead letter."""
     if message.state == "delayed":
-        if message.waiting:
+        if message.waiting:  # its consumer released it with a delay, as a waiting workflow does
             return "waiting"
         if message.retrying:
             return "retrying"
@@ -223,6 +233,7 @@ def message_object(message: Inspected, clock: Clock) -> Object:
     lines = message.message[:PREVIEW_BYTES].split(b"\n")
     start = b"\n".join(lines[:_PREVIEW_LINES])
     is_cut = len(start) < size
+    # An incremental decoder leaves out a last character that was cut in two.
     decoder = codecs.getincrementaldecoder("utf-8")("backslashreplace")
     row: Object = {
         "id": message.id,
@@ -246,6 +257,7 @@ def message_object(message: Inspected, clock: Clock) -> Object:
         row["last"] = event_object(last_event, clock)
         if message.origin and not message.deliveries:  # a dead letter's own count restarts at 0
             row["attempts"] = last_event.deliveries
+    # If the body is a call of a task, add the fields that describe the call.
     row |= task_object(message.message)
     row |= celery_object(message.message)
     if isinstance(message, Listed):
@@ -258,7 +270,8 @@ def message_object(message: Inspected, clock: Clock) -> Object:
 
 
 def lease_object(lease: LeaseUnderWay, clock: Clock) -> Object:
-    """Return the row of a running message in a cluster that cannot list its body."""
+    """Return the row of a running message from its lease alone. This is for clusters with older
+    nodes, which cannot list the bodies of leased messages."""
     return {
         "id": lease.id,
         "attempts": lease.deliveries,
@@ -269,11 +282,11 @@ def lease_object(lease: LeaseUnderWay, clock: Clock) -> Object:
 
 
 def event_object(event: Event, clock: Clock) -> Object:
-    """Return one event of a message's history. `attempt` and `held` are None if the event did not
-    end a lease."""
+    """Return one event of a message's history. `held` is how many seconds the consumer had the
+    message. It and `attempt` are None if the event did not end a lease."""
     attempt = None
     held_s = None
-    if event.taken_ms:
+    if event.taken_ms:  # when the lease began, or 0
         attempt = event.deliveries
         held_s = (event.ended_ms - event.taken_ms) / 1000
     return {

@@ -1,6 +1,9 @@
 """The problems of a store's other shards, so that a shard's headline is green only if all are well.
 
 Each shard has its own dashboard. Another shard's problem is one line that links to it.
+
+A *store* is a set of clusters, its *shards*. A *finding* is one statement about a shard, and its
+*headline* is the first and most important one. A finding's `level` is WELL if it is green.
 """
 
 import asyncio
@@ -32,7 +35,8 @@ class OtherShards:
         )
 
     async def problems(self, shown: int) -> list[Object]:
-        """Return a finding for each shard, except the shown one, whose headline is not green."""
+        """Return a finding for each other shard whose headline is not green. `shown` is the number
+        of the shard that the dashboard shows."""
         if self._store.map is None:
             return []
         numbers = [number for number in self._store.map.in_use() if number != shown]
@@ -42,7 +46,7 @@ class OtherShards:
     async def _finding(self, number: int) -> Object:
         """Return a finding that links to a shard, with the level and text of its headline."""
         headline = await self._headlines[number].get(lambda: self._headline(number), _WAIT_S)
-        if isinstance(headline, str):
+        if isinstance(headline, str):  # the text of an error
             headline = {"level": SOON, "headline": "It has not answered yet."}
         return {
             "kind": "other_shard",

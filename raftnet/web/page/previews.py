@@ -3,6 +3,10 @@
 An *envelope* holds a message's SQS attributes, and is stored before the body. A node cuts a preview
 from the stored bytes, so an envelope can fill all of it. Only such messages are read again, with
 longer previews and within a limit on the bytes.
+
+In a listed message, `message` is the preview, and `size` the length of all stored bytes. An
+envelope starts with MARK. `without_envelope` removes it and reduces `size`, but changes nothing if
+the preview ends within the envelope.
 """
 
 import asyncio
@@ -25,6 +29,7 @@ async def body_previews(
     by_id = {message.id: message for message in messages}
     for longer in _LONGER_BYTES:
         short_ids = [message.id for message in by_id.values() if _is_short(message, length)]
+        # Read only as many messages as the limit on the bytes allows.
         reads = [
             queue.inspect(1, leader, id=message_id, preview=longer)
             for message_id in short_ids[: _READ_BYTES_MAX // longer]
@@ -36,7 +41,8 @@ async def body_previews(
 
 
 def _is_short(message: Listed, length: int) -> bool:
-    """Return whether an envelope leaves too little room for the body in a preview."""
+    """Return whether a message must be read again, because its envelope leaves fewer than `length`
+    bytes of the body in the preview."""
     if not message.message.startswith(MARK) or len(message.message) == message.size:
         return False
     body = without_envelope(message)
@@ -50,7 +56,7 @@ def _preview(message: Listed, length: int) -> Listed:
     if not message.message.startswith(MARK):
         return message
     body = without_envelope(message)
-    ends_in_envelope = body.size == message.size > len(message.message)
+    ends_in_envelope = body.size == message.size and len(message.message) < message.size
     if ends_in_envelope:
         return with_data(body, b"")
     return with_data(body, body.message[:length])

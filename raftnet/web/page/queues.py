@@ -1,4 +1,10 @@
-"""Queue data for the dashboard: the list, and each queue's figures."""
+"""Queue data for the dashboard: the list, and each queue's figures.
+
+`stream` is the object that polls the cluster for all open dashboards. `stream.report` is its newest
+poll, and `stream.rings` has the stored *points* of the plots, one for each step of time. STEPS[0]
+is the shortest step, in seconds. A `queue` is a dict with the leader's statistics of one queue, and
+its `waiting` counts the consumers that wait for a message.
+"""
 
 import base64
 from urllib.parse import quote_from_bytes, unquote_to_bytes
@@ -32,12 +38,15 @@ def link_to(name: bytes) -> Object:
 async def list_queues(
     stream: Stream, limit: int, order: str, find: str, backlog: bool, after: str
 ) -> Object:
-    """Return a page of queues. `after` is the previous page's `more`. Raises MalformedError."""
-    await stream.leader()
+    """Return a page of the queues whose names contain `find`, sorted by the column `order`. With
+    `backlog`, only queues with ready messages are listed. `after` is the previous page's `more`.
+    Raises MalformedError if it is not."""
+    await stream.leader()  # raises at once if there is no leader
     previous_queue = None
     if after:
         previous_queue = _parse_cursor(after, order)
-    # The extra queue shows whether there is a next page. A search for NAME.dead finds NAME.
+    # Ask for one more queue, to learn whether there is a next page. `fold_dead` lists NAME in place
+    # of its dead-letter queue NAME.dead, so a search for NAME.dead has to look for NAME.
     page = await stream.observer.queues(
         limit + 1,
         order,
@@ -101,7 +110,8 @@ def _row(queue: Object, period: Period) -> Object:
 
 
 def _activity(queue: Object, line: list[Point | None]) -> Object:
-    """Return the figures that both the table and a queue's view show."""
+    """Return the figures that both the list of queues and a queue's own view show. `line` has the
+    points of the queue's plot."""
     rates = queue["rates"]
     return {
         "in": rates["enqueued"],
@@ -117,7 +127,8 @@ def _activity(queue: Object, line: list[Point | None]) -> Object:
 
 
 def _celery_queues(stream: Stream) -> set[bytes]:
-    """Return the queues of Celery workers. Their counters do not tell failures from successes."""
+    """Return the queues that Celery workers serve. The dashboard marks them, because Celery also
+    acknowledges failed tasks, so their counters do not tell failures from successes."""
     if stream.report is None or stream.report.look.figures is None:
         return set()
     return set(map(to_bytes, stream.report.look.figures.celery_queues()))
@@ -139,22 +150,25 @@ def _consumer_state(queue: Object, rates: Object, line: list[Point | None]) -> s
         return "active"
     if not queue["ready"]:
         return None
+    # Look for an acknowledgement (`out`) in the plot's points of the last _ACTIVE_S seconds.
     recent_points = line[-(_ACTIVE_S // STEPS[0]) :]
     if any(point and point.out for point in recent_points):
         return "active"
     is_rate_known = rates["delivered"] is not None
-    if is_rate_known and not name_of(queue).endswith(_DEAD):
+    if is_rate_known and not name_of(queue).endswith(_DEAD):  # dead letters need no consumer
         return "none"
     return None
 
 
 def _totals_since(stream: Stream) -> float | None:
-    """Return when the leader's process started, or None if its totals cover the whole log."""
+    """Return the Unix time from which the queues' totals count, which is when the leader's process
+    started. Return None if they count since the cluster began, or if there is no leader."""
     report = stream.report
     if report is None or not report.leader:
         return None
     numbers = report.leader.numbers
-    if numbers.get("counted_after", 0) <= 1:  # entry 1 founds the cluster
+    # The counters cover the log entries after `counted_after`. Entry 1 only founds the cluster.
+    if numbers.get("counted_after", 0) <= 1:
         return None
     return round(report.moment.time - numbers["uptime_ms"] / 1000)
 

@@ -3,6 +3,11 @@
 The view has a *tab* for each state of a message, and one for the queue's dead letters. Everything
 is read from the leader's own state, which writes no log entry. While a cluster has nodes that
 cannot list messages, the results have `limited` and only the first messages.
+
+`call` is the HTTP request, with its path parameters in `names` and its query parameters in `given`.
+`stream` polls the cluster for all dashboards, and `stream.report` is its newest poll. A dead
+letter's `origin` is the queue that it came from. `queue.inspect` returns messages, and the
+*replicated time*: the cluster's own clock, in ms.
 """
 
 import asyncio
@@ -67,8 +72,9 @@ async def _if_supported(listing: Awaitable[_T]) -> _T | None:
 
 
 def _current_ms(stream: Stream, entry_ms: int) -> int:
-    """Estimate the current replicated time. `entry_ms` is the time of the last log entry, which may
-    be old, so the time in the leader's latest statistics is used too."""
+    """Estimate the current replicated time. `entry_ms` is the time of the last log entry, which is
+    old if the cluster is idle. So also take the time in the leader's latest statistics, add their
+    age, and return the later of the two."""
     report = stream.report
     if report is None or not report.leader:
         return entry_ms
@@ -115,6 +121,8 @@ async def get_queue(call: Call) -> Response:
         first_ready = list(page)
         listed_counts = {tab: page.by_state[tab] for tab in listed_counts}
     idle_s = 0.0  # the time since the last log entry
+    # This older form of `inspect` works on all nodes, and returns the time of the last log entry.
+    # That time is needed to tell whether a rate limit still holds messages back.
     if not listing or description.bound == Bound.RATE:
         entry_ms, first_ready = await queue.inspect(1, leader)
         if entry_ms:
@@ -157,7 +165,9 @@ async def get_queue(call: Call) -> Response:
         "holds_dead": holds_dead,
         "owner": None,
     }
-    if holds_dead or not first_ready:  # this may be the dead-letter queue of another queue
+    # If the queue has a dead letter or no ready message, it may be another queue's dead-letter
+    # queue. That other queue is its `owner`.
+    if holds_dead or not first_ready:
         document["owner"] = await _owner(call, leader)
     return answers.document(document)
 
@@ -174,8 +184,8 @@ def _settings_object(description: Description, queue_name: str) -> Object:
 
 
 async def _owner(call: Call, leader: str) -> Object | None:
-    """Return a link to the queue NAME, if the request is for NAME.dead and that is NAME's
-    dead-letter queue. Otherwise return None."""
+    """If the requested queue is named NAME.dead and is the dead-letter queue of NAME, return a link
+    to NAME. Otherwise return None."""
     owner_name, _, _ = call.names["queue"].rpartition(b".")
     if not owner_name or default_dead_letter(owner_name) != call.names["queue"]:
         return None
@@ -222,7 +232,7 @@ async def list_messages(call: Call) -> Response:
     leader = await stream.leader()
     queue = await _queue_of_tab(call, selection.tab, leader)
     selected = await _if_supported(select(queue, leader, selection, after, limit))
-    if selected is None:
+    if selected is None:  # the cluster has older nodes
         rows = await _first_messages(stream, queue, selection.tab, leader)
         return answers.document(
             {"queue": _link(queue), "limited": True, "after": None, "messages": rows}
@@ -238,14 +248,14 @@ async def list_messages(call: Call) -> Response:
             row["task"] = selection.task
             row["call"] = f"{selection.task}({stored_call(message.message).arguments})"
     other_tab = None
-    if not after:
+    if not after:  # only on the first page
         other_tab = await _other_tab_with_id(call, selection, leader)
     return answers.document(
         {
             "queue": _link(queue),
             "after": selected.after,
             "total": selected.total,
-            "share": selected.share,
+            "share": selected.share,  # the fraction of the tab that an unfinished search examined
             "messages": rows,
             "elsewhere": other_tab,
         }
@@ -257,14 +267,14 @@ async def _message_row(call: Call, queue: AsyncQueue, message: Listed, clock: Cl
     because its due time is only the time of its next check."""
     row = message_object(message, clock)
     now = time.time()
-    if message.waiting and task_object(message.message):
+    if message.waiting and task_object(message.message):  # a call that was released with a delay
         job = JobKeys(queue.name, message.id)
         unstarted = await perform(call.client, lambda _: unstarted_of(job))
-        if unstarted:
+        if unstarted:  # the job waits because a worker could not start it
             row["waits"] = unstarted.text
             return row
         waits = await perform(call.client, lambda _: waits_of(job, now))
-        if waits is None:
+        if waits is None:  # the job has no steps that can be read
             row["waits"] = None
         else:
             row["waits"] = waits_text(waits, now)
@@ -277,7 +287,7 @@ async def _first_messages(stream: Stream, queue: AsyncQueue, tab: str, leader: s
     if tab == "running":
         entry_ms, leases = await queue.leases(_SHOWN, leader)
         return [lease_object(lease, Clock(_current_ms(stream, entry_ms))) for lease in leases]
-    if STATES[tab] == "ready":
+    if STATES[tab] == "ready":  # also the tab of dead letters, which are ready in their queue
         entry_ms, messages = await queue.inspect(_SHOWN, leader)
         clock = Clock(_current_ms(stream, entry_ms))
         return [message_object(without_envelope(message), clock) for message in messages]
@@ -305,8 +315,11 @@ async def _other_tab_with_id(call: Call, selection: Selection, leader: str) -> s
 
 
 async def list_ids(call: Call) -> Response:
-    """Return the next ids for a bulk action, and how many of them come from each queue. Pass
-    `until` of the first result to the later requests, to leave out newer messages."""
+    """Return the next ids of the selected messages, for a bulk action. `origins` counts the dead
+    letters among them by the queue that they came from.
+
+    The first response has `until`, the time of the selection. The dashboard passes it to its later
+    requests, so that they leave out messages that have arrived since."""
     selection = _selection(call)
     leader = await stream_of(call).leader()
     queue = await _queue_of_tab(call, selection.tab, leader)

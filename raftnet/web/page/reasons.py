@@ -55,6 +55,7 @@ def keys_of(reason: str) -> list[str]:
     if exception_type:
         keys.append(f"type:{exception_type[0]}")
         type_end = exception_type.end()
+    # After the type, replace each number, address and quoted string by a gap.
     pattern = reason[:type_end] + _VARIABLE.sub(_GAP, reason[type_end:])
     return [*keys, f"pattern:{pattern}", f"text:{reason}"]
 
@@ -66,6 +67,7 @@ def search_text(key: str) -> bytes:
     # These labels come from this module, so no message contains them.
     if label in (_NO_REASON, *_NAMES.values()) or label.startswith("Reason "):
         return b""
+    # A label may contain gaps and escapes, which the stored reasons do not. Split it at those.
     longest_literal = max(_NOT_LITERAL.split(label), key=len)
     return longest_literal.encode("utf-8", "surrogateescape")[:255]  # the limit of a search text
 
@@ -81,8 +83,8 @@ class _Group:
         self.variants: dict[str, _Group] | None = {}
 
     def add(self, keys: list[str], count: int) -> None:
-        """Add `count` to this group and to its smaller groups that `keys` names, the largest
-        first."""
+        """Add `count` to this group, and to the smaller groups within it. `keys` is the path to
+        those: the key of a variant, then the key of a variant of that one."""
         self.count += count
         if keys and self.variants is not None:
             self.variants.setdefault(keys[0], _Group()).add(keys[1:], count)
@@ -90,8 +92,8 @@ class _Group:
                 self.variants = None
 
     def counts(self, key: str) -> dict[str, int]:
-        """Return the counts of the smallest groups that were kept apart, by key. `key` is this
-        group's own key."""
+        """Return the counts of this group's smallest variants, by key. If it has no variants, or
+        too many, return its own count under its own key, `key`."""
         if not self.variants:
             return {key: self.count}
         counts: dict[str, int] = {}
@@ -111,12 +113,13 @@ class Reasons:
         """Count these reasons."""
         self.total += reasons.total()
         for reason, count in reasons.items():
-            kind, *keys = keys_of(reason)
+            kind, *keys = keys_of(reason)  # the key of its largest group, and of the smaller ones
             if kind in self._kinds or len(self._kinds) < KINDS_MAX:
                 self._kinds.setdefault(kind, _Group()).add(keys, count)
 
     def groups(self) -> list[Object]:
-        """Return the largest groups, the largest first."""
+        """Return the groups with the highest counts, the highest first. A group is `merged` if it
+        stands for a pattern or a type, and not for one exact text."""
         counts: list[tuple[str, int]] = []
         for key, kind in self._kinds.items():
             counts += kind.counts(key).items()

@@ -1,4 +1,9 @@
-"""The dashboard's own routes. To change queues, keys and nodes, it uses the public API."""
+"""The dashboard's own routes. To change queues, keys and nodes, it uses the public API.
+
+`call` is the HTTP request, with its path parameters in `names` and its query parameters in `given`.
+`stream_of(call)` is the object that polls the cluster for all open dashboards. `answers.document`
+makes a JSON response.
+"""
 
 from raftnet.client.values.checks import to_bytes
 from raftnet.client.values.statistics import ORDERS
@@ -37,6 +42,7 @@ def _parse_order(text: str) -> str:
 
 
 def _period(call: Call) -> Period:
+    """Return the period to plot: the shortest one that covers the requested `span` of seconds."""
     return Period.of_span(stream_of(call).rings, call.given.get("span", 0))
 
 

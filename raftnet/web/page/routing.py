@@ -24,7 +24,8 @@ def number_up_to(most: int) -> Callable[[str], int]:
 
 
 def stream_of(call: Call) -> Stream:
-    """Return the dashboard's stream. Raises Problem if there is none."""
+    """Return the `Stream`, which polls the cluster for all open dashboards. Raises Problem (404) if
+    this process serves no dashboard."""
     page = call.service.page
     if page is None:
         raise Problem(404, "this web process does not serve the dashboard")
@@ -32,7 +33,8 @@ def stream_of(call: Call) -> Stream:
 
 
 def page_route(path: str, answer: Any, *parameters: Parameter) -> Route:
-    """Return a GET route that serves data for the dashboard."""
+    """Return a GET route that serves data for the dashboard. `answer` is its handler. Besides
+    `parameters`, the route accepts `shard`, which selects a shard of a sharded store."""
     return Route(
         "GET", path, answer, "data for the dashboard", {200: "the data"}, (*parameters, SHARD)
     )

@@ -2,6 +2,10 @@
 
 Nodes can neither search nor count schedules, so all dashboards share one listing of each shard. It
 is read from the leader's own state, and less often if that takes long.
+
+A *shard* is one cluster of a sharded store, and has its own `service`. A service's `page`, also
+called its `stream`, polls that cluster for all dashboards. `call` is the HTTP request. A *tick* is
+one due time of a schedule.
 """
 
 import asyncio
@@ -52,7 +56,7 @@ async def _listing(call: Call, shard: int) -> _Listing:
     assert service.page is not None
     shared = _READS.setdefault(service.page, SharedRead(_READ_S, _REST_MAX_S))
     listing = await shared.get(partial(_read, service.page, service.client), wait_s)
-    if isinstance(listing, str):
+    if isinstance(listing, str):  # the text of an error
         return _Listing(None)
     return listing
 
@@ -60,7 +64,7 @@ async def _listing(call: Call, shard: int) -> _Listing:
 async def _read(stream: Stream, client: AsyncClient) -> _Listing:
     """Read all schedules from the leader, unless its statistics show that there are none."""
     leader = await stream.leader()
-    statistics = stream.report and stream.report.leader
+    statistics = stream.report and stream.report.leader  # from the newest poll, if any
     if not statistics:
         return _Listing(await client.schedules(None, leader))
     late_max_s = statistics.numbers.get("schedule_late_ms", 0) / 1000
@@ -72,8 +76,11 @@ async def _read(stream: Stream, client: AsyncClient) -> _Listing:
 def schedules_object(
     listings: dict[int, _Listing], find: str, only_late: bool, start: int
 ) -> Object:
-    """Return the page that has the match at position `start`, or else the last page. `listings` is
-    by shard. The order is by queue and name, so that a tick moves no button."""
+    """Return one page of the schedules whose name or queue contains `find`. `listings` is by shard.
+    The page is the one that includes match number `start`, or the last page if there are fewer.
+
+    The order is by queue and name, and not by the next tick, so that rows stay where the user
+    clicks."""
     find = find.casefold()
     late_count = 0
     # By queue and name, because a schedule that is moving may be in the listings of two shards.

@@ -22,7 +22,10 @@ _ADVICE = {
 
 def finding_object(finding: Finding) -> dict:
     """Return a finding for the dashboard. Its `level` says when somebody should look at it: "well",
-    "soon" or "now". Its `steps` are pairs of a text and a command or None."""
+    "soon" or "now". Its `steps` are pairs of a text and a command or None.
+
+    Each kind of finding has a fixed headline in KINDS. If there is none that can be used, the
+    finding's own text becomes the headline."""
     level, headline, needs_text = KINDS.get(finding.kind) or Kind(SOON, "")
     sentence = finding.text[:1].upper() + finding.text[1:] + "."
     if "{}" in headline:  # a placeholder for the node's address
@@ -32,7 +35,7 @@ def finding_object(finding: Finding) -> dict:
             headline = ""
     headline = headline or sentence
     steps = _steps(_ADVICE.get(finding.kind, finding.advice))
-    if needs_text:
+    if needs_text:  # the fixed headline lacks the details
         steps.insert(0, (sentence, None))
     return {
         "kind": finding.kind,

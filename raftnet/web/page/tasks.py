@@ -1,4 +1,10 @@
-"""The data and route for the Tasks view: the figures and running jobs of all shards."""
+"""The data and route for the Tasks view: the figures and running jobs of all shards.
+
+*Figures* are the statistics that worker pools publish about their tasks. Their `gaps` are sentences
+that say what could not be read. A *shard* is one cluster of a sharded store, and has its own
+`service`. A service's `page`, also called its `stream`, polls that cluster for all dashboards.
+`call` is the HTTP request.
+"""
 
 import asyncio
 import contextlib
@@ -59,6 +65,7 @@ async def get_tasks(call: Call) -> Response:
     tasks = [row for row in taskviews.task_rows(figures) if _matches(row, find)]
     running = [row for row in taskviews.running_rows(figures) if _matches(row, find)]
     shown = running[:_RUNNING_SHOWN]
+    # The jobs' progress and arguments are optional, so the view does without them on an error.
     with contextlib.suppress(RaftnetError, TimeoutError):
         async with asyncio.timeout(_WAIT_S):
             await perform(call.client, lambda _: taskviews.add_progress(shown))
@@ -72,7 +79,7 @@ async def get_tasks(call: Call) -> Response:
             "queues": list(links.values()),
             "pools": len(pools),
             "busy": sum(pool.busy for pool in pools),
-            "slots": sum(pool.processes * pool.concurrency for pool in pools),
+            "slots": sum(pool.processes * pool.concurrency for pool in pools),  # jobs at once
             "missing": taskviews.missing(figures),
         }
     )

@@ -7,6 +7,10 @@ consumers of earlier surveys for a while.
 
 All dashboards share one survey. It reads a bounded number of queues, leases and waits from the
 leader's own state, which writes no log entry. After a slow survey, the next one starts later.
+
+An *activity* is one consumer's leases and waits in one queue, and a *reading* is all leases and
+waits of one queue. A consumer is "named", unless it stands for waits whose consumers are unknown.
+`stream` polls the cluster for all dashboards, and `stream.report` is its newest poll.
 """
 
 import asyncio
@@ -48,7 +52,7 @@ CONSUMERS_SHOWN = 100
 MESSAGES_SHOWN = 10  # a consumer's row shows this many messages, and this many queues
 BETWEEN_JOBS_S = 10  # an unseen consumer stays busy this long, if its queue is active
 REMEMBERED_S = 30  # how long an unseen consumer stays in the view
-_STUCK_S = 3  # a shorter job without a lease has probably ended since its report
+_JUST_ENDED_S = 3  # a shorter job without a lease has probably ended since its report
 _REMEMBERED_MAX = 10_000  # pairs of a consumer and a queue
 _PREVIEW_BYTES = 120
 _READ_BYTES = 200  # more than a preview, because Celery's arguments start near byte 100
@@ -126,14 +130,15 @@ class Survey:
     async def _read(self, stream: Stream, client: AsyncClient, leader: str) -> None:
         """Read the leases and waits of the active queues from the leader, and store the result."""
         # One page has the queues with the most leases, and the other those with the most waits.
-        columns = list(self.left_out)
+        columns = list(self.left_out)  # "leased" and "waiting"
         pages = await asyncio.gather(
             *(stream.observer.queues(QUEUES_MAX, column, part=self._part) for column in columns)
         )
         statistics = _statistics_by_name(pages)
         rates = _delivery_rates(statistics, "momentary_rates")
 
-        # The counts are up to a second old, so both kinds of request go to every active queue.
+        # The statistics are up to a second old, so a queue that showed only leases may have waits
+        # by now, or the reverse. Therefore read both from every active queue.
         active = self._active_queues(statistics, rates)
         is_old = False
         if active:
@@ -191,6 +196,7 @@ class Survey:
             for consumer, count in waits.items():
                 activity = consumers[consumer][queue]
                 activity.waits = count
+                # Waiting consumers take turns. With a delivery per second for each, all are busy.
                 activity.is_served = self.rates.get(queue, 0) >= waiting_consumers
 
         for seen, consumer, queue in self._recently_seen(now):
@@ -215,14 +221,17 @@ class Survey:
         return recent[:_REMEMBERED_MAX]
 
     def state(self, consumer: Consumer) -> str:
-        """Return "busy", "idle", or "absent" for a consumer that neither works nor waits."""
+        """Return "busy", "idle", or "absent" for a consumer that neither works nor waits. A waiting
+        consumer is busy too if its queue delivers enough to keep all waiters at work
+        (`is_served`)."""
         activities = self.consumers[consumer]
         if any(activity.held or activity.is_served for activity in activities.values()):
             return "busy"
         if any(activity.waits for activity in activities.values()):
             return "idle"
-        # If a queue delivers messages, they go to the consumers that were seen there last. Such a
-        # consumer is only between two jobs.
+        # The consumer has neither a lease nor a wait, but it may be between two short jobs. Assume
+        # so if one of its queues is delivering messages, and no other consumer was seen there much
+        # more recently.
         for queue, activity in activities.items():
             if self.rates.get(queue) and self._last_seen[queue] - activity.seen <= BETWEEN_JOBS_S:
                 return "busy"
@@ -253,7 +262,8 @@ def _statistics_by_name(pages: list[Object]) -> dict[bytes, Object]:
 
 
 def _delivery_rates(queues: dict[bytes, Object], field: str) -> dict[bytes, float]:
-    """Return each queue's deliveries per second. `field` is "rates" or "momentary_rates"."""
+    """Return each queue's deliveries per second. `field` is "rates" for the recent average, or
+    "momentary_rates" for the rate since the previous query."""
     return {name: queue[field]["delivered"] or 0 for name, queue in queues.items()}
 
 
@@ -261,7 +271,8 @@ def _count_left_out(
     column: str, page: Object, active: dict[bytes, Object], limits: dict[bytes, int]
 ) -> int:
     """Return how many leases or waits a survey did not read because of its limits. `column` is
-    "leased" or "waiting", and `page` has the queues with the highest numbers in that column."""
+    "leased" or "waiting", and `page` has the queues with the highest numbers in that column.
+    `limits` says how many were read at most from each `active` queue."""
     total = page["all_queues"].get(column) or 0
     read_count = 0
     is_any_queue_cut = False
@@ -270,6 +281,7 @@ def _count_left_out(
         read_count += min(count, limits[name])
         if count > limits[name]:
             is_any_queue_cut = True
+    # If the page is full and even its last queue has some, further queues may have some too.
     may_have_more_queues = len(page["queues"]) == QUEUES_MAX and page["queues"][-1][column]
     if is_any_queue_cut or may_have_more_queues:
         return max(0, total - read_count)
@@ -289,8 +301,9 @@ def _count_waiting_consumers(waits: Counter[Consumer]) -> int:
 
 
 def _add_unleased_jobs(readings: dict[bytes, Reading], figures: Figures, now: float) -> None:
-    """Add the jobs that keep a worker busy without a lease: those that were purged, and the tasks
-    that Celery acknowledges at their start."""
+    """Add to `readings` the jobs that keep a worker busy without a lease: those that were purged,
+    and the tasks that Celery acknowledges at their start. They are found in `figures`, the
+    statistics that worker pools publish."""
     leased_jobs = set()
     for leases, _ in readings.values():
         for consumer, held in leases:
@@ -302,7 +315,9 @@ def _add_unleased_jobs(readings: dict[bytes, Reading], figures: Figures, now: fl
         for job in pool.running:
             if (consumer, job.id) in leased_jobs:
                 continue
-            if job.seconds > _STUCK_S or job.state == "lost":
+            # A short job without a lease has probably just ended, unless its pool says that it has
+            # lost the lease.
+            if job.seconds > _JUST_ENDED_S or job.state == "lost":
                 since = now - job.seconds
                 held = Held(since, job.id, job.attempt, queue, task=job.task, task_id=job.task_id)
                 leases, _ = readings.setdefault(queue, ([], Counter()))
@@ -326,7 +341,8 @@ def shares(counts: dict[bytes, int]) -> dict[bytes, int]:
 
 
 async def _has_older_nodes(client: AsyncClient, queue: bytes, leader: str) -> bool:
-    """Return whether the cluster has nodes that are too old to list a queue's waits."""
+    """Return whether the cluster has nodes that are too old to list waits. To find out, try to list
+    one wait of any queue."""
     try:
         await client.queue(as_text(queue)).waiters(1, leader)
     except RefusedError as error:
@@ -356,7 +372,7 @@ async def _read_queue(
         leases.append((Consumer("named", message.consumer), held))
     waits: Counter[Consumer] = Counter()
     for waiter in waiters:
-        if waiter.lease_ms:
+        if waiter.lease_ms:  # it waits for a lease, and not for a plain dequeue
             waits[Consumer("named", waiter.consumer)] += 1
         else:
             waits[Consumer("dequeue", waiter.consumer)] += 1
@@ -505,7 +521,7 @@ def _message_row(held: Held) -> Object:
         "text": _preview(held),
     }
     body = held.body or b""
-    if held.task:
+    if held.task:  # a job without a lease has no body here, but its pool has reported the task
         row["task"] = held.task
     else:
         row |= task_object(body)
@@ -542,8 +558,8 @@ async def _refreshed_survey(stream: Stream, client: AsyncClient, part: str) -> S
 
 
 async def list_workers(stream: Stream, client: AsyncClient, find: str) -> Object:
-    """Return the view's data. If the survey of all queues had to leave some out, a search for a
-    queue gets a survey of its own."""
+    """Return the view's data. The survey of all queues may have left out leases or waits. A search
+    then gets an additional survey of only the queues that match `find`."""
     survey = await _refreshed_survey(stream, client, part="")
     if find and any(survey.left_out.values()):
         narrow = await _refreshed_survey(stream, client, find)
