@@ -1,4 +1,9 @@
-"""The command `send`, which sends an event to a workflow."""
+"""The command `send`, which sends an event to a workflow.
+
+A *workflow* is a job that stores its progress in steps, and that can wait. One kind of wait is
+`receive`, which ends when a named *event* arrives. A `JobKeys` identifies a job by queue and id.
+`output.say` prints a line on stderr, and `output.last` is printed there after everything else.
+"""
 
 import argparse
 import contextlib
@@ -51,25 +56,29 @@ def send(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Store an event for a job, or say on stderr why the job does not accept it."""
     job = JobKeys(arguments.queue, arguments.id)
     value = _json_given(arguments.value, output)
-    # Check this before sending, because the event ends the wait.
-    note = _note_if_not_awaited(client, job, arguments.event)
+    # Read the job's waits before sending, because the event ends the wait for it.
+    warning = _note_if_not_awaited(client, job, arguments.event)
     try:
         is_stored = client.queue(job.queue).job(job.id).send(arguments.event, value)
     except NoAnswerError as error:
-        error.resume = None  # --resume would repeat only one of this command's several requests
+        # Do not offer --resume: it would repeat only one of this command's several requests.
+        error.resume = None
         output.last = "send is safe to repeat: a job accepts only the first event of each name"
         raise
     output.changed(is_stored)
     if not is_stored:
         output.say_command(_refusal(client, job, arguments.event))
         return REFUSED
-    if note:
-        output.say(note)
+    if warning:
+        output.say(warning)
     return DONE
 
 
 def _json_given(text: str, output: Output) -> bytes:
-    """Return the bytes of VALUE or of stdin. Raises MalformedError if they are not JSON."""
+    """Return the event's value: `text`, or stdin if that is "-".
+
+    Raise MalformedError if the value is not JSON.
+    """
     data = value_given(text)
     try:
         read_json(data, output.say)
@@ -88,12 +97,12 @@ def _note_if_not_awaited(client: Client, job: JobKeys, event: str) -> str:
     """
     now = time.time()
     waits = perform(client, lambda _: waits_of(job, now))
-    if waits is None:
+    if waits is None:  # the job has no readable steps, so it does not wait
         return f"the event {event!r} is stored, but job {job.id} does not wait for an event now"
     if not waits:  # the job is running, or its steps are too large to read
         return ""
     awaited = [wait["name"] for wait in waits if wait["kind"] == "receive"]
-    if excerpt(event) in awaited:
+    if excerpt(event) in awaited:  # long names in `waits` are shortened in the same way
         return ""
     return f"the event {event!r} is stored, but job {job.id} {waits_text(waits, now)}"
 
@@ -103,13 +112,14 @@ def _refusal(client: Client, job: JobKeys, event: str) -> str:
     option = queue_option(to_bytes(job.queue)) or "-q QUEUE"
     inspect = f"`inspect {option} --id {job.id}`"
     with contextlib.suppress(RaftnetError):  # a hint must not change the exit status
+        # Read the job's message, with only one byte of its body.
         _, messages = client.queue(job.queue).inspect(1, id=job.id, preview=1)
         if not messages:
             return (
                 f"job {job.id} is not in queue {job.queue!r}: it has ended, is a dead letter, "
                 f"or is in another queue (select one with -q); check with {inspect}"
             )
-        if messages[0].origin:
+        if messages[0].origin:  # only a dead letter has an original queue
             return f"job {job.id} is a dead letter: redrive it, and send the event to its own queue"
     return (
         f"job {job.id} already has the event {event!r}, or has stopped waiting for it; show "

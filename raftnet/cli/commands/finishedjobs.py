@@ -1,4 +1,12 @@
-"""The part of `inspect` that reads a queue's history of finished jobs."""
+"""The part of `inspect` that reads a queue's history of finished jobs.
+
+With `work --history`, a worker pool stores a *record* of each job that it finishes. A search of
+this *history* returns one page (`Found`) at a time. A page has the `matches`, and the cursor
+`after` at which the search continues, or None at the end. Only the last page has the `period` that
+the history covers.
+
+`output.say` prints a line on stderr, and `output.last` is printed there after everything else.
+"""
 
 import argparse
 import time
@@ -44,33 +52,35 @@ class FinishedJobs:
         if arguments.after is not None:
             after = Cursor.parse(arguments.after)
         json_list = output.json_list()
-        count = 0
+        printed_count = 0
         while True:
-            page = self._search(min(arguments.count - count, _PAGE_COUNT), after)
+            remaining = arguments.count - printed_count  # `arguments.count` is the limit of -n
+            page = self._search(min(remaining, _PAGE_COUNT), after)
             if output.as_json:
                 json_list.add([_match_object(match) for match in page.matches])
             else:
                 output.lines([*self._lines(page)])
-            count += len(page.matches)
+            printed_count += len(page.matches)
             after = page.after
-            if after is None or count == arguments.count:
+            if after is None or printed_count == arguments.count:
                 break
 
         if output.as_json:
             json_list.end()
+        # With --local, say up to which log index that node's data goes.
         output.read_at(arguments.local, self._client.read_index)
-        if not count:
+        if not printed_count:
             self._say_none_found(page)
         self._say_what_was_searched(page)
         self._advise_next_page(after)
-        if not count:
+        if not printed_count:
             return NOTHING_THERE
         return DONE
 
     def print_after_messages(
         self, print_lines: Callable[[list[str]], None], explains_absence: bool
     ) -> None:
-        """Print the first matching finished jobs, after `inspect` has searched the messages.
+        """Print the first few matching jobs with `print_lines`, below a listing of messages.
 
         An error only causes a warning. If no job matches and `explains_absence` is true, say how
         far back the history goes.
@@ -112,7 +122,7 @@ class FinishedJobs:
         )
 
     def _say_what_was_searched(self, page: Found) -> None:
-        """Warn that --find may have missed a job, because the history stores only part of each."""
+        """Warn that --find may have missed a job, because a record has only the body's start."""
         has_history = page.matches or page.period is not None
         if self._query.find and has_history:
             self._output.say(f"a search of finished jobs {searched_text(self._query.find)}")

@@ -1,12 +1,17 @@
 """`kv delete --prefix`: deletes many keys, except those that unfinished jobs need.
 
-A *reserved* key is one that raftnet writes itself, such as a job's result or a workflow's steps.
-Its *protection* says whether this command must keep it (see wire/reservedkeys.py).
+A *reserved* key is one that raftnet writes itself. Its *family* is its purpose, and its
+*protection* says whether this command must keep it. The stored steps of a workflow are kept ALWAYS.
+A job's result, progress report and Django record, all called *results* here, are kept WHILE_NEEDED:
+until the job has ended, and until a workflow that started it as a *child* has read the result.
 
-A first pass counts the keys, and notes the newest version among each queue's results. Then the
-stored steps are searched for children whose results no gather has read. A parent stores the ids
-before its children start, so that search covers all results up to the noted versions. The second
-pass keeps any newer result.
+The command works in three stages:
+
+1. Count the keys, and note the newest key version among each queue's results.
+2. Search the workflows' steps for children whose results are still unread. A workflow stores its
+   children's ids before they start, so this search knows about every result that stage 1 has seen.
+3. Delete the keys that are not needed. A result with a newer version than stage 1 noted is kept,
+   because stage 2 may have missed it.
 """
 
 import functools
@@ -35,7 +40,7 @@ _Listed = tuple[bytes, int, bytes]  # key, version and value
 
 
 class _Reserved(NamedTuple):
-    """The parts of a reserved key."""
+    """The parts of a reserved key. In `mail/jobs/17`, the queue is `mail` and the name is `17`."""
 
     family: KeyFamily
     queue: bytes
@@ -53,11 +58,11 @@ def _patterns(protection: Protection) -> list[tuple[KeyFamily, re.Pattern[bytes]
 
 
 def _parse(key: bytes, protection: Protection) -> _Reserved | None:
-    """Return the parts of the key, if it is a reserved key with this protection."""
+    """Return the parts of the key if it is a reserved key with this protection, or else None."""
     for family, pattern in _patterns(protection):
         match = pattern.fullmatch(key)
         if match:
-            return _Reserved(family, match["owner"], match["name"])
+            return _Reserved(family, queue=match["owner"], name=match["name"])
     return None
 
 
@@ -75,7 +80,7 @@ class Deletion:
         self._pending_ids = functools.lru_cache(maxsize=8)(self._read_pending_ids)
 
     def count(self) -> None:
-        """Count the keys, and note the newest version among each queue's results."""
+        """Stage 1: count the keys, and note the newest version among each queue's results."""
         for key, version, _ in self._client.kv_list(self._prefix):
             self.found += 1
             self._last_counted_key = key
@@ -87,15 +92,19 @@ class Deletion:
                 self._newest_versions[result.queue] = max(version, newest)
 
     def run(self) -> None:
-        """Delete the unprotected keys up to the last counted one, SLICE keys at a time."""
+        """Stages 2 and 3: find the unread results, and delete the keys that are not needed.
+
+        The deletion ends at the last key that `count` has seen. One transaction deletes at most
+        SLICE keys, which must all be in the same shard.
+        """
         try:
-            if self._newest_versions:
+            if self._newest_versions:  # there are results among the keys
                 self._unread_keys = set(_unread_results(self._client))
         except NoAnswerError as error:
             raise NoAnswerError(
                 "nothing was deleted, because the waiting workflows cannot be "
                 f"read: {error.problem or error}",
-                known=True,
+                known=True,  # it is certain that nothing was changed
             ) from None
 
         def was_counted(item: _Listed) -> bool:
@@ -125,15 +134,17 @@ class Deletion:
         result = _parse(key, Protection.WHILE_NEEDED)
         if result is None:
             return False
-        is_newer_than_count = version > self._newest_versions.get(result.queue, 0)
-        if is_newer_than_count or key in self._unread_keys:
+        was_written_after_stage_1 = version > self._newest_versions.get(result.queue, 0)
+        if was_written_after_stage_1 or key in self._unread_keys:
             return True
         if result.family is reservedkeys.RESULT:
-            return value == PENDING
+            return value == PENDING  # the placeholder that stands there until the job ends
+        # A progress report or a Django record. The key's `name` is the id of its job.
         return result.name in self._pending_ids(result.queue)
 
     def _read_pending_ids(self, queue: bytes) -> set[bytes]:
-        """Return the ids of a queue's pending jobs."""
+        """Return the ids of a queue's unfinished jobs, whose result keys still hold PENDING."""
+        # A result key has the form QUEUE/jobs/ID.
         prefix = queue + reservedkeys.RESULT.folder_bytes
         return {
             key.rpartition(b"/")[2]
@@ -148,7 +159,7 @@ class Deletion:
         the transaction fails, and each half is tried separately until the changed key is alone.
         """
         try:
-            self._client.execute(
+            self._client.execute(  # a transaction: the operations, and then their conditions
                 [{"delete": key} for key, _ in keys],
                 [{"kv": key, "version": version} for key, version in keys],
             )
@@ -158,19 +169,24 @@ class Deletion:
                 raise
             half = len(keys) // 2
             if half:
-                self._delete(keys[half:])  # first, because the others may be expiring
+                # The second half comes first, because the keys of the first half may be expiring.
+                self._delete(keys[half:])
                 self._delete(keys[:half])
-            else:
+            else:  # this one key has changed; it counts as kept unless it no longer exists
                 changed_key, _ = keys[0]
                 if self._client.kv_get(changed_key) is not None:
                     self.kept += 1
 
 
 def _unread_results(client: Client) -> Iterator[bytes]:
-    """Yield the result keys that workflows have yet to read, even if they are dead letters."""
+    """Yield the result keys that workflows have yet to read, in all queues.
+
+    This includes workflows that are dead letters. Their messages are in the queue NAME.dead, but
+    their steps are still stored under NAME.
+    """
     names = {to_bytes(name).removesuffix(b".dead") for name, _ in client.queues()}
     for name in names:
-        if len(name) <= JOB_QUEUE_BYTES_MAX:
+        if len(name) <= JOB_QUEUE_BYTES_MAX:  # a queue with a longer name cannot have jobs
             yield from _unread_results_of(client, name.decode(errors="surrogateescape"))
 
 
@@ -179,11 +195,13 @@ def _unread_results_of(client: Client, queue: str) -> Iterator[bytes]:
     prefix = to_bytes(reservedkeys.STEPS.key(queue))
     for key, version, value in client.kv_list(prefix):
         job_id = key.removeprefix(prefix)
-        if not job_id.isdigit():  # a further part of the steps, or a marker
+        # Each workflow has one key QUEUE/steps/ID. Skip its other keys, QUEUE/steps/ID/...
+        if not job_id.isdigit():
             continue
         job = JobKeys(queue, int(job_id))
-        read = stepreader.read_unread_children(job, KeyItem(version, 0, value))
-        for child in perform(client, lambda _: read):  # noqa: B023  # called at once
+        steps_item = KeyItem(version, 0, value)  # the 0 is the expiry time, which is not used
+        operation = stepreader.read_unread_children(job, steps_item)  # `perform` runs it
+        for child in perform(client, lambda _: operation):  # noqa: B023  # called at once
             yield to_bytes(child.result)
 
 
@@ -201,7 +219,7 @@ def delete_prefix(
                 "--prefix needs a confirmation: run it in a terminal, or add --yes"
             )
     deletion = Deletion(client, prefix, force)
-    output.count("keys found", lambda: deletion.found)
+    output.count("keys found", lambda: deletion.found)  # shows a progress line on a terminal
     deletion.count()
     if deletion.found and not is_confirmed:
         question = _question(deletion.found, prefix, force)
@@ -213,7 +231,8 @@ def delete_prefix(
     try:
         deletion.run()
     except BaseException as error:
-        client.forget_token()  # the command cannot be resumed, but it can be repeated
+        # Drop the token for --resume: this command cannot be resumed, but it can be repeated.
+        client.forget_token()
         if isinstance(error, NoAnswerError):
             error.resume = None
         if deletion.deleted:

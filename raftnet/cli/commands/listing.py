@@ -1,6 +1,13 @@
 """The command `inspect`.
 
 A listing prints each reply before it sends the next request, so its length does not affect memory.
+A *cursor* is a text that names the position of a message, after which --after continues.
+
+The option -n is `arguments.count`. With --local ADDRESS, that node is read instead of the leader,
+and `output.read_at` reports `client.read_index`, the log index that the last read reflects.
+
+`output.readable` is true if stdout is a terminal and --json is not given. `output.say` prints a
+line on stderr, and `output.last` is printed there after everything else.
 """
 
 import argparse
@@ -138,7 +145,10 @@ states:
     ),
 )
 def inspect(client: Client, arguments: argparse.Namespace, output: Output) -> int:
-    """Print messages, each followed by its history."""
+    """Print the selected messages with their delivery history, and return the exit status.
+
+    Without an option that selects messages, one request reads the first ready ones.
+    """
     if arguments.state == FINISHED:
         return FinishedJobs(client, arguments, output).print_listing()
     if is_wanted(arguments):
@@ -161,7 +171,7 @@ def inspect(client: Client, arguments: argparse.Namespace, output: Output) -> in
 
 
 def is_wanted(arguments: argparse.Namespace) -> bool:
-    """Return whether the arguments ask for a `Listing`, because they have one of _OPTIONS."""
+    """Return whether an option selects messages, so that `inspect` needs a `Listing`."""
     values = (arguments.state, arguments.find, arguments.id, arguments.after, arguments.group)
     return any(value is not None for value in values)
 
@@ -175,7 +185,8 @@ class Listing:
         self._output = output
         self._json = output.json_list()
         self._printed_count = 0
-        self._has_shown_ended_job = False  # as a dead letter, or by its result
+        # Whether a matching dead letter, or the stored result of the job, was shown.
+        self._has_shown_ended_job = False
         self._after: str | None = arguments.after  # the cursor to continue from; None at the end
         self._counts_by_state: dict[str, int] = {}  # of the messages in the last searched queue
         self._searched_queues: list[str] = []
@@ -199,6 +210,7 @@ class Listing:
 
         if not self._printed_count:
             self._say_why_empty()
+        # A search by text in all states also shows a few dead letters, and how to find the others.
         if arguments.find and arguments.state in (None, _ALL) and arguments.id is None:
             dead_search = command_again(arguments, {"--state": _DEAD, "--after": None})
             self._show_dead_matches()
@@ -222,7 +234,7 @@ class Listing:
         if is_missing_id and arguments.state in (None, _ALL):
             try:
                 self._list_dead()
-            except RefusedError as error:  # the token's prefix may exclude the dead-letter queue
+            except RefusedError as error:  # the access token may not cover the dead-letter queue
                 if error.code != ErrorCode.FORBIDDEN:
                     raise
 
@@ -233,7 +245,7 @@ class Listing:
         if name:
             self._list_queue(name, _ALL, is_dead=True)
         else:
-            self._after = None
+            self._after = None  # there is no next page
 
     def _list_queue(self, name: str, state: str | None, is_dead: bool = False) -> None:
         """Print the selected messages of one queue, page by page, up to the limit of -n.
@@ -260,7 +272,7 @@ class Listing:
                     self._print(message, _DEAD, name, now_ms)
                 else:
                     self._print(message, message.state, name, now_ms)
-            if len(page) > remaining:
+            if len(page) > remaining:  # -n is reached; the next page starts at `self._after`
                 break
             self._after = page.after
             self._counts_by_state = page.by_state
@@ -336,11 +348,13 @@ class Listing:
     def _show_finished_jobs(self) -> None:
         """Print the finished jobs that match --find or --id. They do not affect the exit status."""
         arguments = self._arguments
+        # They are shown only on the first page of a text listing that covers all states.
         if arguments.state not in (None, _ALL) or arguments.after or self._output.as_json:
             return
         is_missing_id = arguments.id is not None and not self._printed_count
         if arguments.find or is_missing_id:
             finished = FinishedJobs(self._client, arguments, self._output)
+            # If nothing has been shown so far, also say so when the history has no match.
             explains_absence = not (self._printed_count or self._has_shown_ended_job)
             finished.print_after_messages(self._print_extra, explains_absence)
 
@@ -368,16 +382,17 @@ class Listing:
             self._print_extra([str(line).expandtabs() for line in lines])
 
     def _read_traceback(self, message: Listed, queue: str) -> dict[str, str] | None:
-        """Return a stored example of a traceback for the message's failure.
+        """Return an example of a traceback for the message's last exception.
 
-        Return None without --id, or if no example can be read.
+        Worker pools store one example for each kind of failure under a key, so the example may come
+        from another message. Return None without --id, or if no example can be read.
         """
         if self._arguments.id is None:
             return None
         client = self._client
         listing_index = client.read_index
         example = None
-        for candidate in candidates(to_bytes(queue), message):
+        for candidate in candidates(to_bytes(queue), message):  # the keys that may hold it
             with contextlib.suppress(RaftnetError):
                 item = client.kv_get(candidate.key, self._arguments.local)
                 if item:
@@ -387,7 +402,10 @@ class Listing:
         return example
 
     def _end_early(self, advice: str) -> None:
-        """End an incomplete listing so that the messages printed so far can be read."""
+        """End an incomplete listing: close the JSON list, and say how to continue.
+
+        `advice` is the text before the suggested command.
+        """
         if self._printed_count and self._output.as_json:
             self._json.end()
         self._advise_next_page(advice)
@@ -403,7 +421,7 @@ class Listing:
         arguments = self._arguments
         output = self._output
         queues = " or ".join(map(repr, self._searched_queues))
-        if not queues:
+        if not queues:  # only --state dead can end without searching a queue
             output.say(
                 f"queue {arguments.queue!r} has no dead-letter queue; use --state all to "
                 "list its own messages"
@@ -441,11 +459,11 @@ class Listing:
                 "to find it in any state"
             )
             return
-        job = self._read_details(None, arguments.queue)
+        job = self._read_details(message=None, queue=arguments.queue)
         if job and job.outcome.state in _ENDED:
             self._has_shown_ended_job = True
             text = f"job {arguments.id} of queue {arguments.queue!r} {_ENDED[job.outcome.state]}"
-            result = excerpt(printable(job.outcome.data), 1000)
+            result = excerpt(printable(job.outcome.data), 1000)  # at most 1000 characters
             if result:
                 text += f": {result}"
             output.say(text)

@@ -1,4 +1,8 @@
-"""The command `result`, which prints the result of a job."""
+"""The command `result`, which prints the result of a job.
+
+A job's state is "pending", "done", "failed" or "unknown". `output.readable` is true if stdout is a
+terminal and --json is not given.
+"""
 
 import argparse
 
@@ -34,10 +38,11 @@ COMMANDS = Commands()
 def result(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Print a job's result, or say on stderr why there is none."""
     job = client.queue(arguments.queue).job(arguments.id)
-    state, data = job.outcome(arguments.wait)
+    state, data = job.outcome(arguments.wait)  # `data` is the result, or the reason for the failure
     attempt = 0
     reason = progress = ""
-    # A prompt that was started before an upgrade loads this file late, and its Job is older.
+    # An interactive session that began before an upgrade can load this file afterwards. Its class
+    # Job is then still the old one, which may lack `progress`.
     if state == "pending" and hasattr(job, "progress"):
         attempt, reason, progress = job.progress()
 

@@ -1,4 +1,12 @@
-"""The commands that change messages by their ids: cancel and promote."""
+"""The commands that change messages by their ids: cancel and promote.
+
+To *promote* a message is to end its delay. Each id gets an *outcome*, which is a word such as
+"cancelled", "leased" or "unknown". The messages of a *group* are delivered in order; one that waits
+for its turn is in the state "behind".
+
+After an interruption, a command prints a token for its last request. With --resume TOKEN, the
+command continues at that request.
+"""
 
 import argparse
 import contextlib
@@ -78,7 +86,10 @@ _MEANINGS = {
     ),
 )
 def cancel(client: Client, arguments: argparse.Namespace, output: Output) -> int:
-    """Remove messages, or ask their pools to stop them."""
+    """Remove the messages with the given ids or group, and return the exit status.
+
+    With --running, also ask the worker pools to stop the jobs that they are running for them.
+    """
     queue = client.queue(arguments.queue)
     if bool(arguments.ids) == bool(arguments.group):
         raise MalformedError("cancel needs either message ids or --group, as in: cancel -q jobs 4")
@@ -109,14 +120,16 @@ def cancel(client: Client, arguments: argparse.Namespace, output: Output) -> int
 def _ids_of_group(queue: Queue, group: str) -> list[int]:
     """Return the ids of the group's messages, newest first.
 
-    If they are cancelled in that order, no further message of the group becomes ready meanwhile.
+    Cancelling the oldest message first would make the next one ready, and a consumer could take it.
+    Cancelling the newest first avoids that.
     """
     ids: set[int] = set()
-    # The states are read in the order in which a message passes through them.
+    # A message may change its state meanwhile. So that it is not missed, the states are read in the
+    # order in which a message passes through them. After a failure, it is delayed again.
     for state in "delayed", "behind", "ready", "leased", "delayed":
         after = None
         while True:
-            _, page = queue.inspect(
+            _, page = queue.inspect(  # `preview=1` reads only one byte of each body
                 REQUEST_IDS_MAX, state=state, group=group, after=after, preview=1
             )
             ids.update(message.id for message in page)
@@ -147,7 +160,7 @@ def _ids_of_group(queue: Queue, group: str) -> list[int]:
     examples=("promote -q jobs 4 7", "promote -q jobs --delay 10m 4"),
 )
 def promote(client: Client, arguments: argparse.Namespace, output: Output) -> int:
-    """Make delayed messages ready."""
+    """Make delayed messages ready, now or after --delay, and return the exit status."""
     send = functools.partial(client.queue(arguments.queue).promote, delay=arguments.delay)
     encode = functools.partial(encode_promote, delay=new_delay(arguments.delay))
     status = _change_messages(client, arguments, output, send, encode)
@@ -158,7 +171,10 @@ def promote(client: Client, arguments: argparse.Namespace, output: Output) -> in
 
 
 def _say_if_waiting(client: Client, job: JobKeys, output: Output) -> None:
-    """If the job is a workflow that still waits, say that `promote` does not end its wait."""
+    """If the job is a workflow that still waits, say that `promote` does not end its wait.
+
+    A workflow can wait for a time, for child jobs, or with `receive` for an event.
+    """
     waits = perform(client, lambda _: waits_of(job, time.time()))
     if not waits:
         return
@@ -180,9 +196,11 @@ def _change_messages(
 ) -> int:
     """Cancel or promote the messages in batches, print each outcome, and return the exit status.
 
-    `send` sends the request for one batch of ids. `encode` only returns that request's command, to
-    find the batch at which --resume continues. The outcomes of a batch are printed before the next
-    batch is sent, so that any of them can be resumed.
+    `send` sends the request for one batch of ids. Its outcomes are printed before the next batch is
+    sent, so an interruption leaves only one batch in doubt.
+
+    The token of --resume has a checksum of that batch's request. To find the batch again, `encode`
+    builds each batch's request without sending it.
     """
     ids = list(dict.fromkeys(arguments.ids))  # without duplicates
     batches = [
@@ -215,10 +233,11 @@ def _change_messages(
         raise
     if output.as_json:
         json_list.end()
-    output.printed_token = client.resume_token
+    output.printed_token = client.resume_token  # so that a later Ctrl-C does not resume it
 
     _explain_failures(client, arguments.queue, outcomes, output)
-    if vars(arguments).get("running") and "unknown" in outcomes.values():
+    stops_running_jobs = vars(arguments).get("running")  # only `cancel` has --running
+    if stops_running_jobs and "unknown" in outcomes.values():
         output.say("if a pool still runs the job of such a message, it stops that job now")
     if outcomes.failed:
         return REFUSED
@@ -241,7 +260,7 @@ def _explain_failures(client: Client, queue: str, outcomes: IdOutcomes, output: 
     unknown_ids = [message_id for message_id, outcome in outcomes.items() if outcome == "unknown"]
     looked_up = unknown_ids[:_LOOKUPS_MAX]
     dead_queue, dead_ids = _find_dead_letters(client, queue, looked_up)
-    if len(dead_ids) < len(looked_up):
+    if len(dead_ids) < len(looked_up):  # not all of them are dead letters
         say(
             "unknown",
             len(unknown_ids),
@@ -280,5 +299,6 @@ def _find_dead_letters(client: Client, queue: str, ids: list[int]) -> tuple[str,
         if dead_queue:
             for message_id in ids:
                 _, page = client.queue(dead_queue).inspect(id=message_id, preview=1)
+                # Queues can share a dead-letter queue. `origin` is the queue that a message left.
                 dead_ids += [message.id for message in page if message.origin == queue_name(queue)]
     return dead_queue, dead_ids

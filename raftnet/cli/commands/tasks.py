@@ -1,6 +1,10 @@
 """The commands `tasks` and `groups`, which show what runs in queues and what fills them.
 
-The *figures* are the statistics that worker pools publish about their tasks and running jobs.
+The *figures* are the statistics that worker pools publish about their tasks and running jobs. A row
+of a table is a dict, keyed by column.
+
+`perform(client, lambda ...)` runs the requests of an operation, and returns its result. The flag
+`readable` is true if stdout is a terminal and --json is not given.
 """
 
 import argparse
@@ -73,7 +77,7 @@ _TITLES = _TIMES | {"per_minute": "PER MIN", "task_id": "CELERY ID"}
     examples=("tasks", "tasks --sort p95", "tasks -q jobs --running"),
 )
 def tasks(client: Client, arguments: argparse.Namespace, output: Output) -> int:
-    """Print the tasks, the running jobs or the pools."""
+    """Print a table of the tasks, or of the running jobs (--running) or the pools (--pools)."""
     queues = []  # an empty list selects all queues
     if arguments.queue:
         queues = [queue_name(arguments.queue)]
@@ -105,13 +109,13 @@ def tasks(client: Client, arguments: argparse.Namespace, output: Output) -> int:
         if "queue" in row:
             rows[index] = row | {"queue": _printable_name(row["queue"])}
 
-    if figures.records:
+    if figures.records:  # there is one record for each pool and queue
         empty_text = "no pool has reported a job"
     else:
         empty_text = "no pool has run an app in the last hour: start one with `work MODULE:APP`"
     status = _print_rows(rows, columns, output, empty_text)
-    for text in taskviews.missing(figures):
-        output.say(text)
+    for warning in taskviews.missing(figures):  # the reasons why the figures may be incomplete
+        output.say(warning)
     return status
 
 
@@ -126,7 +130,7 @@ def tasks(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     examples=("groups -q jobs",),
 )
 def groups(client: Client, arguments: argparse.Namespace, output: Output) -> int:
-    """Print the largest groups."""
+    """Print the message groups of a queue that have the most messages, with their counts."""
     name = queue_name(arguments.queue)
     leader = perform(client, lambda caller: surveys.leader_of(caller, name))
     largest = perform(client, lambda _: surveys.largest_groups(leader, name))
