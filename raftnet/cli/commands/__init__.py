@@ -4,6 +4,9 @@ and list its name in catalog.py.
 The parsers, the help, completion, typo hints and the prompt all follow from that declaration. An
 action prints its result and returns the exit status. It lets errors propagate: run.py turns them
 into a message and an exit status.
+
+The *prompt* is the interactive mode, which reads one command per line. An `Argument` is a function
+that adds one argument or option to an argparse parser.
 """
 
 import argparse
@@ -44,7 +47,10 @@ Summary = tuple[Section, int, str]  # section, position in it, help line
 
 @dataclass(eq=False, repr=False)
 class Command:
-    """A command, or a subcommand such as "kv get". As a decorator, it takes its action."""
+    """The declaration of a command, or of a subcommand such as "kv get".
+
+    An instance is also a decorator: the decorated function becomes the command's `action`.
+    """
 
     name: str
     summary: Summary | None  # None: not in the overview
@@ -116,7 +122,9 @@ def local_option(
 def resume_option(kind: Callable[[str], object] = kinds.resumed, more: str = "") -> Argument:
     """Declare --resume, for a command that changes something in one request.
 
-    `kind` parses the token, and `more` is appended to the option's help.
+    An interrupted command prints a token that identifies its request. With --resume TOKEN, the
+    user gets the outcome of that request, which is not executed twice. `kind` parses the token, and
+    `more` is appended to the option's help.
     """
     return argument(
         "--resume",

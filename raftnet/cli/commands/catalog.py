@@ -2,6 +2,9 @@
 
 A file of commands is imported only when it is needed, so that a short command starts quickly. That
 happens while the command line is parsed or the prompt opens, never while a command runs.
+
+A subcommand's name includes its parent, as in "kv get". PROGRAMS are the servers (cluster, node and
+web), which have a line in the overviews but no file of commands.
 """
 
 import importlib
@@ -91,8 +94,8 @@ EVERYDAY = (
 def load(words: Container[str] | None = None) -> dict[str, Command]:
     """Import files of commands, and return their commands by name.
 
-    If the `words` of a command line are given, a file is imported only if one of the words is the
-    name of one of its commands or subcommands.
+    Without `words`, all files are imported. With the `words` of a command line, only the files that
+    declare one of the words are imported. For a name such as "kv get", the word "get" is enough.
     """
     commands = {}
     for file, names in FILES.items():
@@ -105,6 +108,7 @@ def load(words: Container[str] | None = None) -> dict[str, Command]:
 
 def _summaries(names: Container[str]) -> list[tuple[str, str, str]]:
     """Return the heading, name and summary of each of these commands, in the overview's order."""
+    # A command's `summary` is (section, position in the section, help line).
     summaries = {name: command.summary for name, command in load().items() if command.summary}
 
     def overview_order(name: str) -> tuple[int, int]:

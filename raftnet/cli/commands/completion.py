@@ -104,14 +104,18 @@ _SCRIPTS = {"bash": (_BASH, _BASH_PYTHON, ""), "zsh": (_ZSH, _ZSH_PYTHON, _ZSH_E
     needs_cluster=False,
 )
 def tell(client: Client, arguments: argparse.Namespace, output: Output) -> int:
-    """Print the shell's script. With --complete, which the script passes, print completions."""
+    """Print the shell's script. With --complete, which the script passes, print completions.
+
+    The scripts are templates with three placeholders. PROGRAM is how raftnet is started. NAMES are
+    the commands to complete, and AUTOLOADED those for which zsh loads the script.
+    """
     if arguments.complete is not None:
-        count, breaks, line = arguments.complete
-        output.lines([*answer(int(count), breaks, line, arguments.build_parser)])
+        program_word_count, word_breaks, line = arguments.complete
+        output.lines([*answer(int(program_word_count), word_breaks, line, arguments.build_parser)])
         return DONE
     script, python_part, last_lines = _SCRIPTS[arguments.shell]
     program = names = autoloaded = "raftnet"
-    if IS_CHECKOUT:
+    if IS_CHECKOUT:  # raftnet is not installed, so it runs as `python3 mqclient.py`
         script += python_part
         program = f"python3 {CLIENT_COMMAND}"
         names = f"raftnet {CLIENT_COMMAND}"
@@ -127,19 +131,21 @@ def answer(
 ) -> list[str]:
     """Return the completions of the last word of `line`, the command line up to the cursor.
 
-    The first `count` words start the program, and are skipped. `breaks` has bash's word-break
-    characters, and is empty for zsh. Bash replaces only the end of a word that contains one of
-    them, so the start of the word is removed from each completion.
+    The first `count` words start the program, as `python3 mqclient.py` does, and are skipped.
+
+    `breaks` has bash's word-break characters, such as ":", and is empty for zsh. If the user has
+    typed `host:50`, bash replaces only `50`. So the result is then `5001`, not `host:5001`.
     """
+    # `typed.words` are the finished words, and `typed.written` is the word at the cursor.
     typed = typedline.read(line)
     typed = typed._replace(words=typed.words[count:])
     unparsed_names: Iterable[str] = PROGRAMS  # valid first words that no parser knows
     if typed.words == ["help"]:
         unparsed_names = helptopics.TOPICS
-    if typed.words[:1] == ["help"]:
+    if typed.words[:1] == ["help"]:  # complete `help kv g` like `kv g`
         typed = typed._replace(words=typed.words[1:])
 
-    parser = build_parser(typed.words, listed=True)
+    parser = build_parser(typed.words, listed=True)  # `listed`: with each command's help line
     cluster_names = _cluster_names(completion.find_place(parser, typed.words))
     completions = completion.complete(parser, typed, cluster_names)
     if cluster_names is not None:
@@ -159,13 +165,16 @@ def answer(
 
 
 def _cluster_names(place: completion.Place | None) -> completion.Names | None:
-    """Return a source of names for the cluster that the typed options or the environment select.
+    """Return an object that reads the names of queues, keys and so on from the cluster.
 
-    Return None if the typed command is unknown, or if the cluster's settings are invalid.
+    `place` is the partly parsed command line, or None if its command is unknown. Its values of -s
+    and --secret select the cluster, or else the environment does. Return None if `place` is None,
+    or if these settings are invalid.
     """
     if place is None:
         return None
     try:
+        # The shell has not expanded ~ and $VARIABLE in a line that is still being typed.
         servers = os.path.expandvars(place.servers) or None
         secret_paths = [os.path.expanduser(os.path.expandvars(path)) for path in place.secrets]
         return completion.Names(endpoint_of(servers, secret=secret_paths))

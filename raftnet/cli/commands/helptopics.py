@@ -1,4 +1,8 @@
-"""The `help` command. It needs no client, so commandline.py and shell.py call `explain`."""
+"""The `help` command. It needs no client, so commandline.py and shell.py call `explain`.
+
+The *prompt* is raftnet's interactive mode. It lacks some commands, which work only in the system's
+shell. PROGRAMS are the servers (cluster, node and web), which have their own parsers.
+"""
 
 import argparse
 import os
@@ -56,13 +60,14 @@ def explain(
 ) -> str:
     """Return the help of the command that the words of `topic` name, such as ["kv", "put"].
 
-    Raise ValueError if there is no such command. The caller handles `help all` itself. The prompt
-    passes the commands that it lacks as `in_shell_only`.
+    Raise ValueError if there is no such command. The caller handles `help all` itself. At the
+    prompt, `in_shell_only` has the commands that the prompt lacks; otherwise it is empty.
     """
     if topic[:1] in ([COMPAT], [_COMPAT_ALIAS]):
         return _COMPAT_TEXT
     if topic and topic[0] in PROGRAMS:
         return _program_help(topic[0])
+    # Descend from the main parser to that of the command, and then to that of the subcommand.
     for index, word in enumerate(topic):
         commands = completion.subcommands(parser)
         if commands is None:  # the remaining words are arguments
@@ -93,6 +98,7 @@ def _program_help(name: str) -> str:
     """
     import subprocess  # slow to load, seldom needed
 
+    # _RUN_PROGRAM adds this folder to the import path, and then calls raftnet's `main`.
     root = os.path.dirname(os.path.dirname(os.path.abspath(raftnet.__file__)))
     process = subprocess.run(
         [sys.executable, "-P", "-c", _RUN_PROGRAM, root, name, "--help"],

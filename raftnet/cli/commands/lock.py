@@ -74,11 +74,15 @@ def _ttl(text: str) -> float:
     ),
 )
 def lock(client: Client, arguments: argparse.Namespace, output: Output) -> int:
-    """Acquire the lock, run the command and release the lock."""
+    """Acquire the lock, run the user's command, and release the lock.
+
+    Return the command's exit status. If it did not run, or was stopped because the lock was lost,
+    return a status that says so.
+    """
     from raftnet.cli.supervision import holder  # slow to load, seldom needed
 
     name = arguments.key
-    words = arguments.words
+    words = arguments.words  # the user's command, which follows --
     is_terminal = output.stderr.isatty()
 
     def say_owner(owner: str) -> None:
@@ -88,12 +92,12 @@ def lock(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     command_lock = CommandLock(client, name, arguments.ttl, arguments.wait, say_owner)
     runner = holder.Holder(command_lock, arguments.ttl)
     try:
-        if not command_lock.acquire():
+        if not command_lock.acquire():  # the lock was not free within --wait
             return NOTHING_THERE
     except NoAnswerError as error:
-        error.resume = None  # there is no --resume: the lock expires, if it was acquired
+        error.resume = None  # do not offer --resume; if the lock was acquired, it expires
         raise
-    except LockError as error:
+    except LockError as error:  # name the option instead of the library's parameter
         raise LockError(str(error).replace("ttl_s", "--ttl")) from error
     try:
         outcome = runner.run(words)

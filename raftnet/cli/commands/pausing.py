@@ -24,7 +24,11 @@ _QUEUE = argument(
     examples=("pause -q mail",),
 )
 def pause(client: Client, arguments: argparse.Namespace, output: Output) -> int:
-    """Pause a queue, and say what the pause does not stop."""
+    """Pause a queue, and warn on stderr if that may not have the intended effect.
+
+    A pause stops neither the copies that a topic sends to its subscribers, nor messages in flight.
+    A queue that is completely unused suggests a mistyped name.
+    """
     queue = client.queue(arguments.queue)
     before = queue.describe()
     queue.pause()
@@ -51,7 +55,10 @@ def pause(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     examples=("unpause -q mail",),
 )
 def unpause(client: Client, arguments: argparse.Namespace, output: Output) -> int:
-    """Unpause a queue. A wrong name creates no queue."""
+    """Unpause a queue if it is paused.
+
+    Nothing is written otherwise, so that a mistyped name does not create a queue.
+    """
     queue = client.queue(arguments.queue)
     was_paused = bool(queue.describe().settings.get("paused"))
     if was_paused:

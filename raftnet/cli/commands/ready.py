@@ -1,9 +1,13 @@
 """`ready`: whether a node can be relied on, so that the next node may be restarted.
 
-It uses only requests that released nodes answer. A node sends on the connections that it dials, so
-a node with a new IP address reaches the others long before their DNS lets them reach it. The leader
-calls it reachable from its first greeting. So the node itself must have heard from the leader, and
-the other running members must have connected to it.
+The leader's view of the node is not enough. Each node sends only on the connections that it has
+opened itself. After a restart with a new IP address, the node can send to the others at once, so
+the leader reports it as reachable. But the others cannot send to it until their DNS has the new
+address. So the node itself must have heard from the leader, and the other running members must have
+connected to it.
+
+`own` is the status that the checked node reports, and `leader` the status that its leader reports.
+The command uses only requests that nodes of earlier releases answer too.
 """
 
 import argparse
@@ -48,7 +52,9 @@ _FIRST_PAUSE_S = 0.02
 def ready(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Print whether the node is ready, and if not, why."""
     address = arguments.address
-    has_default_timeout = client.longest_s > client.timeout_s  # only the default can grow
+    # Without --timeout, the client may extend its timeout up to `longest_s`. With the option, the
+    # two are equal. This command replaces the client's default with its own, shorter one.
+    has_default_timeout = client.longest_s > client.timeout_s
     limit_s = client.timeout_s
     if has_default_timeout:
         limit_s = TIMEOUT_S
@@ -78,16 +84,18 @@ def why_not_ready(node: Endpoint, deadline: float) -> str:
     leader = own
     if own.role != "leader":
         try:
+            # `only` returns an endpoint for that one address, with the same credentials.
             leader = _status(node.only(own.leader), deadline)
         except RaftnetError as error:
             return f"its leader cannot be checked ({error})"
     reason = _leaders_reason(own, leader) or _connections_reason(node, leader, deadline)
     if reason:
         return reason
-    # A busy node is always a little behind, so the goal is the leader's log of a moment ago.
+    # Wait until the node has applied the entries that the leader had above. The leader is not asked
+    # again, because on a busy cluster the node is always a little behind.
     pause_s = _FIRST_PAUSE_S
     while own.applied_index < leader.last_index:
-        if clock() + 2 * pause_s > deadline:
+        if clock() + 2 * pause_s > deadline:  # too late for a pause and another request
             return (
                 f"it is catching up, and has applied {own.applied_index:,} of "
                 f"{leader.last_index:,} entries"
@@ -102,6 +110,7 @@ def why_not_ready(node: Endpoint, deadline: float) -> str:
 
 
 def _status(node: Endpoint, deadline: float) -> NodeStatus:
+    """Ask one node for its status. Raise RaftnetError if it does not answer by `deadline`."""
     return decode_status(ask_node(node, Kind.STATUS, b"", Kind.STATUS_REPLY, deadline))
 
 
@@ -115,7 +124,7 @@ def _own_reason(own: NodeStatus) -> str:
         return "it is not a member yet"
     if own.role == "removed":
         return "it was removed from the cluster"
-    if own.snapshot_size:
+    if own.snapshot_size:  # the size of the snapshot that it is receiving, or 0
         return (
             f"it is installing a snapshot, and has received {own.snapshot_bytes:,} of "
             f"{own.snapshot_size:,} bytes"
@@ -131,6 +140,7 @@ def _own_reason(own: NodeStatus) -> str:
 
 def _leaders_reason(own: NodeStatus, leader: NodeStatus) -> str:
     """Return why the node is not ready according to its leader, or "" if nothing is wrong."""
+    # The node that `own` names as its leader must still lead the same cluster in the same term.
     if (leader.role, leader.cluster_id, leader.term) != ("leader", own.cluster_id, own.term):
         return f"{own.leader} is no longer its leader"
     voters = [member for member in leader.members if member.voter]
@@ -150,13 +160,14 @@ def _leaders_reason(own: NodeStatus, leader: NodeStatus) -> str:
 def _connections_reason(node: Endpoint, leader: NodeStatus, deadline: float) -> str:
     """Return why the node is not ready if a running member has not connected to it, or else "".
 
-    Without that connection, the two could not replace the leader.
+    Without a connection, that member could not send to the node. If the leader then failed, the two
+    could not elect a new one. The check is skipped if the node does not report its connections.
     """
     try:
         reply = ask_node(
             node, Kind.STATISTICS, encode_statistics(), Kind.STATISTICS_REPLY, deadline
         )
-    except RefusedError:  # a token with a prefix, a busy node, or the first release
+    except RefusedError:  # the access token is restricted, or the node is busy or too old
         return ""
     running = [member for member in leader.members if member.reachable]
     others = len(running) - 1  # without the node itself

@@ -1,4 +1,8 @@
-"""The commands about schedules: schedule, unschedule, schedules."""
+"""The commands about schedules: schedule, unschedule, schedules.
+
+A *schedule* makes the cluster enqueue a message at regular times, its *ticks*. `output.changed`
+reports whether a command has changed anything: as JSON, or else with the given text if it has not.
+"""
 
 import argparse
 
@@ -140,8 +144,9 @@ def unschedule(client: Client, arguments: argparse.Namespace, output: Output) ->
     examples=("schedules", "schedules -q jobs --json"),
 )
 def schedules(client: Client, arguments: argparse.Namespace, output: Output) -> int:
-    """Print the schedules."""
+    """Print the schedules, each with the times of its next and its last tick."""
     listed = client.schedules(arguments.queue, arguments.local)
+    # With --local, say up to which log index that node's data goes.
     output.read_at(arguments.local, client.read_index)
     if output.as_json:
         output.document(list(map(schedule_object, listed)))

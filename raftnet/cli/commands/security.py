@@ -1,4 +1,11 @@
-"""The commands for a secured cluster (docs/security.md): secret, token and pipe."""
+"""The commands for a secured cluster (docs/security.md): secret, token and pipe.
+
+The *secret file* gives full access to a cluster. A *token* is a named credential with limited
+rights, which is derived from the secret. A client gets its token as part of a raftnet:// URL.
+
+`output.readable` is true if stdout is a terminal and --json is not given. `output.for_people` also
+requires that stderr is a terminal.
+"""
 
 import argparse
 import re
@@ -54,7 +61,7 @@ def new_secret(client: Client, arguments: argparse.Namespace, output: Output) ->
     """Write a new secret file."""
     from raftnet.security.generating import create_secret  # slow to load, seldom needed
 
-    with cleanup_before_termination():
+    with cleanup_before_termination():  # a signal must not leave temporary key files behind
         create_secret(arguments.file)
     if output.as_json:
         output.document({"file": arguments.file})
@@ -214,6 +221,7 @@ def _check_endpoint(text: str) -> None:
 
 
 def _check_secret(client: Client) -> None:
+    """Raise RaftnetError unless the client was given the cluster's secret file."""
     if not client.endpoint.secret_key:
         raise RaftnetError(
             "this command needs the cluster's secret file, because tokens are "
@@ -222,6 +230,7 @@ def _check_secret(client: Client) -> None:
 
 
 def _print_url(url: str, arguments: argparse.Namespace, output: Output) -> int:
+    """Print a token's URL, and return the exit status."""
     if output.as_json:
         output.document({"name": arguments.name, "url": url})
     else:

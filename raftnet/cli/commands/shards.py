@@ -1,7 +1,11 @@
 """The commands that spread a store over several clusters: `shards` and its subcommands.
 
 A *store* is a set of clusters, its *shards*. Each queue or key belongs to a *slot*, and each slot
-to one shard. A *move* transfers some slots, with their data, to another shard.
+to one shard. A *move* transfers some slots, with their data, to another shard. `Move.slots` is a
+bit set, in which bit N stands for slot N.
+
+After a change, every shard must be told the new map of slots. `unsynced` has one line of text for
+each shard that could not be updated.
 """
 
 import argparse
@@ -89,7 +93,7 @@ def add(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     examples=("shards where orders mail",),
 )
 def where(client: Client, arguments: argparse.Namespace, output: Output) -> int:
-    """Print one number for each name."""
+    """Print the number of the shard that owns each named queue or key."""
     numbers = shards.where(client, list(map(key_name, arguments.names)))
     if output.as_json:
         output.document(numbers)
@@ -173,8 +177,12 @@ def rebalance(client: Client, arguments: argparse.Namespace, output: Output) -> 
     examples=("shards remove 2", "shards remove 3 --accept-loss"),
 )
 def remove(client: Client, arguments: argparse.Namespace, output: Output) -> int:
-    """Empty a shard and print each move, or give up lost shards and print the losses."""
-    number, *others = arguments.shard
+    """Remove a shard, after moving its slots to the other shards. Print each move.
+
+    With --accept-loss, one or more shards are lost for good, so their data cannot be moved. Their
+    slots start empty on the other shards, and the command prints what was lost.
+    """
+    number, *others = arguments.shard  # a list of shard numbers
     if arguments.accept_loss:
         losses, unsynced = shards.give_up(client, arguments.shard, arguments.addresses)
         for lost in arguments.shard:
@@ -221,9 +229,10 @@ def sync(client: Client, arguments: argparse.Namespace, output: Output) -> int:
 
 
 def _report(losses: list[str], unsynced: list[str], output: Output) -> int:
-    """Print the lines about accepted losses, and about shards that could not be updated.
+    """Print the outcome of `shards sync` or `shards remove --accept-loss`.
 
-    Return the exit status, which is REFUSED if there are such shards.
+    `losses` are lines that describe the data that was given up. Return the exit status, which is
+    REFUSED if a shard could not be updated.
     """
     if output.as_json:
         output.document({"losses": losses, "problems": unsynced})
@@ -272,7 +281,7 @@ def _run_moves(
 
 def _move_line(move: Move, names: list[bytes]) -> str:
     """Describe a finished move, including which of `names` it has moved."""
-    slot_count = move.slots.bit_count()  # `slots` has one bit for each slot
+    slot_count = move.slots.bit_count()
     moved = f"{slot_count} slot"
     if slot_count > 1:
         moved += "s"

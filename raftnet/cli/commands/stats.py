@@ -3,6 +3,10 @@
 A terminal gets the queues, and the other tables with --all. A pipe gets all tables, with plain
 numbers. --json prints one object with everything the node reports, including fields newer than this
 program; node ids are strings, and unknown values are null.
+
+A node's reply (`Statistics`) consists of named tables of numbers. `statistics.numbers` has the
+node's counters and gauges. `statistics.all_queues` has the totals of all queues that match the
+filters, and under "queues" how many these are. `columns` aligns the rows of a table as lines.
 """
 
 import argparse
@@ -117,7 +121,7 @@ def stats(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     if output.as_json:
         output.document(_json_object(statistics, queues))
         return DONE
-    if output.readable:
+    if output.readable:  # stdout is a terminal
         output.lines(_readable_lines(statistics, queues, arguments))
         return DONE
 
@@ -134,7 +138,8 @@ def stats(client: Client, arguments: argparse.Namespace, output: Output) -> int:
             lines += [*columns(rows), ""]
     lines += columns([(name, _number(name, value)) for name, value in statistics.numbers.items()])
     output.lines(lines)
-    if _has_behind(statistics, queues):  # last, because scripts count columns and tables
+    # The table about groups comes last, because scripts find the other tables by their position.
+    if _has_behind(statistics, queues):
         output.lines(["", *columns(_queue_rows(statistics, queues, _GROUP_COLUMNS))])
     return DONE
 
@@ -148,7 +153,7 @@ def _read_statistics(
     client: Client, arguments: argparse.Namespace
 ) -> tuple[Statistics, list[QueueStatistics]]:
     """Return the node's first reply and all requested queues, which may take several pages."""
-    count = arguments.count or COUNT_MAX
+    count = arguments.count or COUNT_MAX  # `-n all` is parsed as None
     selection = {
         "order": arguments.order,
         "prefix": arguments.prefix,
@@ -156,7 +161,7 @@ def _read_statistics(
         "has_ready": arguments.backlog,
     }
     first_reply = client.statistics(arguments.local, count, **selection)
-    node = arguments.local or first_reply.address
+    node = arguments.local or first_reply.address  # all pages must come from the same node
     wanted = min(count, first_reply.all_queues.get("queues") or 0)
     queues = page = first_reply.queues
     while page and len(queues) < wanted:
@@ -178,6 +183,7 @@ def _readable_lines(
             terminal_titles = tuple(_TERMINAL_NAMES.get(title, title) for title in titles)
             lines += [*columns([terminal_titles, *rows]), ""]
 
+    # These flags make `near_limits` check every limit but memory, which has its own threshold.
     nearly_reached = near_limits(statistics.limits, leads=True, is_disk_full=False)
     for limit in statistics.limits:
         is_memory_low = limit.name == MEMORY and limit.percent >= WARN_PERCENT
@@ -257,7 +263,7 @@ def _queue_rows(
         rows.append((name, *cells))
 
     totals = statistics.all_queues
-    if format_cell is _readable:
+    if format_cell is _readable:  # the table is for a terminal
         total_row = ["(total)"]
     else:
         total_row = [f"({_text(totals.get('queues'))} in all)"]
@@ -281,7 +287,10 @@ def _limit_rows(statistics: Statistics, format_cell: _CellFormat = _piped) -> li
 
 
 def _peer_rows(statistics: Statistics) -> list[tuple[str, ...]]:
-    """Return the table of the other members, with their replication progress."""
+    """Return the table of the other members, with their replication progress.
+
+    MATCH and NEXT are Raft's log indexes. SILENT is the time since the member was last heard from.
+    """
     rows: list[tuple[str, ...]] = [("MEMBER", "MATCH", "NEXT", "LAG", "SILENT", "ROUND TRIP")]
     for peer in statistics.peers:
         rows.append(
@@ -304,7 +313,9 @@ def _duration_rows(statistics: Statistics) -> list[tuple[str, ...]]:
         count = histogram.get("count") or 0
         if not count:
             continue
-        percentile = "more"  # than the edge of the last bucket
+        # The histogram is cumulative: it counts the durations up to each of EDGES_MS. Show the
+        # first edge that covers _PERCENTILE percent of them, or "more" if no edge does.
+        percentile = "more"
         for edge_ms in EDGES_MS:
             count_within = histogram.get(f"up_to_{edge_ms}_ms") or 0
             if 100 * count_within >= _PERCENTILE * count:
@@ -347,7 +358,11 @@ def _number(name: str, number: int) -> str:
 
 
 def _json_object(statistics: Statistics, queues: list[QueueStatistics]) -> dict:
-    """Return all tables keyed by name, row and column, and the queues as an ordered list."""
+    """Return the document for --json.
+
+    Each table of the reply becomes {row name: {column: number}}. Only the queues become a list, so
+    that they keep their order.
+    """
     document: dict[str, object] = {"address": statistics.address, "version": statistics.version}
     for table in statistics.tables:
         if table.name == QUEUES:
@@ -355,7 +370,7 @@ def _json_object(statistics: Statistics, queues: list[QueueStatistics]) -> dict:
         rows = {}
         for name, row in statistics.rows(table.name).items():
             label = ""
-            if name:
+            if name:  # the row of a table of totals has an empty name
                 label = describe_name(name)
             rows[label] = _json_row(row)
         document[table.name] = rows

@@ -1,4 +1,9 @@
-"""The commands about topics: subscribe, unsubscribe, subscriptions."""
+"""The commands about topics: subscribe, unsubscribe, subscriptions.
+
+A *topic* is a queue name to which other queues subscribe. Each subscriber gets a copy of every
+message that is enqueued to the topic. `output.changed` reports whether a command has changed
+anything: as JSON, or else with the given text if it has not.
+"""
 
 import argparse
 
@@ -100,6 +105,7 @@ def unsubscribe(client: Client, arguments: argparse.Namespace, output: Output) -
 def subscriptions(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     """Print the pairs of topic and queue."""
     pairs = client.subscriptions(arguments.topic_name, arguments.queue, arguments.local)
+    # With --local, say up to which log index that node's data goes.
     output.read_at(arguments.local, client.read_index)
     if output.as_json:
         output.document(list(map(subscription_object, pairs)))

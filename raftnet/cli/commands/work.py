@@ -1,4 +1,8 @@
-"""mqclient work: runs a worker pool (raftnet/client/workers/) and prints its log."""
+"""mqclient work: runs a worker pool (raftnet/client/workers/) and prints its log.
+
+The pool runs a plain function, or the tasks of an *app* (raftnet.tasks.App). An app may name its
+own cluster. The pool then needs a second client for that cluster, unless the user has passed -s.
+"""
 
 import argparse
 import signal
@@ -180,12 +184,14 @@ def work(client: Client, arguments: argparse.Namespace, output: Output) -> int:
     pool_client = client
 
     def client_for(endpoint: Endpoint) -> Client:
-        """Return a client for the cluster that an app names. --secret replaces its credential."""
+        """Return a client for the cluster that an app names, and remember it as `pool_client`."""
         nonlocal pool_client
+        # --secret is stored under several attributes, which all start with SECRET.
         has_secret_option = any(name.startswith(SECRET) for name in vars(arguments))
-        if has_secret_option:
+        if has_secret_option:  # use the app's addresses, but the command line's credential
             endpoint = client.endpoint.at(endpoint.servers)
         follows_redirects = not arguments.no_redirect
+        # The callback `nobody` gets a line of text when no node can be reached.
         pool_client = Client(endpoint, arguments.timeout, follows_redirects, nobody=output.say)
         return pool_client
 
@@ -216,7 +222,8 @@ def work(client: Client, arguments: argparse.Namespace, output: Output) -> int:
         except RefusedError as error:
             if pool_client is client:
                 raise
-            # Report the error here, because run.py would ask the wrong cluster for details.
+            # The error comes from the app's cluster. Report it here, because the caller would use
+            # `client` to ask for details, and so ask the wrong cluster.
             output.say(str(error))
             return REFUSED
     if pool.signal == signal.SIGINT:

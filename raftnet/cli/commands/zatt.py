@@ -1,4 +1,7 @@
-"""mqclient zatt import: copies the data of a zatt node into the cluster."""
+"""mqclient zatt import: copies the data of a zatt node into the cluster.
+
+zatt is another project, a replicated dictionary for Python. Its keys need not be strings.
+"""
 
 import argparse
 
@@ -48,7 +51,7 @@ def import_directory(client: Client, arguments: argparse.Namespace, output: Outp
     from raftnet.zatt import importing, persist  # seldom needed
 
     stored = persist.read(arguments.directory)
-    if stored.damage:
+    if stored.damage:  # a sentence that describes the damage in zatt's log
         if not arguments.damaged:
             output.say(
                 f"{stored.damage}. Nothing was imported: use another node's directory, or "
@@ -57,6 +60,8 @@ def import_directory(client: Client, arguments: argparse.Namespace, output: Outp
             return REFUSED
         output.say(stored.damage)
 
+    # The outcome sorts the keys into `written`, `same` (the cluster already has this value), `kept`
+    # (the cluster has another value, which stays) and `refused` (the key cannot be stored).
     outcome = importing.import_all(client, stored.data, arguments.overwrite)
     if output.as_json:
         output.document(
