@@ -2,6 +2,8 @@
 
 The hint never changes stdout or the exit status. Commands that scripts poll (`size`, `dequeue`, and
 any command with --json) get it only if stderr is a terminal, because it costs two more reads.
+
+`local` is the value of --local: the address of the node to read from, or None for the leader.
 """
 
 import argparse
@@ -17,7 +19,10 @@ from raftnet.wire.queuecommands import Setting
 
 
 def say_hint(client: Client, arguments: argparse.Namespace, output: Output, status: int) -> None:
-    """Print the hint, if the command is declared to show it after the exit status `status`."""
+    """Print the hint after a command has ended with the exit status `status`, if it wants one.
+
+    A command's declaration lists the statuses that call for the hint in `dead_letter_hint`.
+    """
     if status in arguments.command.dead_letter_hint:
         say_dead_letters(client, arguments, output)
 
@@ -55,7 +60,8 @@ def say_dead_letters(
 def dead_letter_queue(client: Client, queue: str, local: str | None) -> str:
     """Return the name of the queue's dead-letter queue, or "" if it has none.
 
-    `local` is the address of the node to read from, or None for the leader.
+    If no name is configured, the default is NAME.dead. There is no default if the queue's own name
+    ends with .dead or is too long.
     """
     name = client.queue(queue).describe(local).settings[Setting.DEAD_LETTER]
     if not name or not isinstance(name, bytes):

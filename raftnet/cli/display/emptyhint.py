@@ -12,14 +12,15 @@ from raftnet.wire.text.describevalues import describe_name
 
 
 def say_why_empty(client: Client, arguments: argparse.Namespace, output: Output) -> None:
-    """Say that no message is ready, or name the limit, groups or subscribers that are the cause."""
-    if not output.for_people:
+    """Say on stderr that no message is ready, and name the cause if the queue's state shows one."""
+    if not output.for_people:  # the output is for a script
         return
     name = describe_name(to_bytes(arguments.queue))
     text = f"no ready messages in queue {name}"
     with contextlib.suppress(RaftnetError):
         queue = client.queue(arguments.queue).describe(getattr(arguments, "local", None))
         # `bound` is the limit that currently keeps the queue from delivering, if there is one.
+        # `bound_option` returns that limit's name, such as "max-leased".
         if bound_option(queue.bound) == "memory":
             text = (
                 f"memory is full, so queue {name} holds back its ready messages "

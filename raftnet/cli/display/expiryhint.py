@@ -1,6 +1,7 @@
 """A hint for a queue that drops expired messages, although its setting `expired` is dead-letter.
 
-Expired messages move only to a queue that was named with --dead-letter, never to the default one.
+That setting asks for expired messages to be moved. But they move only to a dead-letter queue that
+was named with `configure --dead-letter`, never to the default one, NAME.dead.
 """
 
 from collections.abc import Mapping
@@ -13,13 +14,13 @@ from raftnet.wire.queuecommands import Expired, Setting
 
 def needs_dead_letter_queue(settings: Mapping[int, int | bytes]) -> bool:
     """Return whether expired messages are dropped only because no dead-letter queue is named."""
-    # Nodes before state version 3 have no setting EXPIRED, and behave as with its default.
+    # Old nodes (before state version 3) have no setting EXPIRED, and behave as with its default.
     expired = settings.get(Setting.EXPIRED, Expired.DEAD_LETTER)
     return expired == Expired.DEAD_LETTER and not settings[Setting.DEAD_LETTER]
 
 
 def dropped_until(queue: str) -> str:
-    """Return the end of a sentence about the queue's expired messages, with the option to set."""
+    """Return the end of the hint, such as "dropped until you set --dead-letter mail.dead"."""
     name = default_dead_letter(to_bytes(queue)).decode("utf-8", "surrogateescape") or "QUEUE"
     if name.startswith("-"):  # as a separate word, the name would look like an option
         return f"dropped until you set --dead-letter={shell_word(name)}"

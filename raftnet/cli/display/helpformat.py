@@ -19,7 +19,10 @@ class HelpFormatter(argparse.HelpFormatter):
         groups: Any,
         prefix: str | None = None,
     ) -> None:
-        """Name only the arguments and the required options; the other options are listed below."""
+        """Add a usage line that names only the positional arguments and the required options.
+
+        One [OPTION...] stands for all other options.
+        """
         actions = list(actions)
         named = [action for action in actions if action.required or not action.option_strings]
         if named != actions:
@@ -50,7 +53,8 @@ def first_sentence(command: Command) -> str:
 def epilog(command: Command, program: str | None) -> str | None:
     """Return the help text below the options, with the examples, or None if there is none.
 
-    `program` starts each example. It is empty at the prompt, and None if no examples are wanted.
+    `program` is the program's name, which starts each example. It is "" at the interactive prompt,
+    where commands are typed without it, and None if no examples are wanted.
     """
     examples = []
     if program:

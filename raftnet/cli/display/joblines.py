@@ -1,4 +1,9 @@
-"""The lines and JSON fields of `inspect` about a job, its workflow and its record."""
+"""The lines and JSON fields of `inspect` about a job, its workflow and its record.
+
+A *workflow* is a job that stores its progress as *steps*. A step may wait for *child* jobs, whose
+*parent* the workflow is. `Details` are the facts that are stored about a job apart from its
+message. A `Record` describes a finished job. `one_line` escapes control characters.
+"""
 
 import time
 
@@ -19,7 +24,7 @@ def job_fields(details: Details) -> Object:
     fields = {
         "steps": details.steps,
         "steps_omitted": details.omitted,
-        "held": details.is_held,
+        "held": details.is_held,  # the job waits for the commit of a database transaction
         "parent": details.parent and details.parent._asdict(),
         "progress": details.progress,
     }
@@ -34,13 +39,18 @@ def job_lines(message: Listed, now_ms: int, details: Details) -> list[str]:
         lines.append(f"parent: {_job_text(*details.parent)}")
     if details.progress:
         lines.append(f"progress: {details.progress}")
+    # A status line is added for a workflow, for a job that is held until a database transaction
+    # commits, and for one that no worker could start.
     if details.steps or details.is_held or details.unstarted:
         lines.append(f"job {message.id} {status_text(message, now_ms, details, now)}")
     return [*map(one_line, lines), *step_lines(details.steps, details.omitted)]
 
 
 def record_lines(record: Record, with_sent: bool) -> list[str]:
-    """Return the lines of a finished job. Its cells are separated by tabs, as for a message."""
+    """Return a line of tab-separated cells for a finished job, and one for a failure's reason.
+
+    `with_sent` adds when the job was enqueued.
+    """
     cells = [str(record.id), record.outcome]
     if record.task:
         cells.append(f"task {record.task}")
@@ -52,7 +62,7 @@ def record_lines(record: Record, with_sent: bool) -> list[str]:
     cells.append(f"by {record.pool}")
     if record.group:
         cells.append(f"group {record.group}")
-    if record.size > MESSAGE_BYTES:
+    if record.size > MESSAGE_BYTES:  # the record has only the start of the body
         cells.append(f"{record.message}...")
     else:
         cells.append(record.message)
@@ -63,7 +73,10 @@ def record_lines(record: Record, with_sent: bool) -> list[str]:
 
 
 def step_lines(steps: list[Step], omitted: int) -> list[str]:
-    """Return a workflow's steps as an indented table. `omitted` earlier steps are not shown."""
+    """Return a workflow's steps as an indented table, with each step's children below its row.
+
+    `omitted` is the number of earlier steps that are missing from `steps`.
+    """
     now = time.time()
     lines = []
     if omitted:
@@ -82,7 +95,7 @@ def step_lines(steps: list[Step], omitted: int) -> list[str]:
 
 
 def _job_text(queue: str, id: int) -> str:
-    return f"job {id} of {shown_name(to_bytes(queue), 255)}"
+    return f"job {id} of {shown_name(to_bytes(queue), 255)}"  # 255: the most characters to show
 
 
 def _local_time(unix_time: float) -> str:

@@ -24,9 +24,10 @@ def address_order(address: str) -> list[str | int]:
 def fit(table: list[str], notes: list[str], limit: int) -> list[str]:
     """Return the lines of the table and of the notes, at most `limit` characters wide if possible.
 
-    A table that is too wide first loses the details of its RTT cells, and then the _OPTIONAL
-    columns, one at a time.
+    `table` has aligned lines, the first with the titles. If it is too wide, its RTT cells are first
+    shortened from "3 ms (slow 9 ms)" to "3 ms". Then the _OPTIONAL columns are dropped one by one.
     """
+    # Split the lines into cells, and regroup the cells by column.
     rows = [re.split(" {2,}", line) for line in table]
     cells_by_title = {title: cells for title, *cells in zip(*rows, strict=True)}
     cells_by_title[_ROUND_TRIP] = [cell.partition(" (")[0] for cell in cells_by_title[_ROUND_TRIP]]

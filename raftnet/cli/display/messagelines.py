@@ -1,4 +1,11 @@
-"""The lines that `inspect` prints for one message: the message, then its history."""
+"""The lines that `inspect` prints for one message: the message, then its history.
+
+A message's *history* has an `Event` for each step of its life, such as a failed delivery.
+`message.message` is its body. `now_ms` and all other times are by the cluster's clock.
+
+`readable` selects the form for a terminal; otherwise the lines have the fixed form that scripts
+parse. `with_sent` adds when the message was enqueued. `duration` formats milliseconds.
+"""
 
 from collections.abc import Callable
 
@@ -18,10 +25,7 @@ Duration = Callable[[int], str]  # formats milliseconds
 def inspected_lines(
     message: Inspected, now_ms: int, with_sent: bool, readable: bool
 ) -> list[str | bytes]:
-    """Return a message's lines for a plain `inspect`. A pipe gets the body byte for byte.
-
-    `with_sent` adds when the message was enqueued, and `readable` selects the form for a terminal.
-    """
+    """Return a message's lines for a plain `inspect`. A pipe gets the body byte for byte."""
     cells = [str(message.id), *_attribute_cells(message, now_ms, with_sent, _seconds, readable)]
     encoded_cells = [cell.encode() for cell in cells] + _origin_and_body(message, readable)
     history = [_event_line(event, now_ms, _seconds) for event in message.history]
@@ -33,20 +37,23 @@ def listed_lines(
 ) -> list[str | bytes]:
     """Return a message's lines for a listing by state, id or text.
 
-    `state` is the state to show: the message's own, or "dead". Control characters are escaped in a
-    pipe too, because a script that cancels the listed ids must not mistake a line of a body for an
-    id.
+    `state` is the state to show: the message's own, or "dead".
+
+    Control characters are escaped even in a pipe. Otherwise a line break in a body would start a
+    new line, and a script could take its first word for a message id and cancel that message.
     """
     duration: Duration = _seconds
     if readable:
         duration = _with_units
+        # A terminal shows "waiting" for a message that a consumer has released with a delay.
         if message.waiting and state == message.state:
             state = "waiting"
     cells = [str(message.id), state]
     cells += _attribute_cells(message, now_ms, with_sent, duration, readable)
 
-    time_left = duration(max(message.due_ms - now_ms, 0))
+    time_left = duration(max(message.due_ms - now_ms, 0))  # until its delay or its lease ends
     if message.state == "delayed":
+        # A waiting task is a workflow. When its delay ends, it checks whether its wait is over.
         is_workflow = state == "waiting" and task_object(message.message)
         if is_workflow:
             cells.append(f"next check in {time_left}")
@@ -129,7 +136,10 @@ def _origin_and_body(message: Inspected, readable: bool) -> list[bytes]:
 
 
 def _event_line(event: Event, now_ms: int, duration: Duration) -> bytes:
-    """Return the line for one event in a message's history, such as a failed delivery."""
+    """Return the line for one event in a message's history, such as a failed delivery.
+
+    `event.index` is the Raft log entry of the event. `taken_ms` is when the delivery began, or 0.
+    """
     line = f"    {reason_name(event)} {duration(now_ms - event.ended_ms)} ago, entry {event.index}"
     if event.deliveries:
         line += f", delivery {event.deliveries}"
@@ -152,7 +162,7 @@ def _seconds(ms: int) -> str:
 
 
 def _with_units(ms: int) -> str:
-    """Return a duration such as 250ms or 1h30m, rounded to seconds if it is longer than one."""
+    """Format a duration as 250ms or 1h30m. Above one second, it is rounded to whole seconds."""
     if ms > 1_000:
         return readable_duration(round(ms, -3))
     return readable_duration(max(ms, 0))

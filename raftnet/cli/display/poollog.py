@@ -1,4 +1,7 @@
-"""Prints the log of `work` in a node's log formats: for a terminal, for a file, or as JSON."""
+"""Prints the log of a worker pool (`work`): for a terminal, for a file, or as JSON.
+
+A node's log has the same three formats.
+"""
 
 import contextlib
 import io
@@ -49,10 +52,15 @@ class _LineHandler(logging.Handler):
         self._form = form
 
     def createLock(self) -> None:
+        """Create no lock, unlike the base class."""
         self.lock = None
 
     def handle(self, record: logging.LogRecord) -> bool:
-        """Write the record directly to the stream's file descriptor, if it has one."""
+        """Write the record, without any access tokens in it.
+
+        The text goes directly to the file descriptor if there is one, because a stream's buffer has
+        a lock too.
+        """
         text = hide_tokens(self.format(record)) + "\n"
         with contextlib.suppress(OSError):  # a full or closed log must not stop the jobs
             try:
@@ -69,8 +77,9 @@ class _LineHandler(logging.Handler):
     def format(self, record: logging.LogRecord) -> str:
         """Return the record as JSON, or as text with its control characters escaped.
 
-        The pool's own line about a job has the attribute `job`. A record that comes from a worker
-        process has `in_job`. Both are dicts with fields for the JSON form.
+        There are three kinds of record. The pool's report about a job has the attribute `job`. A
+        record that was logged in a worker process has `in_job`. Both attributes are dicts with
+        fields for the JSON form. A record with neither is about the pool itself.
         """
         job = getattr(record, "job", {})
         is_from_worker = hasattr(record, "in_job")

@@ -2,6 +2,11 @@
 
 Each command gets one printable line, with its result if that is known. A membership entry shows its
 changes. Commands that only end a client's session or advance the time are hidden.
+
+A command is encoded as bytes, and its first byte is the `Operation`. The log holds no results, so
+they come from a replay (replayed.py), which returns a `Done` for each command: the command with its
+outcome. `readable` selects the wording for a terminal; piped output keeps the wording that scripts
+may rely on.
 """
 
 import contextlib
@@ -46,7 +51,10 @@ _PLAIN = {
 
 
 def _phrase(readable: bool, template: str, *values: object) -> str:
-    """Fill in a phrase of piped output, or if `readable` its replacement for a terminal."""
+    """Return the template with the values filled in.
+
+    `template` is the wording for a pipe. If `readable`, its plainer version in _PLAIN is used.
+    """
     if readable:
         template = _PLAIN[template]
     return template.format(*values)
@@ -63,8 +71,8 @@ class ReadableLog:
         self._membership: Membership | None = None  # of the last membership entry, if any was seen
 
     def lines(self, entry: Entry, done: list[Done]) -> list[str]:
-        """Return the lines of an entry. `done` is the result of `Replay.apply` for it."""
-        if entry.kind == EntryKind.EMPTY:
+        """Return the lines of an entry. `done` has the commands that it contains or completes."""
+        if entry.kind == EntryKind.EMPTY:  # each new leader appends an empty entry
             texts = [_phrase(self._readable, "a leader begins term {}", entry.term)]
         elif entry.kind == EntryKind.MEMBERSHIP:
             texts = [self._membership_text(entry)]
@@ -84,10 +92,10 @@ class ReadableLog:
         try:
             after = decode_membership(entry.payload)
         except MalformedError:
-            return entry_commands(entry)[0]
+            return entry_commands(entry)[0]  # a text that says why it is malformed
         before = self._membership
         self._membership = after
-        if before is None and entry.index > 1:
+        if before is None and entry.index > 1:  # only entry 1 really has no previous membership
             members = [describe_member(after, member) for member in after.members]
             return f"members: {', '.join(members)}"
         changes = list(_membership_changes(before, after))
@@ -97,7 +105,10 @@ class ReadableLog:
 
 
 def _membership_changes(before: Membership | None, after: Membership) -> Iterator[tuple[str, ...]]:
-    """Yield a phrase of _PLAIN and its values for each change. `before` is None for entry 1."""
+    """Yield (template, *values) for each difference between two memberships.
+
+    The caller formats them with `_phrase`. `before` is None for the log's first entry.
+    """
     if before is None:
         for member in after.members:
             yield "+ {}", describe_member(after, member)
@@ -121,6 +132,8 @@ def _membership_changes(before: Membership | None, after: Membership) -> Iterato
 
     if after.founded and not before.founded:
         yield ("the cluster is founded",)
+    # `target` has the addresses that the members are being changed to. It is empty if no change is
+    # in progress.
     if after.target != before.target:
         if after.target:
             yield "members are to be {}", ", ".join(after.target)
@@ -149,7 +162,11 @@ def _done_text(done: Done, readable: bool) -> str:
 
 
 def _command_text(command: bytes, asked_at: int, readable: bool) -> str:
-    """Describe a command. `asked_at` is the earlier entry in which it began to wait, or 0."""
+    """Describe a command and its arguments.
+
+    A command such as a dequeue may wait, and be completed by a later entry. For that later entry,
+    `asked_at` is the index of the command's own entry. Otherwise it is 0.
+    """
     removal = _removal_text(command)
     if removal:
         return removal
@@ -179,7 +196,11 @@ def _command_text(command: bytes, asked_at: int, readable: bool) -> str:
 
 
 def _removal_text(command: bytes) -> str:
-    """Describe a command that removes a subscription or a schedule; return "" for any other."""
+    """Describe a command that removes a subscription or a schedule; return "" for any other.
+
+    The protocol has no operations for these. A removal is a SUBSCRIBE whose flag `subscribed` is
+    false, or a SCHEDULE with an empty rule.
+    """
     with contextlib.suppress(MalformedError):
         if command[:1] == bytes((Operation.SUBSCRIBE,)):
             queue, topic, subscribed = topics.decode_subscribe(command)
@@ -207,7 +228,7 @@ def _result_text(command: bytes, status: int, payload: bytes, readable: bool) ->
             return describe_list((describe_bytes(body) for _, body in messages), len(messages))
         if operation in _ENQUEUES:
             return _duplicates_text(payload, readable)
-        if operation in LISTS:
+        if operation in LISTS:  # a transaction, which is a list of commands
             return _transaction_result_text(command, payload, readable)
     except MalformedError as error:
         return f"malformed: {error}"
@@ -225,7 +246,7 @@ def _duplicates_text(payload: bytes, readable: bool) -> str:
 
 def _transaction_result_text(command: bytes, payload: bytes, readable: bool) -> str:
     """Describe the result of each operation of a transaction."""
-    operations = transactions.decode_list(command)[1]
+    _conditions, operations = transactions.decode_list(command)
     results = commands.decode_execute_result(payload)
     texts = []
     for operation, (status, result) in zip(operations, results, strict=True):

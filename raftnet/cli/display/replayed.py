@@ -2,6 +2,13 @@
 
 The log itself holds no results. A replay must start at entry 1, and stops at ENTRIES_MAX or
 BYTES_MAX so that it stays quick. Without a replay, commands are returned without results.
+
+An entry holds a batch of *requests*, and each request holds one or more commands. A client numbers
+its commands within its *session*, and a request carries the *sequence number* of its first command
+(`first`). A node executes each number only once, so a retried request is a *repeat*.
+
+Some commands wait, such as a dequeue from an empty queue. They get their result as a *completion*
+of the entry that ends the wait.
 """
 
 from typing import NamedTuple
@@ -41,7 +48,10 @@ class Replay:
         self._waiting: dict[tuple[bytes, int], tuple[int, bytes]] = {}
 
     def apply(self, entry: Entry) -> list[Done]:
-        """Apply the next entry. Return its commands, and the waiting commands that it completes."""
+        """Apply the next entry. Return its commands, and the waiting commands that it completes.
+
+        Once the replay has stopped (`over`), return the entry's commands without results.
+        """
         entry_requests = _requests_of(entry)
         if not self.over:
             self._replayed_bytes += len(entry.data)
@@ -55,17 +65,18 @@ class Replay:
                 without_results += map(Done, request_commands)
             return without_results
 
-        repeats = self._find_repeats(entry_requests)
+        repeats = self._find_repeats(entry_requests)  # before the entry advances the sessions
         try:
             applied = self._machine.apply(entry)
-        except RaftnetError as error:  # the entry needs a newer version
+        except RaftnetError as error:  # the entry needs a newer version of raftnet
             self.over = str(error)
             return []
         return self._outcomes(entry.index, entry_requests, repeats, applied)
 
     def _find_repeats(self, entry_requests: list[_Request]) -> list[bool]:
-        """Return for each request whether it was executed before, by its sequence number."""
-        last_sequences: dict[bytes, int] = {}  # by session, including this entry's requests so far
+        """Return for each request whether it is a repeat of one that was executed before."""
+        # The last executed sequence number of each session, including this entry's requests so far.
+        last_sequences: dict[bytes, int] = {}
         repeats = []
         for session, first, request_commands in entry_requests:
             last = last_sequences.get(session, self._machine.last_sequence(session) or 0)
@@ -96,8 +107,9 @@ class Replay:
                 outcomes.append(Done(command, result, refusal, is_repeat))
 
         for session, first, reply in applied.completions:
+            # `asked_at` is the index of the entry in which the command began to wait.
             asked_at, command = self._waiting.pop((session, first), (0, b""))
-            if asked_at == index:  # already listed above, without a result
+            if asked_at == index:  # it is already in `outcomes`, so only add its result
                 _, results = _decode_results([command], reply)
                 outcomes[outcomes.index(Done(command))] = Done(command, results[0])
             elif command:
@@ -117,7 +129,8 @@ def _requests_of(entry: Entry) -> list[_Request]:
             request_commands = commands.split_commands(body, REQUEST_HEAD_BYTES)
             entry_requests.append((session, first, request_commands))
         except MalformedError:
-            entry_requests.append((NO_SESSION, 1, [b""]))  # our clients never send this
+            # Our clients never send this. An empty command keeps the request's place in the list.
+            entry_requests.append((NO_SESSION, 1, [b""]))
     return entry_requests
 
 
@@ -130,7 +143,8 @@ def _decode_results(
     """
     decoded = requests.decode_reply(reply)
     if decoded.refusal is not None:
-        return requests.describe_error(decoded.refusal[0]), [None] * len(request_commands)
-    if decoded.results is None:  # plain enqueues, which all succeeded with an empty payload
+        error_code, _ = decoded.refusal
+        return requests.describe_error(error_code), [None] * len(request_commands)
+    if decoded.results is None:  # the short reply to enqueues that all succeeded; status 0 is OK
         return "", [(0, b"")] * len(request_commands)
     return "", list(decoded.results)
