@@ -3,6 +3,10 @@
 Everything is derived from the parsers, so new commands and options need no entry here. An
 argument's values follow from its choices or its `metavar`. Names are fetched from the cluster
 within LIMIT_S; after an error, none are offered.
+
+A `Place` is the state of parsing at the cursor: which command is being typed, and what it has been
+given so far. A completion is a *complete word* if nothing more can follow in that word, so a space
+is added after it. A folder's path, for example, is not complete.
 """
 
 import argparse
@@ -67,9 +71,10 @@ class Names:
 
         def ask() -> list[str]:
             try:
+                # The leader's statistics can list just the queues with a prefix, sorted by name.
                 statistics = self._client.statistics(None, NAMES_MAX, "name", os.fsencode(prefix))
                 return [queue.name for queue in statistics.queues]
-            except RefusedError:  # an older node, or a token with a prefix
+            except RefusedError:  # the node is too old, or the access token is restricted
                 return [name for name, _ in self._client.queues() if name.startswith(prefix)]
 
         return self._ask(ask)
@@ -104,7 +109,7 @@ class Names:
     def _ask(question: Callable[[], list[str]]) -> list[str]:
         """Call `question` in a thread, and return its answer, or [] after an error or LIMIT_S.
 
-        The thread also puts a time limit on a slow DNS lookup.
+        The client has a timeout of its own, but only the thread also limits a slow DNS lookup.
         """
         answer: list[str] = []
 
@@ -132,9 +137,9 @@ class Place(NamedTuple):
 
 def find_place(parser: argparse.ArgumentParser, words: Iterable[str]) -> Place | None:
     """Return the state of parsing after these words, or None if they name an unknown command."""
-    given: list[str] = []
-    option: argparse.Action | None = None
-    only_texts = False
+    given: list[str] = []  # the positional arguments of the current command
+    option: argparse.Action | None = None  # the option that takes the next word as its value
+    only_texts = False  # true after --, where no word is an option
     option_values: list[tuple[str, str]] = []  # each option's `dest`, and its value
     for word in words:
         if option is not None:  # the word is the value of the previous word's option
@@ -151,7 +156,7 @@ def find_place(parser: argparse.ArgumentParser, words: Iterable[str]) -> Place |
                 return None
         elif word == "--":
             only_texts = True
-        else:
+        else:  # an option, perhaps in the form --name=value
             name, equals, value = word.partition("=")
             option = _option_with_value(parser, name)
             if option is not None and equals:
@@ -182,6 +187,7 @@ def listed_commands(parser: argparse.ArgumentParser) -> list[str]:
     names = []
     for action in parser._actions:
         if isinstance(action, argparse._SubParsersAction):
+            # argparse adds an item to this list only for a command that has a help line.
             names += [command.dest for command in action._choices_actions]
     return names
 
@@ -199,6 +205,7 @@ def _option_with_value(parser: argparse.ArgumentParser, word: str) -> argparse.A
     """Return the option that this word names, if that option takes a value."""
     option = parser._option_string_actions.get(word)
     if option is None and word.startswith("--"):  # argparse accepts unambiguous abbreviations
+        # Several matching names may belong to the same option, so keep each option once.
         matches = {id(action): action for action, *_ in parser._get_option_tuples(word)}
         if len(matches) == 1:
             (option,) = matches.values()
@@ -227,9 +234,9 @@ def _candidates(place: Place, word: str, names: Names | None) -> list[tuple[str,
 
     `word` is the part that has been typed. The caller drops the texts that do not start with it.
     """
-    if place.option is not None:
+    if place.option is not None:  # the previous word is an option that needs a value
         return _values(place.option, place, word, names)
-    if word.startswith("-") and not place.only_texts:
+    if word.startswith("-") and not place.only_texts:  # `only_texts` is true after --
         option, equals, typed_value = word.partition("=")
         if not equals:
             return [(name, True) for name in options_of(place.parser)]
@@ -241,7 +248,7 @@ def _candidates(place: Place, word: str, names: Names | None) -> list[tuple[str,
     if subcommands(place.parser) is not None:
         return [(name, True) for name in listed_commands(place.parser)]
     if place.only_texts and place.parser.get_default("command").takes_command:
-        return _files(word)
+        return _files(word)  # the program to run and its arguments, as in `lock NAME -- ./backup`
     argument = _next_positional(place)
     if argument is None:
         return []
@@ -268,7 +275,8 @@ def _values(
     if action.choices is not None:
         return [(str(choice), True) for choice in action.choices]
     kind = _TAKES.get(str(action.metavar), "")
-    if action.metavar == "NAME" and place.given:  # the argument of `watch`
+    # In `watch queue NAME`, NAME is a queue. In `watch key NAME` and `watch prefix NAME`, a key.
+    if action.metavar == "NAME" and place.given:
         kind = _KEYS
         if place.given[0] == _WATCH_QUEUE:
             kind = _QUEUES
@@ -301,7 +309,8 @@ def _values(
         matches = names.queues(word)  # topics are queues
     values = [(name, True) for name in matches]
     if len(matches) >= NAMES_MAX:
-        # The list is cut off. Adding the word stops the shell from inserting a common prefix.
+        # The list is cut off, so the missing names may not share the listed names' common prefix.
+        # Offering the typed word too stops the shell from inserting that prefix.
         values.insert(0, (word, False))
     return values
 

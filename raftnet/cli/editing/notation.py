@@ -6,6 +6,9 @@
 
 An arrow only joins calls, so ordinary commands keep their meaning: in `enqueue a → b` it is a
 message. Invalid input raises ValueError with a message for the user.
+
+`execute` is also an ordinary command: `execute FILE` runs the transaction in a file. The *general
+options*, such as -s and --json, may come before the name of any command.
 """
 
 import ast
@@ -52,6 +55,7 @@ def split_line(line: str) -> list[list[str]]:
     first_word, _, remainder = line.partition(" ")
     if first_word == "execute" and _CALL.match(remainder):
         line = remainder.strip()
+    # _CALL matches only `name(`. A line that ends with ) may also have a space before the (.
     is_call = line.partition("(")[0].strip().isidentifier() and line.endswith(")")
     if is_call or _CALL.match(line):
         return _split_calls(line)
@@ -62,6 +66,7 @@ def _split_words(line: str) -> list[str]:
     """Split a line into words and remove their quotes, as `shlex.split` does."""
     words = []
     for match in re.finditer(_WORD, line):
+        # The group "open" matches a quote that is never closed, or a backslash at the line's end.
         if match["open"] == "\\":
             raise ValueError("No escaped character")
         if match["open"]:
@@ -71,7 +76,7 @@ def _split_words(line: str) -> list[str]:
 
 
 def _unquoted(match: re.Match[str]) -> str:
-    """Return the text that a match of _QUOTED stands for."""
+    """Return the text of a quoted string or of an escaped character, without the quoting."""
     single_quoted, double_quoted, escaped = match.groups()
     if double_quoted:  # in it, a backslash escapes only a double quote or a backslash
         return re.sub(r'\\(["\\])', r"\1", double_quoted)
@@ -81,8 +86,8 @@ def _unquoted(match: re.Match[str]) -> str:
 def split_arguments(argv: list[str]) -> tuple[list[str], list[list[str]]]:
     """Split a command line into (general options, the words of each command).
 
-    Options after calls apply to every call. Without calls, the options stay among the words of the
-    only command.
+    For example, `-s A queue("1") -> dequeue() --json` has the general options `-s A`, and two
+    commands that both get --json. If there are no calls, the result is ([], [argv]).
     """
     command_index = _command_index(argv)
     calls_start = command_index
@@ -124,7 +129,9 @@ def _command_index(argv: list[str]) -> int:
 def without_execute(words: list[str], commands: Container[str]) -> list[str]:
     """Remove `execute` before a command's name, unless a file has that name.
 
-    Raise ValueError if there is such a file, but the following words look like the command's.
+    So `execute enqueue 1` becomes `enqueue 1`. If there is a file called enqueue, `execute enqueue`
+    runs that file and stays unchanged. `execute enqueue 1` then raises ValueError, because the
+    argument suggests that the user means the command.
     """
     execute_index = _command_index(words)
     if execute_index >= len(words) or words[execute_index] != "execute":
@@ -155,6 +162,7 @@ def _split_calls(line: str) -> list[list[str]]:
     """Split a line at the arrows outside quotes, and return the command words of each call."""
     calls = []
     start = 0
+    # A quoted string is matched as one piece, so an arrow in it is skipped.
     for piece in _PIECE.finditer(line):
         if piece[0] in _ARROWS:
             calls.append(line[start : piece.start()])
@@ -190,9 +198,13 @@ def _call_words(text: str) -> list[str]:
 
 
 def _executed_words(values: list[str]) -> list[str]:
-    """Translate the values of `execute(...)` into words. The first value may name a command."""
+    """Translate the values of `execute(...)` into the words of a command.
+
+    `execute("enqueue", "1")` becomes the command `enqueue`. If the first value names no command, it
+    is left to `execute` as a file name. `execute("enqueue 1")` raises ValueError.
+    """
     command, *arguments = values
-    name = re.split("[ (]", command, maxsplit=1)[0]
+    name = re.split("[ (]", command, maxsplit=1)[0]  # the text before a space or a parenthesis
     if _CALL_NAMES.get(name, name) not in NAMES:
         return _command_words("execute", values)
     if command != name:
@@ -205,8 +217,8 @@ def _executed_words(values: list[str]) -> list[str]:
 
 def _command_words(name: str, values: list[str]) -> list[str]:
     """Return the command line for a call with this name and these argument values."""
-    name = _CALL_NAMES.get(name, name)
-    if name in PARENTS and values:
+    name = _CALL_NAMES.get(name, name)  # queue(...) means enqueue
+    if name in PARENTS and values:  # the command has subcommands, as in kv("get", "a")
         subcommand, *values = values
         return [name, subcommand, *_as_texts(values)]
     if name == "dequeue" and values:
@@ -228,7 +240,11 @@ def _as_texts(values: list[str]) -> list[str]:
 
 
 def _parse(text: str) -> ast.expr:
-    """Parse a call as a Python expression. If that fails, try again with plain quotes."""
+    """Parse a call as a Python expression, or raise ValueError.
+
+    A call that was copied from a document may have typographic quotes. So if parsing fails, try
+    again with plain quotes in their place.
+    """
     for written in (text, text.translate(_PLAIN_QUOTES)):
         try:
             return ast.parse(written, mode="eval").body
@@ -237,5 +253,5 @@ def _parse(text: str) -> ast.expr:
                 "strings in a call must be UTF-8; use the enqueue command to send other bytes"
             ) from error
         except (SyntaxError, MemoryError, RecursionError):
-            continue  # it may have typographic quotes from a document
+            continue
     raise ValueError(_FORM)

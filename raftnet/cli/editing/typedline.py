@@ -19,13 +19,14 @@ class TypedLine(NamedTuple):
     def kept_by_bash(self, breaks: str) -> int:
         """Return how many characters of `written` bash keeps when it inserts a completion.
 
-        `breaks` is $COMP_WORDBREAKS. Bash replaces the text after an open quote, or else after the
-        last unquoted break character; it also replaces that character if it is @ or $.
+        Bash replaces only the text after an open quote. Without one, it replaces the text after the
+        last unquoted character of `breaks` ($COMP_WORDBREAKS). In `host:50`, for example, it keeps
+        `host:`. If that character is @ or $, it is replaced too.
         """
         if self.quote:
             return self.quote_at + 1
         kept = 0
-        for offset in self.bare:
+        for offset in self.bare:  # the characters that are not quoted or escaped
             character = self.written[offset]
             if character not in breaks:
                 continue
@@ -41,9 +42,9 @@ class TypedLine(NamedTuple):
         If `ends` is true, the word is complete: close an open quote, and add a space.
         """
         added = name[len(self.word) :]
-        if self.quote == "'":
+        if self.quote == "'":  # to write a ', close the quote, escape the ', and open it again
             added = added.replace("'", "'\\''")
-        elif self.quote:
+        elif self.quote:  # a double quote is open
             added = _with_backslashes(added, _SPECIAL_QUOTED)
         else:
             added = _with_backslashes(added, _SPECIAL)
@@ -58,7 +59,10 @@ def _with_backslashes(text: str, special: set[str]) -> str:
 
 
 def read(line: str) -> TypedLine:
-    """Split the line up to the cursor into words, as a shell does."""
+    """Split the line up to the cursor into words, as a shell does.
+
+    The last word is the one to complete, and is returned separately. It is empty after a space.
+    """
     words: list[str] = []
     word: list[str] = []  # the characters of the current word, without quotes and escapes
     word_start: int | None = None  # None between words
@@ -109,4 +113,5 @@ def _is_escape(line: str, index: int, quote: str) -> bool:
     """
     if line[index] != "\\" or index + 1 == len(line) or quote == "'":
         return False
+    # Between double quotes, a backslash escapes only a few characters.
     return not quote or line[index + 1] in _SPECIAL_QUOTED

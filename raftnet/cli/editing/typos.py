@@ -67,6 +67,7 @@ def meant(words: list[str], parser: Callable[[], argparse.ArgumentParser]) -> li
     literal = words[end:]  # the words after -- are never corrected
     words = words[:end]
     try:
+        # This corrects wrong dashes, and extra spaces as in `--wait 10 s`.
         corrected = meant_words(words, lambda: names_of(parser()), takes_text(words))
         if "--resume" in corrected:
             corrected = _with_whole_token(corrected, corrected.index("--resume") + 1)
@@ -79,6 +80,7 @@ def meant(words: list[str], parser: Callable[[], argparse.ArgumentParser]) -> li
 
 def takes_text(words: list[str]) -> bool:
     """Return whether one of the words names a command whose arguments may be any text."""
+    # The name of a subcommand has two words, as in "kv put". Its last word is enough.
     return any(
         command.takes_text and name.split()[-1] in words
         for name, command in catalog.load(words).items()
@@ -90,6 +92,7 @@ def _with_whole_token(words: list[str], start: int) -> list[str]:
 
     The token begins at words[start]. If no pieces form a token, return the words unchanged.
     """
+    # Try joining two words, then three, and so on.
     for end in range(start + 2, start + 2 + _TOKEN_PIECES_MAX):
         token = "".join(words[start:end])
         if re.fullmatch(_TOKEN, token):
@@ -127,7 +130,7 @@ def check(arguments: argparse.Namespace, say: Callable[[str], None]) -> None:
     for noun, name in names:
         if not isinstance(name, str):
             continue
-        oddity = describe_name(name)
+        oddity = describe_name(name)  # a phrase such as "an invisible character", or ""
         if oddity and arguments.command.creates_names:
             raise MalformedError(f"the {noun} name {shown(name)} has {oddity}; retype the name")
         if oddity:
@@ -152,10 +155,14 @@ def check(arguments: argparse.Namespace, say: Callable[[str], None]) -> None:
 
 
 def _check_texts(texts: list[str], say: Callable[[str], None]) -> None:
-    """Check messages or values for quotes that the shell has not removed, and for a final CR."""
-    unclosed = set()  # the closing quotes that were searched for in vain in the later texts
+    """Check messages or values for quotes that the shell has not removed, and for a final CR.
+
+    A shell does not treat typographic quotes as quotes. So “hello” keeps its quotes, which gets a
+    warning. And “hello world” arrives as two texts, which raises MalformedError.
+    """
+    unclosed = set()  # closing quotes that no later text ends with, so a second search is useless
     for first, text in enumerate(texts):
-        closers = _QUOTES.get(text[0])
+        closers = _QUOTES.get(text[0])  # if the text starts with a quote, those that can close it
         if closers is None:
             continue
         if text[-1] in closers and len(text) > 1:
@@ -197,7 +204,8 @@ def hint(message: str, words: list[str]) -> str:
 def _advice(message: str, words: list[str]) -> str:
     """Return advice for an argparse error, or "" if the mistake is not a known one."""
     command = next((word for word in words if word.isalpha()), "")
-    # An error looks like "unrecognized arguments: a b": a reason, and then the details.
+    # An error has a reason and then details, as in "unrecognized arguments: a b" or "the following
+    # arguments are required: VALUE".
     reason, _, details = message.partition(": ")
     first_detail = details.split(" ")[0].strip("'")
     if not details.isprintable():
@@ -211,14 +219,16 @@ def _advice(message: str, words: list[str]) -> str:
         return _stray_word_advice(command, first_detail, words)
     if command == "send" and (reason == "argument ID" or reason.endswith("required")):
         return "send is for the events of workflows; to add a message to a queue, use enqueue"
-    if details == "VALUE" and "=" in words[-1]:
+    if details == "VALUE" and "=" in words[-1]:  # as in `kv put a=1`
         return "separate the key and the value with a space, not ="
     if command == "subscribe" and first_detail == "-q/--queue":
         return "name the queue that receives the copies; to print messages, use dequeue --follow"
     if details == "MESSAGE" and command != "schedule":
         return "use - to read one message per line from stdin"
     if command == "watch" and words[-1] in _WATCHED and "key, prefix, queue" in message:
+        # The user has typed `watch NAME queue` instead of `watch queue NAME`.
         return f"swap the arguments: watch {words[-1]} {words[-2]}"
+    # In `-s a:1 b:2 status`, the second address is taken for the command, and quoted in the error.
     if "' is not a command" in message and is_address(message.split("'")[1]):
         return "separate addresses with commas, without spaces"
     return ""
@@ -229,7 +239,7 @@ def _stray_word_advice(command: str, stray: str, words: list[str]) -> str:
     meaning = ""  # what an extra argument of this command probably is
     if command in catalog.NAMES:
         meaning = catalog.load([command])[command].stray_word
-    if any(word[:1] in _QUOTES for word in words):
+    if any(word[:1] in _QUOTES for word in words):  # a typographic quote has not joined the words
         return _PLAIN_QUOTES
     if stray.lower() in TIME_UNITS:
         return "write a duration without a space, as in 10s"
@@ -249,7 +259,10 @@ def _stray_word_advice(command: str, stray: str, words: list[str]) -> str:
 
 
 def _instead_of_option(command: str, words: list[str]) -> str:
-    """Return what to write instead of another command's option, or an empty string."""
+    """Return advice if the words have an option that belongs to another command, or else "".
+
+    For example, `kv get --prefix` gets the advice to use `kv list`.
+    """
     if command == "kv" and "get" in words:
         command = "kv get"
     advice = _INSTEAD_OF_OPTION.get(command, {})

@@ -1,7 +1,8 @@
 """The error for a word that is not a command or subcommand, with the command that was meant.
 
-A word that another system uses gets raftnet's command, and a typo gets its correction. Any other
-word gets no guess.
+For a word that another system uses, such as `publish`, the error suggests raftnet's command for it.
+OTHER_WORDS lists these words. For a typo, it suggests the correct spelling. Any other word gets no
+guess. `at_prompt` is true in the interactive mode, where commands need no program name.
 """
 
 from collections.abc import Collection
