@@ -14,7 +14,8 @@ PROGRAM = f"python3 {CLIENT_COMMAND}" if IS_CHECKOUT else CLIENT_COMMAND
 def command_again(arguments: argparse.Namespace, options: dict[str, str | None]) -> str:
     """Return the typed command with `options` replaced; a value of None removes the option.
 
-    `arguments.typed` holds the words from the command line, or from the prompt (`at_prompt`).
+    `arguments.typed` holds the words that the user has typed. The result starts with the program's
+    name, except at the interactive prompt (`arguments.at_prompt`).
     """
     words = list(getattr(arguments, "typed", []))
     options_end = len(words)
@@ -27,7 +28,8 @@ def command_again(arguments: argparse.Namespace, options: dict[str, str | None])
         if not any(_is_option(word, option) for option in options):
             new_words.append(word)
             continue
-        # The value is the next word, except in forms such as --count=5 and -n5.
+        # Drop the old option and its value. The value is the next word, except in forms such as
+        # --count=5 and -n5.
         if "=" not in word and (word.startswith("--") or len(word) == 2):
             next(old_words, None)
     for option, value in options.items():
@@ -44,14 +46,14 @@ def command_again(arguments: argparse.Namespace, options: dict[str, str | None])
 def _quote(word: str) -> str:
     """Quote a word for the shell.
 
-    A raftnet:// URL contains a token, so it is replaced: by an environment variable that has this
-    value, or else by a placeholder.
+    A raftnet:// URL contains a secret access token, and must not be printed. If an environment
+    variable holds the URL, "$NAME" takes its place. Otherwise the placeholder SAME-URL does.
     """
     url_start = word.lower().find("raftnet://")
     if url_start < 0 or not is_url(word[url_start:]):
         if word.isprintable():
             return shlex.quote(word)
-        return shell_word(word)
+        return shell_word(word)  # also escapes the unprintable characters
 
     url = word[url_start:]
     prefix = word[:url_start]  # such as --servers=
@@ -66,6 +68,6 @@ def _quote(word: str) -> str:
 def _is_option(word: str, option: str) -> bool:
     """Return whether argparse reads the word as this option, even abbreviated or with a value."""
     name = word.partition("=")[0]
-    if option.startswith("--"):
+    if option.startswith("--"):  # any start of its name counts, but not -- alone
         return len(name) > 2 and name.startswith("--") and option.startswith(name)
-    return word.startswith(option) and not word.startswith("--")
+    return word.startswith(option) and not word.startswith("--")  # as in -n or -n5

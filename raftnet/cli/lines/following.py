@@ -1,8 +1,15 @@
 """dequeue --follow: prints messages as they arrive, one per line, until Ctrl-C.
 
-An interruption neither loses nor repeats a message. Each batch is printed in full before the next
-request confirms it, and Ctrl-C waits for that. An interrupted request is sent again; if it gets no
-answer, the last line shows the command that fetches its messages.
+An interruption neither loses nor repeats a message. The cluster remembers its reply to a request
+until the client's next request confirms it. `client.resume_token` identifies the last request, and
+to *resume* that request is to send it again and get the remembered reply.
+
+So each batch is printed in full before the next request, and Ctrl-C waits for the printing. A
+request that Ctrl-C interrupts is resumed at once. If that gets no answer, the last line of the
+output shows a command with --resume, which fetches the request's messages later.
+
+`_interrupts.count` counts the presses of Ctrl-C. A press raises KeyboardInterrupt only while
+`_interrupts.allowed` is set, or if it is the third.
 """
 
 import argparse
@@ -59,7 +66,7 @@ class Following:
         self._output = output
         self._queue = arguments.queue
         self._remaining: int | None = None  # the messages still to dequeue; None without -n
-        if not isinstance(arguments.count, Unsaid):
+        if not isinstance(arguments.count, Unsaid):  # the user has typed -n
             self._remaining = arguments.count
         self._dequeued = 0
         # Until a request has been sent, a token that was passed with --resume is still needed.
@@ -71,6 +78,7 @@ class Following:
 
         Return the exit status.
         """
+        # A terminal shows this count on a progress line.
         self._output.count("messages dequeued", lambda: self._dequeued)
         with self._interrupts:
             while self._remaining != 0 and not self._interrupts.count:
@@ -78,7 +86,7 @@ class Following:
                 if self._remaining is not None:
                     count = min(self._remaining, _PIECE)
                 messages = self._dequeue(count)
-                if messages is None:
+                if messages is None:  # Ctrl-C has left the request's outcome unknown
                     self._output.interrupted()
                     self._advise_how_to_continue(is_outcome_unknown=True)
                     self._output.say(
@@ -86,6 +94,7 @@ class Following:
                     )
                     return INTERRUPTED
                 if not messages and self._arguments.wait and not self._interrupts.count:
+                    # --wait has passed without a message.
                     if not self._dequeued:
                         return NOTHING_THERE
                     return DONE
@@ -113,7 +122,7 @@ class Following:
         wait_s = self._arguments.wait or _WAIT_S
         if self._client.resume_token is not None:
             self._has_sent_request = True
-        # Ctrl-C must not ask again for the previous request, whose messages are printed.
+        # The previous request's messages are already printed, so Ctrl-C must not resume it.
         self._client.forget_token()
         try:
             try:
@@ -125,15 +134,16 @@ class Following:
                 self._interrupts.count += 1  # in case our handler did not count it
                 if self._client.resume_token is None:
                     return []  # nothing was sent
-                return ask_again(
+                return ask_again(  # with almost no wait, because the user wants to stop
                     self._client,
                     lambda resuming: resuming.queue(self._queue).dequeue_many(count, MOMENT_S),
                 )
             finally:
                 self._interrupts.allowed = False
-        except KeyboardInterrupt:
+        except KeyboardInterrupt:  # a second Ctrl-C
             return None
         except NoAnswerError as error:
+            # `resume` is set if the request may have been executed, and `known` if it was not.
             self._advise_how_to_continue(is_outcome_unknown=error.resume is not None)
             raise NoAnswerError(
                 f"{self._summary}, then the next request failed: {error}", error.known
@@ -165,8 +175,9 @@ class Following:
         options: dict[str, str | None] = {}
         if self._remaining is not None:
             options["-n"] = str(self._remaining)
+        # If the user has passed --resume, that token is used up once a request has been sent.
         if self._has_sent_request or self._client.resume_token is not None:
-            options["--resume"] = None  # removes the typed token, which is obsolete
+            options["--resume"] = None  # None removes the option from the typed command
             if is_outcome_unknown:
                 options["--resume"] = self._client.resume_token
         command = command_again(self._arguments, options)

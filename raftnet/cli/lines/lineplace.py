@@ -1,14 +1,18 @@
 """The position at which `enqueue -` continues after an interruption, as text for --resume.
 
-    5001                    earlier lines are finished; the others are certainly not enqueued
+`enqueue -` sends each line of stdin as a message. The text has one of three forms:
+
+    5001                    continue at line 5001; no line from there on has been enqueued
     5001:CHECK              the same, with a checksum of the options and the earlier lines
     5001:CHECK:SESSION:SEQUENCE:COUNT:MINUTE:OPEN_CHECK
                             COUNT lines from there on may have been enqueued: they were sent in
                             SESSION, one command each, numbered from SEQUENCE. OPEN_CHECK is the
                             checksum that includes them; tokens of earlier versions lack it
 
-MINUTE is wall-clock time. A session idle for longer than LATE_S may have expired. The request then
-only asks for the outcome, so nothing is enqueued twice (protocol.md, Asking for an outcome later).
+The cluster executes each numbered command of a session only once, so those lines can be sent again.
+But it forgets an idle session. MINUTE is when the session was last used, in minutes of Unix time.
+If that is more than LATE_S ago, the client does not send the lines again, and only asks for their
+outcome (protocol.md, Asking for an outcome later).
 """
 
 import argparse
@@ -64,10 +68,11 @@ class LinePlace:
 def resumed(text: str) -> LinePlace | tuple[bytes, int, int | None]:
     """Parse the value of `enqueue --resume`: a position, or the token of a single request.
 
-    A token starts with a session id, which has more digits than a line number can have.
+    Both have parts that are separated by colons. A position starts with a line number. A token
+    starts with a session id of 32 hex digits, which may happen to be all decimal.
     """
     first_part = text.partition(":")[0]
-    if not first_part.isdecimal() or len(first_part) > SESSION_BYTES:
+    if not first_part.isdecimal() or len(first_part) > SESSION_BYTES:  # too long for a line number
         return arguments.resumed(text)
     return parse_line_place(text)
 
@@ -76,7 +81,7 @@ def parse_line_place(text: str) -> LinePlace:
     """Parse the output of str(LinePlace); raise ArgumentTypeError if it is invalid."""
     parts = text.split(":")
     try:
-        if len(parts) not in (1, 2, 6, 7):
+        if len(parts) not in (1, 2, 6, 7):  # the three forms; the last may lack OPEN_CHECK
             raise ValueError
         line = _number(parts[0])
         if len(parts) == 1:

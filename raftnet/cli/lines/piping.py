@@ -1,7 +1,8 @@
 """pipe: copies stdin to a node and the node's bytes to stdout, like `nc -N`.
 
 The connection uses TLS if there is a credential. Each direction has its own thread, so a full
-buffer in one direction never blocks the other.
+buffer in one direction never blocks the other. An error in either thread is stored in `_problem`,
+and `run` raises it at the end.
 """
 
 import contextlib
@@ -31,17 +32,19 @@ class Pipe:
         self._address = endpoint.address
         self._stdin = sys.stdin.fileno()
         self._problem = ""  # the text of an error in either thread, which `run` raises at its end
-        self._tls_lock = threading.Lock()
-        self._send_lock = threading.Lock()
+        self._tls_lock = threading.Lock()  # both threads use the one TLS state
+        self._send_lock = threading.Lock()  # held while a block of stdin is being sent
         try:
             self._socket, self._tls = open_socket(endpoint, deadline)
         except (OSError, FrameError) as error:
             text = f"{self._address}: {describe_os_error(error)}"
-            raise NoAnswerError(text, known=True) from error
+            raise NoAnswerError(text, known=True) from error  # `known`: nothing was executed
 
     def run(self, output: Output) -> None:
-        """Copy both ways until the node closes the connection. Raises RaftnetError, or the OSError
-        of `output`."""
+        """Copy both ways until the node closes the connection.
+
+        Raise RaftnetError if the connection or stdin has failed, and OSError if stdout fails.
+        """
         with self._socket:
             self._socket.setblocking(True)
             start_thread(threading.Thread(target=self._send_stdin, name="pipe", daemon=True))
@@ -50,7 +53,8 @@ class Pipe:
                     with self._tls_lock:
                         data = self._tls.decrypt(data)
                 output.write(data)
-            # Wait for a running send: the system may have reported a reset only to that thread.
+            # If the connection was reset, only the sending thread may have got the error, while
+            # this one saw a normal end. So wait for a running send before looking at `_problem`.
             with self._send_lock:
                 if self._problem:
                     raise RaftnetError(self._problem)

@@ -1,7 +1,10 @@
 """Holder: the part of `raftnet lock` that tells the watchdog about renewals, loss and signals.
 
 The *watchdog* (watchdog.py) is a second process. It starts the user's command, and stops it before
-the lock can expire.
+the lock can expire. The two processes exchange lines of JSON over a socket, the *channel*.
+
+The lock's `expiry` is the time before which it cannot expire; each renewal moves it forward. A
+*typed* signal is one that a key sends: SIGINT (Ctrl-C) or SIGQUIT.
 """
 
 import contextlib
@@ -47,14 +50,16 @@ class Holder:
     def __init__(self, lock: CommandLock, ttl_s: float) -> None:
         self._lock = lock
         self._ttl_s = ttl_s
+        # The interval at which the lock's state is checked and reported to the watchdog.
         self._check_s = min(watchdog.CHECK_SHARE * ttl_s, watchdog.CHECK_S_MAX)
         self._channel, self._watchdog_channel = socket.socketpair()
         self._has_started = False
         self._signals_to_forward: list[int] = []
+        # A signal that is already ignored, as under nohup, stays ignored.
         self._handled_signals = [
             number for number in _FORWARDED if signal.getsignal(number) != signal.SIG_IGN
         ]
-        if _IS_POSIX and hasattr(signal, "sigwaitinfo"):
+        if _IS_POSIX and hasattr(signal, "sigwaitinfo"):  # unlike a handler, it tells the sender
             signal.pthread_sigmask(signal.SIG_BLOCK, self._handled_signals)
             threading.Thread(target=self._wait_for_signals, daemon=True).start()
         else:
@@ -65,6 +70,7 @@ class Holder:
         """Receive the blocked signals in this thread, which also learns who sent each one."""
         while True:
             received = signal.sigwaitinfo(self._handled_signals)
+            # The kernel sends the terminal's signals. On Linux, one from kill(2) has the code 0.
             is_from_kernel = received.si_code > 0
             self._note_signal(received.si_signo, from_terminal=is_from_kernel)
 
@@ -87,7 +93,7 @@ class Holder:
         """Run the command while the lock is held, and return when it has ended."""
         self._has_started = True
         environment = watchdog.original_environment()
-        environment["RAFTNET_LOCK_NUMBER"] = str(self._lock.number)
+        environment["RAFTNET_LOCK_NUMBER"] = str(self._lock.number)  # higher for each new holder
         try:
             if _IS_POSIX:
                 return self._run_watched(words, environment)
@@ -102,7 +108,7 @@ class Holder:
         """
         prctl(SET_CHILD_SUBREAPER, 1)  # if the watchdog dies, this process adopts the command
         signal.signal(signal.SIGCHLD, signal.SIG_DFL)  # if ignored, exit statuses are lost
-        # The watchdog inherits the blocked signals.
+        # Block the signals while the watchdog starts. It inherits the mask, so they cannot end it.
         previous_mask = signal.pthread_sigmask(signal.SIG_BLOCK, self._handled_signals)
         with self._watchdog_channel as watchdog_channel:
             watchdog_channel.set_inheritable(True)
@@ -117,13 +123,15 @@ class Holder:
         replies = map(json.loads, self._channel.makefile())
         with process, contextlib.suppress(StopIteration, OSError):
             next(replies)  # the watchdog is ready
+            # JSON cannot hold bytes, so each byte of a word is sent as one Latin-1 character.
             command = [os.fsencode(word).decode("latin-1") for word in words]
             send(self._channel, (command, self._ttl_s, self._lock.expiry))
             RepeatingThread(self._report, self._check_s, "raftnet watchdog").start()
             command_pid = next(replies)
             return Outcome(*next(replies))
 
-        # The watchdog has ended without an outcome. An expiry in the past kills the command.
+        # The watchdog process has ended without an outcome. Run its logic in this process instead,
+        # with an expiry in the past, so that it kills the command at once.
         Watchdog(command_pid, self._ttl_s, expiry=0).run()
         raise RaftnetError(
             "the command was killed, because its watchdog process ended unexpectedly"
@@ -143,7 +151,7 @@ class Holder:
 
         Kill the command and its descendants if the lock is lost or about to expire.
         """
-        margin_s = watchdog.TERM_SHARE * self._ttl_s
+        margin_s = watchdog.TERM_SHARE * self._ttl_s  # stop the command this long before the expiry
         with subprocess.Popen(words, env=environment) as process:
             while not self._lock.is_revoked and clock() < self._lock.expiry - margin_s:
                 if process.poll() is not None:

@@ -23,8 +23,12 @@ def prctl(option: int, value: int) -> None:
 
 
 class ProcessTree:
-    """The descendants of a command. On Linux the caller must be a subreaper, so that it adopts the
-    orphans. Other systems lose track of a process whose parent ends before `members` has seen it.
+    """A command and its descendants.
+
+    On Linux the calling process must be a subreaper, which adopts orphans. So the tree is simply
+    all descendants of the calling process. Other systems have no subreapers, so there each search
+    starts from the processes that the previous one has seen (`_seen`). They lose track of a process
+    whose parent ends before `members` has seen it.
     """
 
     def __init__(self, pid: int) -> None:
@@ -48,8 +52,10 @@ class ProcessTree:
         return self._seen
 
     def send(self, *signals: int) -> None:
-        """Send signals to all members. Parents come first, or a shell would start its next command
-        when the current one ends."""
+        """Send the signals to each process of the tree.
+
+        Parents come first. Otherwise a shell would see its child end, and start its next command.
+        """
         for pid in self.members():
             for number in signals:
                 # The process may have ended, or belong to another user.

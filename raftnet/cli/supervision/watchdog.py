@@ -9,6 +9,10 @@ socket:
     holder      [command, ttl_s, expiry]; then any number of [EXPIRY, time], [SIGNAL, N], [LOST, 0]
 
 The command's words are bytes, written as Latin-1. Times are those of the client's `clock`.
+
+`expiry` is the time before which the lock cannot expire, and each renewal moves it forward. The
+constants *_SHARE are fractions of the lock's time to live, `ttl_s`. The command gets SIGTERM when
+only TERM_SHARE of it is left before the expiry, and SIGKILL when only _KILL_SHARE is left.
 """
 
 import contextlib
@@ -41,7 +45,9 @@ _EXITED = "exited"
 TERM_SHARE = 0.3  # the command gets SIGTERM when only this much is left
 _KILL_SHARE = 0.1  # the command gets SIGKILL when only this much is left
 CHECK_SHARE = 0.02  # the interval between checks
-CHECK_S_MAX = 0.1  # timeouts do not count the time in which the machine is suspended
+# The longest interval between checks. It is short, because a timeout does not count the time in
+# which the machine is suspended, and the lock may have expired meanwhile.
+CHECK_S_MAX = 0.1
 _GRACE_S = 2.0  # the time that processes get to exit before the next, stronger signal
 
 
@@ -54,7 +60,10 @@ class Outcome(NamedTuple):
 
 
 def _clock() -> float:
-    """Return the time of the client's clock. Importing the client would double the start time."""
+    """Return the time in seconds, by the same clock as the client library's `clock`.
+
+    That function is copied here, because importing it would double this process's start time.
+    """
     boot_time = getattr(time, "CLOCK_BOOTTIME", None)
     if boot_time is None:
         return time.monotonic()
@@ -62,9 +71,10 @@ def _clock() -> float:
 
 
 def original_environment() -> dict[str, str]:
-    """Return the environment without the LC_CTYPE that Python sets in the C locale (PEP 538).
+    """Return the environment variables as they were before Python changed LC_CTYPE.
 
-    If the process was started with another LC_CTYPE, that value is restored.
+    If Python starts in the C locale, it sets LC_CTYPE to a UTF-8 locale (PEP 538). The user's
+    command must not inherit that. So the variable gets its original value, or is removed.
     """
     environment = dict(os.environ)
     if environment.get("LC_CTYPE") not in ("C.UTF-8", "C.utf8", "UTF-8"):
@@ -73,7 +83,8 @@ def original_environment() -> dict[str, str]:
         with open("/proc/self/environ", "rb") as file:
             original_entries = file.read().split(b"\0")
     except OSError:
-        # The old value is lost. Before Python 3.15, UTF-8 mode shows that it meant the C locale.
+        # Without /proc, the original value is unknown. But before Python 3.15, UTF-8 mode is on
+        # only if it was requested or the locale was C. So that mode shows who has set the variable.
         was_c_locale = (
             sys.flags.utf8_mode
             and sys.version_info < (3, 15)
@@ -130,8 +141,9 @@ class Watchdog:
     def run(self) -> Outcome:
         """Wait for the command, forward signals, and stop it if the lock is lost or may expire.
 
-        If a signal is involved, also wait for the command's descendants: a shell dies at once, and
-        leaves its current command running.
+        After an ordinary exit, return at once. If the command was sent a signal or died of one,
+        also wait for its descendants. The reason is that a shell dies at once, and leaves its
+        current command running.
         """
         tree = ProcessTree(self._pid)
         reaper = threading.Thread(target=self._reap, daemon=True)
@@ -140,7 +152,7 @@ class Watchdog:
         forwarded_signal = 0  # the last one, or 0
         term_at = kill_at = math.inf  # when to send SIGTERM and SIGKILL
         while True:
-            kind = ""
+            kind = ""  # of the next event: SIGNAL, LOST or _EXITED, or "" if none comes in time
             number = 0
             with contextlib.suppress(queue.Empty):
                 kind, number = self._events.get(timeout=min(CHECK_SHARE * self._ttl_s, CHECK_S_MAX))
@@ -160,15 +172,17 @@ class Watchdog:
                 forwarded_signal = number
                 tree.send(number)
             elif kind == _EXITED and not stop_reason:
-                if self._status >= 0 and not forwarded_signal:  # an ordinary exit
+                if self._status >= 0 and not forwarded_signal:  # negative means killed by a signal
                     break
-                if forwarded_signal != signal.SIGTERM:  # background jobs of a shell ignore SIGINT
+                # Descendants may remain, because the background jobs of a shell ignore SIGINT. They
+                # get SIGTERM after a while, unless they have just had it.
+                if forwarded_signal != signal.SIGTERM:
                     term_at = now + _GRACE_S
 
             if now >= min(kill_at, self._expiry - _KILL_SHARE * self._ttl_s):
                 tree.send(signal.SIGKILL)
             elif now >= term_at:
-                tree.send(signal.SIGTERM, signal.SIGCONT)
+                tree.send(signal.SIGTERM, signal.SIGCONT)  # SIGCONT wakes a stopped process
                 term_at = math.inf
 
             is_signal_involved = stop_reason or forwarded_signal or self._status < 0
@@ -179,14 +193,15 @@ class Watchdog:
 
 def _prepare_command() -> None:
     """Set up the command's process, between fork and exec."""
-    prctl(SET_PDEATHSIG, signal.SIGKILL)  # in case the holder and the watchdog are both killed
+    # Let Linux kill the command when the watchdog dies, in case the holder is killed too.
+    prctl(SET_PDEATHSIG, signal.SIGKILL)
     signal.pthread_sigmask(signal.SIG_SETMASK, ())  # unblock all signals
 
 
 def main(channel: socket.socket) -> None:
     """Run the command that the holder sends, and report its outcome."""
     channel.set_inheritable(False)
-    prctl(SET_CHILD_SUBREAPER, 1)
+    prctl(SET_CHILD_SUBREAPER, 1)  # adopt the command's orphaned descendants
     send(channel, None)  # ready
     lines = channel.makefile()
     try:
@@ -206,11 +221,13 @@ def main(channel: socket.socket) -> None:
             pid = command.pid
     except OSError as error:
         outcome = Outcome(errno=error.errno or 0)
-    os.setsid()
+    os.setsid()  # only now, so that the command stays in the terminal's session
     send(channel, pid)
     if pid:
+        # The user may have pressed Ctrl-C before the command was there to receive it. The signal is
+        # then pending in this process, which blocks it.
         for number in signal.sigpending() & {signal.SIGINT, signal.SIGQUIT}:
-            os.kill(pid, number)  # typed before the command was there to receive it
+            os.kill(pid, number)
         watchdog = Watchdog(pid, ttl_s, expiry)
         threading.Thread(target=watchdog.listen, args=(lines,), daemon=True).start()
         outcome = watchdog.run()

@@ -1,8 +1,11 @@
 """A status line on the terminal that shows a command's progress, or what it is waiting for.
 
-A waiting notice appears after a pause in the output, and changes rarely. A count with its rate is
-shown all the time. A separate thread writes the line. It is erased before any other output (Output
-calls `hide` before writing and `show` after), and when the command ends.
+The line shows one of two things. A *count*, such as "1,200 lines enqueued, 400 per second", is
+shown all the time. A command without a count gets a *notice*, such as "still waiting for ...", once
+it has printed nothing for FIRST_S seconds.
+
+A separate thread refreshes the line every _LOOK_S seconds. The line is erased before any other
+output (Output calls `hide` before writing and `show` after), and when the command ends.
 """
 
 import os
@@ -101,10 +104,11 @@ class WaitingLine:
         if not awaited:
             return
         interval_s = FIRST_S
-        if awaited == self._notice_subject:
+        if awaited == self._notice_subject:  # only the elapsed time would change, so wait longer
             interval_s = SAME_S
-        # A notice is due when FIRST_S have passed since any other output, and `interval_s` since
-        # the previous notice.
+        # A notice is due FIRST_S after the last other output (`_quiet_since`), and `interval_s`
+        # after the previous notice (`_updated_at`). `pause_began` is FIRST_S before the later of
+        # these two times.
         pause_began = max(self._quiet_since, self._updated_at + interval_s - FIRST_S)
         if now - pause_began >= FIRST_S:
             self._notice_subject = awaited
@@ -123,9 +127,11 @@ class WaitingLine:
         self._samples.append((now, count))
 
         text = f"{CLIENT_NAME}: {count:,} {self._count_label}"
-        if now - self._updated_at < FIRST_S:
+        has_changed_recently = now - self._updated_at < FIRST_S
+        if has_changed_recently:
             oldest_time, oldest_count = self._samples[0]
-            rate = (count - oldest_count) / max(now - oldest_time, _LOOK_S)
+            elapsed_s = max(now - oldest_time, _LOOK_S)  # not 0, even with only one sample
+            rate = (count - oldest_count) / elapsed_s
             text += f", {rate:,.0f} per second"
         else:
             awaited = self._awaited()
@@ -143,6 +149,7 @@ class WaitingLine:
             columns = _COLUMNS
         width = max(columns - 1, 1)  # writing to the last column would wrap
         encoding = self._stderr.encoding or "utf-8"
+        # Escaping what the terminal cannot encode makes the text longer, so it is cut again below.
         shown = one_line(text)[:width].encode(encoding, "backslashreplace").decode(encoding)
         try:
             self._stderr.write(f"\r{' ' * width}\r{shown[:width]}")

@@ -1,6 +1,7 @@
-"""Results that are not escaped like other text on a terminal: bodies, and JSON.
+"""Formats message bodies and JSON, which must not get a terminal's usual escapes.
 
-These are not methods of Output, because a running prompt may have loaded an older Output.
+These are functions instead of methods of Output for the sake of upgrades. An interactive session
+that began before an upgrade has the old class Output, but may load new code that needs them.
 """
 
 import json

@@ -38,10 +38,10 @@ def width(text: str) -> int:
     last_width = 0  # of the last character that took up columns of its own
     follows_joiner = False
     for character in text:
-        if character == _AS_EMOJI and last_width == 1:
+        if character == _AS_EMOJI and last_width == 1:  # widens the previous character to 2 columns
             total += 1
             last_width = 2
-        elif follows_joiner or _is_zero_width(character):
+        elif follows_joiner or _is_zero_width(character):  # is drawn with the previous character
             follows_joiner = character == _JOINER
         else:
             last_width = 1
