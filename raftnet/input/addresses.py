@@ -3,6 +3,8 @@
 Harmless extras are ignored: quotes, `http://`, a trailing slash, and spaces around or between
 addresses. Full-width punctuation is read as ASCII. Anything that an address cannot express is
 refused: a scheme for TLS, a path or a user. raftnet/wire/address.py defines a valid address.
+
+A pasted URL may contain a password or an access token, which no error may show.
 """
 
 import ipaddress
@@ -22,7 +24,7 @@ _USER = re.compile(r"^([^:@]*://)?.*@", re.DOTALL)  # the start of a URL, with u
 
 
 def read_address(text: str) -> str:
-    """Return a typed address as HOST:PORT. Raise MalformedError, whose text shows no token."""
+    """Return a typed address as HOST:PORT, or raise MalformedError with any token hidden."""
     try:
         return _read_address(text)
     except MalformedError as error:
@@ -36,9 +38,10 @@ def _read_address(text: str) -> str:
     # Errors quote this text, which has no password and no query.
     safe_text = _USER.sub(r"\1***@", text, count=1).partition("?")[0]
 
-    # A leading [ comes from `node.py HOST PORT`, which puts brackets around a host with colons.
+    # Refuse a URL with a query, or in brackets. `node.py HOST PORT` adds the brackets if HOST has
+    # colons, because it takes such a host for an IPv6 address.
     if separator and (scheme.startswith("[") or "?" in after_scheme):
-        parse_address(address)  # raises an error that quotes only the scheme
+        parse_address(address)  # always raises for a URL, and quotes only its scheme
     if separator and scheme.lower() in _TLS_SCHEMES:
         raise MalformedError(
             f"{shown(safe_text)}: nodes do not support {scheme}://, and it would not "

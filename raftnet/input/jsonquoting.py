@@ -11,11 +11,14 @@ from raftnet.input.quoting import shortened, shown
 def field_names(names: Iterable[object]) -> str:
     """Return the first few of these field names as a sorted list in one line, for an error."""
     first_names = sorted(islice(names, 100), key=str)
-    return shortened(", ".join(map(shown, first_names)), most=200)
+    return shortened(", ".join(map(shown, first_names)), most=200)  # at most 200 characters
 
 
 def repeated_name(pairs: list[tuple[str, object]]) -> str:
-    """Return the first name that occurs more than once. There must be one."""
+    """Return the first name that occurs more than once among the members of a JSON object.
+
+    The caller must know that there is such a name.
+    """
     counts = Counter([name for name, _ in pairs])
     return next(name for name, count in counts.items() if count > 1)
 

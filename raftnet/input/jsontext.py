@@ -5,8 +5,9 @@ The input may be UTF-8 or UTF-16, with or without a byte-order mark. Bytes that 
 encoded again.
 
 A member named "json" or "result" is a *payload*: the user's own data in a transaction. Its numbers
-keep their exact text, which `write_json` writes again. All other numbers are *options*, and 3.0 is
-read as 3.
+must not be rounded or reformatted, so a number such as 1.10 is kept as text, in a `_Number`, and
+`write_json` writes that text again. All numbers outside a payload are *options* for raftnet itself.
+They become ordinary Python numbers, and 3.0 is read as 3.
 """
 
 import json
@@ -101,7 +102,10 @@ _encode = _Encoder(ensure_ascii=False, allow_nan=False).encode
 
 
 def write_json(value: object) -> str:
-    """Return the JSON text of a payload. Raises TypeError, ValueError or RecursionError."""
+    """Return the JSON text of a payload. Raises TypeError, ValueError or RecursionError.
+
+    The standard encoder is tried first. It gives up with _HasNumberText if it meets a _Number.
+    """
     try:
         return _encode(value)
     except _HasNumberText:
@@ -126,7 +130,11 @@ def _encode_with_number_texts(value: object) -> str:
 
 
 def _decode(data: bytes, say: Callable[[str], None]) -> str:
-    """Decode the bytes of a JSON document. Invalid UTF-8 is preserved, with a warning to `say`."""
+    """Decode the bytes of a JSON document, in the encoding that its first bytes show.
+
+    Invalid UTF-8 is preserved, with a warning to `say`. Invalid UTF-16 or UTF-32 raises
+    MalformedError.
+    """
     encoding = json.detect_encoding(data)
     try:
         return data.decode(encoding)

@@ -11,7 +11,10 @@ _match_uuid = re.compile(
 
 
 def format_uuid(queue: bytes, message_id: int) -> str:
-    """Return the UUID of a message. It has the version 4, because validators expect one."""
+    """Return the UUID of a message.
+
+    The fixed digits 4 and 8 mark it as a standard UUID of version 4, which validators expect.
+    """
     import hashlib  # most commands do not load it
 
     queue_hash = hashlib.sha256(queue).hexdigest()

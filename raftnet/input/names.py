@@ -11,11 +11,12 @@ QUOTES = {"“": "”“", "„": "“”", "‘": "’", "«": "»", "»": "«"
 
 def describe_name(name: str) -> str:
     """Return a phrase for the characters in the name that are surely unintended, or ""."""
+    # QUOTES maps each opening quote to the quotes that can close it.
     if len(name) > 1 and name[-1] in QUOTES.get(name[0], ""):
         return "typographic quotes, which the shell does not remove"
     if name.endswith("\r") and "\n" not in name:
         return "a trailing carriage return (probably from a file with Windows line endings)"
-    if name.strip(INVISIBLE) != name or "\u00a0" in name:
+    if name.strip(INVISIBLE) != name or "\u00a0" in name:  # U+00A0 is a no-break space
         return "an invisible character (probably copied from a web page)"
     return ""
 

@@ -10,8 +10,10 @@ from raftnet.input.quoting import shown
 def read_path(text: str) -> str:
     """Return the path with a leading ~ expanded to the home folder.
 
-    A path that exists exactly as written is returned unchanged, because earlier versions created a
-    folder called ~. Otherwise, raise MalformedError if the path starts with a variable.
+    A path that exists exactly as written is returned unchanged. Earlier versions did not expand ~,
+    so a user's data may be in a folder that is really called ~.
+
+    Raise MalformedError for any other path that starts with a variable, such as $HOME or %TEMP%.
     """
     if os.path.lexists(text):
         return text

@@ -3,7 +3,8 @@ byte-order mark (BOM), with lines that end in a line feed.
 
 The first line decides whether all lines have Windows line endings. If the encoding cannot be known
 (Latin-1, or UTF-16 without a BOM), the bytes are kept unchanged. Each change or doubt causes one
-warning. Clean text costs almost no time, and long text no memory, because it is read in blocks.
+warning. The text is processed in blocks, so its length does not affect memory, and text that is
+already clean passes through almost without work.
 """
 
 import codecs
@@ -46,10 +47,11 @@ def describe_latin(error: UnicodeDecodeError) -> str:
 def clean_blocks(
     blocks: Iterator[bytes | None], say: Callable[[str], None]
 ) -> Iterator[bytes | None]:
-    """Yield each block of a text as clean text, as soon as it arrives. A None is passed through.
+    """Yield each block of a text as clean text, as soon as it arrives.
 
-    `say` is called with each warning. Raise MalformedError if a text with the BOM of UTF-16 or
-    UTF-32 is not valid in that encoding.
+    A None among the blocks means that no input is available yet, and is passed through. `say` is
+    called with each warning. Raise MalformedError if a text with the BOM of UTF-16 or UTF-32 is not
+    valid in that encoding.
     """
     cleaner = _Cleaner(say)
     for block in blocks:
@@ -83,13 +85,13 @@ class _Cleaner:
 
         A few bytes may be held back until the next call, unless this is the `last` one.
         """
-        if self._head is not None:
+        if self._head is not None:  # the encoding is still unknown; `_head` has the bytes so far
             data = self._detect_encoding(self._head + data, last)
-        if self._decoder is not None:
+        if self._decoder is not None:  # UTF-16 or UTF-32
             data = self._to_utf8(self._decoder, data, last)
-        elif self._checker is not None:
+        elif self._checker is not None:  # UTF-8, without an invalid byte so far
             self._check_utf8(self._checker, data, last)
-        if self._has_crlf is False:
+        if self._has_crlf is False:  # None would mean that the first line has not ended yet
             return data
         return self._convert_line_endings(data, last)
 
@@ -107,7 +109,7 @@ class _Cleaner:
             if data.startswith(bom):
                 self._removed.append("a byte-order mark")
                 break
-        else:
+        else:  # no BOM
             bom = b""
             encoding = "utf-8"
             if len(data) >= 4:
@@ -137,6 +139,7 @@ class _Cleaner:
 
     def _check_utf8(self, checker: codecs.IncrementalDecoder, data: bytes, last: bool) -> None:
         """Warn if the block is not valid UTF-8. After one warning, the checks stop."""
+        # An ASCII block needs no check, unless the previous block ended within a character.
         if self._has_partial_character or last or not data.isascii():
             try:
                 checker.decode(data, last)
@@ -148,7 +151,11 @@ class _Cleaner:
             self._has_partial_character = bool(undecoded)
 
     def _convert_line_endings(self, data: bytes, last: bool) -> bytes:
-        """Return the block with LF in place of CRLF, if the text's first line ends with CRLF."""
+        """Return the block with LF in place of CRLF, if the text's first line ends with CRLF.
+
+        `_has_crlf` is None until the first line has ended. A CRLF may be split between two blocks,
+        so a block's final CR is held back in `_held_return` until the next call.
+        """
         if self._has_crlf is None:
             self._first_line_returns += data.count(b"\r")
         data = self._held_return + data
@@ -160,9 +167,11 @@ class _Cleaner:
                 self._has_crlf = data[:line_end].endswith(b"\r")
                 if self._has_crlf and os.linesep != "\r\n":  # on Windows, CRLF is normal
                     self._removed.append("Windows line endings")
-            elif last and self._first_line_returns > len(data):  # more than the one held back
+            elif last and self._first_line_returns > len(data):
+                # The whole text has no LF. The last block is empty, so `data` is at most a held CR,
+                # and the text has other CRs than that one. They are probably its line endings.
                 self._say(_NO_LINES)
-            if (line_end >= 0 or last) and self._removed:
+            if (line_end >= 0 or last) and self._removed:  # one warning names the BOM and CRLF
                 self._say_what_is_converted()
 
         if self._has_crlf is False:

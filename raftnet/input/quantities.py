@@ -51,8 +51,9 @@ _DIGITS_MAX = 40  # a longer whole number is cut to this many digits
 def read_time(text: str, say: Callable[[str], None] | None = None) -> float:
     """Parse a duration, and return its seconds, which may be 0. Raise MalformedError.
 
-    An ambiguous number without a unit, such as `1.000`, is refused unless `say` is given. Then it
-    is read as a decimal, for compatibility, and `say` is called with a warning.
+    An ambiguous number without a unit, such as `1.000`, is normally refused. A caller that must
+    accept it for compatibility passes `say`. The number is then read as a decimal, here 1 s, and
+    `say` is called with a warning.
     """
     word = _normalize(text, TIME_FORMS)
     try:
@@ -74,7 +75,8 @@ def _time_with_units(word: str) -> float:
     total_ms = 0.0
     previous_unit_ms = 0
     position = 0
-    # Match at a position, because a search would take quadratic time.
+    # Read one part at a time, such as `1h` and then `30m`. Each match is anchored at `position`,
+    # because a search would take quadratic time.
     while part := re.compile(_TIME_PART).match(word, position):
         number, unit = part.groups()
         unit_ms = _TIMES_MS.get(unit.lower(), 0)
@@ -87,7 +89,7 @@ def _time_with_units(word: str) -> float:
         position = part.end()
     if position == 0 and re.fullmatch(f"(?a){_DECIMAL}", word):
         return _decimal(word)  # seconds with a decimal comma
-    if position == 0 or position != len(word):
+    if position == 0 or position != len(word):  # no part was found, or other text follows
         raise _duration_error(word)
     return total_ms / 1_000
 
@@ -103,8 +105,8 @@ def read_size(text: str) -> int:
         raise _size_error(text)
     if number.isdigit():
         return int(number[:_DIGITS_MAX]) * factor
-    value = _decimal(number)  # an ambiguous number gets its own error, even without a unit
-    if not unit:
+    value = _decimal(number)  # first, so that an ambiguous number gets its more helpful error
+    if not unit:  # a fraction needs a unit
         raise _size_error(text)
     return int(value * factor)
 
@@ -114,7 +116,7 @@ def read_whole(text: str) -> int | None:
 
     Raise MalformedError for an ambiguous number such as `1.000`, or for a text that is too long.
     """
-    word = _normalize(text, forms="1000")
+    word = _normalize(text, forms="1000")  # `forms` is the example that an error shows
     if word.isascii() and word.isdigit():
         return int(word[:_DIGITS_MAX])
     if re.fullmatch(_AMBIGUOUS, word):

@@ -1,4 +1,7 @@
-"""Shortens a user's value so that an error message can quote it."""
+"""Shortens a user's value so that an error message can quote it.
+
+The value may contain an access *token*, which is secret. `hide_tokens` replaces each with ***.
+"""
 
 from raftnet.input.redaction import hide_tokens
 
@@ -13,7 +16,7 @@ def shortened(text: str, most: int = _SHOWN_MAX) -> str:
     """
     if len(text) <= most:
         return text
-    start = hide_tokens(text[: most + _TOKEN_MAX])
+    start = hide_tokens(text[: most + _TOKEN_MAX])  # includes all of a token that spans the cut
     return start[:most] + "..."
 
 

@@ -17,7 +17,9 @@ _TEXT_MAX = 40
 
 
 def read_rate(rate: object) -> int:
-    """Return the messages per day for a text, or for a number per second. 0 means unlimited.
+    """Return a rate as messages per day, where 0 means unlimited.
+
+    `rate` is a text such as "100/m", or a number of messages per second.
 
     Raise MalformedError for an invalid rate, including a positive one below one message per day.
     """
@@ -32,7 +34,8 @@ def read_rate(rate: object) -> int:
             f"{text} is not a rate: use a form such as {RATE_FORMS}, or a number per second"
         )
     is_too_high = count > RATE_MAX * period_s
-    is_too_low = 0 < count * DAY_S < 0.999 * period_s  # below 1/d, with some tolerance
+    # The minimum is one message per day. The factor 0.999 accepts that rate if it was rounded down.
+    is_too_low = 0 < count * DAY_S < 0.999 * period_s
     if is_too_high or is_too_low:
         raise MalformedError(
             f"the rate {text} is out of range: use 1/d to {RATE_MAX}/s, or 0 for no limit"
@@ -41,7 +44,10 @@ def read_rate(rate: object) -> int:
 
 
 def _count_and_period(text: str) -> tuple[float | None, float]:
-    """Return the count and the period in seconds. The count is None if the text is not a rate."""
+    """Split a rate into its count and its period in seconds: "100/m" becomes (100.0, 60.0).
+
+    The count is None if the text is not a rate.
+    """
     if len(text) > _TEXT_MAX:
         return None, 1.0
     match = re.fullmatch(_RATE, text.strip())

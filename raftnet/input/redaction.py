@@ -1,4 +1,4 @@
-"""Hides tokens in texts that quote a user's input, such as errors and log lines."""
+"""Hides access tokens in texts that quote a user's input, such as errors and log lines."""
 
 import re
 
@@ -13,7 +13,8 @@ _SECRET_KEY = re.compile(
 
 def hide_tokens(text: str) -> str:
     """Return the text with *** in place of each token and AWS secret access key."""
-    # A shortcut, because a pool logs a line for each job: each pattern needs an @ or a long word.
+    # Both patterns match only a text with an @, or with a word of at least 20 characters. Skipping
+    # them saves time in a worker pool, which logs a line for each job.
     if "@" not in text and max(map(len, text.split()), default=0) < 20:
         return text
     return _SECRET_KEY.sub(r"\1***", _TOKEN.sub("***", text))

@@ -1,8 +1,8 @@
 """An argument parser that warns if a repeated option discards a value, as in `-q a -q b`.
 
 The last value wins, as always in argparse. Values are compared after parsing, so `--wait 60s --wait
-1m` gets no warning. The parser also keeps tokens out of its messages, and keeps abbreviations
-working when an option is added.
+1m` gets no warning. The parser also keeps secret access tokens out of its messages, and keeps
+abbreviations working when an option is added.
 """
 
 import argparse
@@ -49,11 +49,13 @@ class RepeatWarningParser(argparse.ArgumentParser):
     def parse_known_args(self, args: Any = None, namespace: Any = None) -> Any:
         """Parse the words, then warn about discarded values.
 
-        A second pass into an existing namespace does not warn again.
+        Only the outermost call warns. The parser of a subcommand does not, and neither does a
+        second pass that fills an existing `namespace`.
         """
         words = args
         if words is None:
             words = sys.argv[1:]
+        # Refuse a huge number of options first, because argparse takes quadratic time for them.
         option_count = 0
         for word in words:
             if word == "--":
@@ -67,7 +69,7 @@ class RepeatWarningParser(argparse.ArgumentParser):
             )
         if self._is_subcommand or namespace is not None:
             return super().parse_known_args(args, namespace)
-        self._given = {}
+        self._given = {}  # `_get_values` records each occurrence of an option here
         parsed = super().parse_known_args(args, namespace)
         self._warn_about_repeats()
         return parsed
@@ -91,10 +93,15 @@ class RepeatWarningParser(argparse.ArgumentParser):
 
     def error(self, message: str) -> NoReturn:
         """Print the usage and the message, and exit with status 2."""
-        super().error(hide_tokens(shortened(message, 2 * MESSAGE_MAX)))  # with room for advice
+        # The limit is doubled, because the message may have advice after argparse's own text.
+        super().error(hide_tokens(shortened(message, 2 * MESSAGE_MAX)))
 
     def _get_option_tuples(self, option_string: str) -> Any:
-        """Return the options that an abbreviation matches, preferring those that are not newer."""
+        """Return the options that an abbreviation matches. This overrides a method of argparse.
+
+        An option that a later release added must not make an existing abbreviation ambiguous. So
+        _NEWER_OPTIONS count only if no other option matches: --se means --servers, not --secret.
+        """
         matches = super()._get_option_tuples(option_string)
         # The second item of a match is the option's full name.
         older_matches = [match for match in matches if match[1] not in _NEWER_OPTIONS]
@@ -107,7 +114,8 @@ class RepeatWarningParser(argparse.ArgumentParser):
         """
         value = super()._get_values(action, arg_strings)
         if isinstance(action, argparse._SubParsersAction):
-            # Share the record, because an option may occur both before and after the command.
+            # The words are a subcommand's name and arguments. Its parser gets this parser's record,
+            # because an option may occur both before and after the subcommand.
             subparser = action.choices[value[0]]
             subparser._given = self._given
             subparser._is_subcommand = True

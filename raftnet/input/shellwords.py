@@ -33,7 +33,10 @@ def shell_word(text: str) -> str:
 
 
 def name_words(names: list[bytes], options: str) -> str:
-    """Return names and options as the arguments of a command, quoted for a shell."""
+    """Return the arguments of a command: the names, quoted for a shell, and then `options`.
+
+    A name that starts with - would look like an option. In that case the names come last, after --.
+    """
     words = " ".join(shell_word(name.decode("utf-8", "surrogateescape")) for name in names)
     if any(name.startswith(b"-") for name in names):
         return f"{options} -- {words}"

@@ -32,7 +32,7 @@ def plain_word(word: str) -> str:
 
 
 def likely_names(word: str, names: Iterable[str]) -> list[str]:
-    """Return the names that fit the word best, or [] if there are too many to be a guess."""
+    """Return the names that fit the word best, or [] if none fits or too many fit equally well."""
     ranks = {}
     for name in names:
         rank = _rank(word, name)

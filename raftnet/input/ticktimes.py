@@ -6,6 +6,8 @@ shows: a naive datetime, or in seconds a Unix time plus the zone's UTC offset.
 When the clocks change, some local times do not exist (a *gap*) or occur twice. A cron rule whose
 hour field starts with * follows *real time*: it is due whenever the clock shows a matching time.
 Any other rule is due once at the end of a gap, and only the first time in a repeated hour.
+
+A repeated hour has two *passes*. As in `datetime`, `fold` is 0 for the first and 1 for the second.
 """
 
 from bisect import bisect_left
@@ -36,13 +38,14 @@ def next_tick(
 ) -> TickTime | None:
     """Return the rule's first tick after a Unix time, or None if that time is absurdly late.
 
-    `after_local_s` is the previous tick plus its offset. A rule that does not follow real time is
-    due only at a later local time, so it does not run twice if the zone data has changed.
+    `after_local_s` is the local time of the previous tick, in seconds. If the zone data has changed
+    since then, that local time could come again, and the schedule would run twice for it. So a rule
+    that does not follow real time is due only at a later local time.
     """
     after_s = max(after_s, 0)
     if max(after_s, after_local_s) >= _END_S:
         return None
-    if isinstance(rule, int):
+    if isinstance(rule, int):  # an interval, whose ticks are its multiples since 1970
         previous_multiple_s = after_s - after_s % rule
         return TickTime(previous_multiple_s + rule, offset_s=0)
     if rule.real_time:
@@ -58,8 +61,9 @@ def next_tick(
 def count_ticks(rule: int | Cron, zone: tzinfo, after_s: int, until_s: int) -> tuple[int, bool]:
     """Count the ticks after the Unix time `after_s`, up to and including `until_s`.
 
-    Return the count, and whether it is only an estimate. The work is bounded. Only one clock change
-    is considered, because pairs of changes cancel out.
+    Return the count, and whether it is only an estimate. To bound the work, the count for a period
+    of more than four years (_COUNTED_S) is extrapolated. Only one clock change is considered,
+    because a change to summer time and the change back cancel out.
     """
     if isinstance(rule, int):
         return until_s // rule - after_s // rule, False
@@ -80,8 +84,10 @@ def count_ticks(rule: int | Cron, zone: tzinfo, after_s: int, until_s: int) -> t
     if rule.real_time:
         count += _count_local(rule, last_old_s + new_offset_s, until_s + new_offset_s)
         return count, False
-    # The local times in a gap, and the first one after it, are a single tick. The second pass of a
-    # repeated hour has no ticks.
+    # Ordinary counting continues after the local time `resumed_local_s`:
+    # - If the clock jumps forward, that is the first second after the gap. All matches up to and
+    #   including it make a single tick.
+    # - If the clock jumps back, it is the end of the repeated hour, whose second pass has no ticks.
     resumed_local_s = last_old_s + max(old_offset_s, new_offset_s + 1)
     if _count_local(rule, last_old_s + old_offset_s, resumed_local_s):
         count += 1
@@ -123,12 +129,13 @@ def _next_match_s(rule: Cron, zone: tzinfo, after_s: int, fold: int) -> int:
     In a repeated hour, only the first pass counts if `fold` is 0, and only the second if it is 1.
     """
     now = datetime.fromtimestamp(after_s, zone).replace(tzinfo=None)
-    # During the first pass of a repeated hour, the whole second pass still lies ahead. So for that
-    # pass, the search starts at an earlier local time.
+    # Suppose that it is 2:30 in the first pass of a repeated hour. Then 2:10 of the second pass is
+    # still to come. So a search in the second pass starts an hour earlier. In all other cases,
+    # `rewind_s` is 0.
     rewind_s = max(_unix_s(now, zone, fold) - after_s, 0)
     for local in _local_times(rule, after=now - _SECOND * rewind_s):
         passes_s = (_unix_s(local, zone, fold=0), _unix_s(local, zone, fold=1))
-        is_in_gap = passes_s[0] > passes_s[1]
+        is_in_gap = passes_s[0] > passes_s[1]  # Python reverses the two for a time that is skipped
         if not is_in_gap and passes_s[fold] > after_s:
             return passes_s[fold]
     return _END_S  # every matching time is in a gap
@@ -138,10 +145,10 @@ def _reached_s(local: datetime, zone: tzinfo) -> int:
     """Return the Unix time at which the clock first shows that local time, or jumps over it."""
     first_s = _unix_s(local, zone, fold=0)
     second_s = _unix_s(local, zone, fold=1)
-    if first_s <= second_s:
+    if first_s <= second_s:  # the local time exists, once or twice
         return first_s
-    # The local time is in a gap, so its two Unix times lie on either side of the clock change.
-    # Search between them for the first second that has the new offset.
+    # The local time is in a gap. Python then returns a time after the clock change for fold 0, and
+    # one before it for fold 1. Search between them for the first second that has the new offset.
     new_offset_s = _offset_s(zone, first_s)
     seconds_to_change = bisect_left(
         range(second_s, first_s), new_offset_s, key=lambda unix_s: _offset_s(zone, unix_s)
@@ -172,7 +179,9 @@ def _days(rule: Cron, start: date) -> Iterator[date]:
     """
     iso_weekdays = {weekday or 7 for weekday in rule.weekdays}  # cron's Sunday may be 0
     day_numbers: Sequence[int] = rule.days
-    if rule.either_day:  # any day can match by its weekday alone
+    # If a rule restricts both the day of the month and the weekday, a day has to match only one of
+    # them (`either_day`). Then every day of the month is a candidate.
+    if rule.either_day:
         day_numbers = range(1, 32)
     for year in range(start.year, start.year + 42):
         for month in rule.months:

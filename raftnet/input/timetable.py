@@ -126,8 +126,9 @@ def _checked_zone(zone: object) -> str:
     if isinstance(zone, str) and re.fullmatch(_ZONE_NAME, zone):
         if load_zone(zone) is not None:
             return zone
+        # If even a well-known zone is missing, this machine has no time zone database.
         has_zone_data = load_zone("Europe/London") is not None
-        if not has_zone_data:  # this machine cannot tell, so the leader decides
+        if not has_zone_data:  # accept the name, and leave the check to the cluster's leader
             return zone
     raise MalformedError(
         f"unknown time zone {shown(zone)}: use a name from the IANA database, "
@@ -162,7 +163,9 @@ def _parse_cron(rule: str) -> Cron:
             )
         minutes, hours, days, months, weekdays = map(_field_values, texts, _FIELDS)
         _, hour_text, day_text, _, weekday_text = texts
+        # As in crontab(5): if both day fields are restricted, a day has to match only one of them.
         either_day = not day_text.startswith("*") and not weekday_text.startswith("*")
+        # Refuse a date such as February 30. `days` is sorted, so `days[0]` is the earliest.
         if not either_day and all(days[0] > _MONTH_DAYS[month - 1] for month in months):
             raise MalformedError(
                 f"it is never due, because none of its months has {days[0]} "
@@ -170,6 +173,7 @@ def _parse_cron(rule: str) -> Cron:
             )
     except MalformedError as error:
         raise MalformedError(f"invalid cron rule {shown(rule)}: {error}") from None
+    # A rule for every hour is due whenever the clock matches, even twice in an hour that repeats.
     real_time = hour_text.startswith("*")
     return Cron(minutes, hours, days, months, weekdays, either_day, real_time)
 

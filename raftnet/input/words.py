@@ -8,6 +8,9 @@
 A word is corrected to an option only if the program has that option. If the command's arguments
 may be any text (`takes_text`), a long dash may be part of a text, so it is refused instead of
 corrected. Words after -- are never changed.
+
+`names` maps each of the program's options to its metavar, such as "TIME", and each command or flag
+to "". Copied text may contain *no-break spaces*, at which a shell does not split words.
 """
 
 import argparse
@@ -77,7 +80,7 @@ def _is_doubtful(word: str, following: str) -> bool:
 
     `following` is the next word, or "".
     """
-    if not word.isascii():
+    if not word.isascii():  # perhaps an option with a long dash or an invisible character
         return word[0] in LONG_DASHES + INVISIBLE + "-" or _NO_BREAK in word
     if word[:1] == "-":
         return len(word) > 2 and word[1].isalpha()  # perhaps a long option with one dash
@@ -89,8 +92,9 @@ def _is_doubtful(word: str, following: str) -> bool:
 def _corrected(word: str, names: Names, takes_text: bool, is_first: bool) -> list[str]:
     """Return the word with the right dashes, if it names an option; otherwise unchanged.
 
-    The result has several words if no-break spaces follow an option, or follow a command that is
-    the first word.
+    The result is a list, because a word is also split at no-break spaces. For example, `-q jobs`
+    with such a space arrives as one word, and becomes two. This applies only if the word starts
+    with an option, or if it is the first of the line (`is_first`) and starts with a command.
     """
     visible = word.strip(INVISIBLE)
     without_dashes = visible.lstrip("-" + LONG_DASHES)
@@ -119,17 +123,18 @@ def _corrected(word: str, names: Names, takes_text: bool, is_first: bool) -> lis
 
 
 def _continues_value(groups: list[list[str]], word: str, names: Names, takes_text: bool) -> bool:
-    """Return whether the word belongs to the option's value before it, despite the space.
+    """Return whether the word is the rest of an option's value, like the `s` in `--wait 10 s`.
 
-    `groups` has the pieces of each earlier word. The last two would be the option and its value.
+    `groups` has the earlier words, each as a list of pieces that will be joined. In the example,
+    it ends with ["--wait"], ["10"].
     """
     if len(groups) < 2:
         return False
     option_pieces, value_pieces = groups[-2:]
     metavar = names.get(option_pieces[0], "")
-    if not metavar:
+    if not metavar:  # not an option that takes a value
         return False
-    value = "".join(value_pieces[-3:])  # only its end matters
+    value = "".join(value_pieces[-3:])  # a list of addresses may be long, and only its end matters
     if metavar.endswith(ADDRESSES) and _continues_addresses(value, word):
         return True
     return not takes_text and _is_unit_of(value, word, metavar)
