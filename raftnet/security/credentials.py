@@ -42,7 +42,10 @@ def read_token(token: str) -> tuple[str, int]:
 
 
 def split_token(token: str) -> tuple[str, str]:
-    """Return a token as an AWS access key: the key id NAME.ID, and the secret key MAC."""
+    """Split a token into the two parts of an AWS access key, for clients of the SQS API.
+
+    Return the access key id, which is NAME.ID, and the secret access key, which is the MAC.
+    """
     return token[:-_MAC_DIGITS], token[-_MAC_DIGITS:]
 
 
@@ -55,8 +58,10 @@ def read_key_id(key_id: str) -> tuple[str, int] | None:
 
 
 def is_url(text: str) -> bool:
-    """Return whether the text is meant as a URL. Without a token or a pin, raftnet://HOST:PORT is
-    an ordinary address."""
+    """Return whether the text is meant as a URL with a credential, even if it is invalid.
+
+    It must have a trace of a token or a pin. A plain raftnet://HOST:PORT is an ordinary address.
+    """
     text = text.strip(AROUND).lower()
     return text.startswith(_SCHEME) and _TOKEN_OR_PIN.search(text) is not None
 
@@ -65,7 +70,7 @@ def read_url(text: str) -> tuple[list[str], Credential]:
     """Return the addresses and the credential of a URL. Raises MalformedError."""
     url = text.strip(AROUND)
     if "://" in text and not url.lower().startswith(_SCHEME):
-        parse_address(url)  # raises an error that names the scheme
+        parse_address(url)  # always raises for a URL, with an error that names the scheme
     token, at_sign, after_token = url[len(_SCHEME) :].partition("@")
     if not is_url(text) or not at_sign:
         raise MalformedError(

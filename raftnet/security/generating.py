@@ -1,4 +1,8 @@
-"""Makes keys and certificates with the program `openssl`, and writes a new secret file."""
+"""Makes keys and certificates with the program `openssl`, and writes a new secret file.
+
+A *secret file* has three PEM blocks: a TLS key, its certificate, and the random bytes from which
+the cluster's access tokens are derived.
+"""
 
 import base64
 import contextlib
@@ -25,9 +29,13 @@ subjectKeyIdentifier = hash
 
 
 def make_key_pair(extensions: str = "", days: int = _CENTURY_DAYS) -> tuple[bytes, bytes]:
-    """Return a P-256 key and its self-signed certificate, both as PEM. `extensions` are lines in
-    OpenSSL's configuration syntax. Raises RaftnetError or OSError."""
-    # Two steps, because `req -newkey ec` is reported to make unusable keys on macOS.
+    """Return a P-256 key and its self-signed certificate, both as PEM.
+
+    `extensions` are further X.509 extensions, as lines in OpenSSL's configuration syntax. Raises
+    RaftnetError or OSError.
+    """
+    # The key is made first, and then the certificate. `req -newkey ec` could make both, but is
+    # reported to make unusable keys on macOS.
     with tempfile.TemporaryDirectory() as folder:
         key = _openssl(folder, "ecparam", "-name", "prime256v1", "-genkey", "-noout")
         write_private(os.path.join(folder, "key"), key)

@@ -1,4 +1,9 @@
-"""The secret file: a key, its self-signed certificate, and the bytes from which tokens derive."""
+"""The secret file: a TLS key, its self-signed certificate, and the bytes from which tokens derive.
+
+A *token* lets a client use the cluster. It is NAME.ID followed by a MAC, which only a holder of the
+secret can compute. The built-in token *root* has all rights. The *pin* is the fingerprint of the
+certificate, by which a client recognises the nodes. A `Credential` is a token with a pin.
+"""
 
 import base64
 import binascii
@@ -42,12 +47,13 @@ class Secret:
         This is the file's own path if possible, and otherwise that of a private copy, which exists
         while the block runs. On Linux the copy is only in memory. Raises OSError.
         """
-        if not self.pem:
+        if not self.pem:  # `pem` holds the contents only if a copy is needed
             yield self.path
         elif hasattr(os, "memfd_create") and os.path.isdir("/proc/self/fd"):
             with open(os.memfd_create("secret"), "wb") as copy:
                 os.fchmod(copy.fileno(), 0o600)
                 os.write(copy.fileno(), self.pem)
+                # Resolve /proc/self to /proc/PID, so that the path also works in a child process.
                 yield f"{os.path.realpath('/proc/self')}/fd/{copy.fileno()}"
         else:
             descriptor, path = mkstemp()  # Windows cannot open a NamedTemporaryFile again
@@ -86,6 +92,7 @@ def read_secret(path: str | os.PathLike[str]) -> Secret:
     path = os.fspath(path)
     try:
         status = os.stat(path)
+        # A pipe can be read only once, so `_piped` keeps its contents for later calls.
         pipe_id = None
         if stat.S_ISFIFO(status.st_mode):
             pipe_id = (status.st_dev, status.st_ino)
@@ -117,6 +124,8 @@ def read_secret(path: str | os.PathLike[str]) -> Secret:
     warning = ""
     if os.name == "posix" and status.st_mode & stat.S_IROTH:
         warning = f"all users can read the secret file {path!r}: restrict it with chmod 600"
+    # OpenSSL and child processes read the file again. They need a copy if it is not plain PEM, if
+    # it is a pipe, or if its path names a file descriptor of this process, such as /dev/stdin.
     needs_copy = pem != data or pipe_id or path.startswith(DESCRIPTORS)
     if not needs_copy:
         pem = b""

@@ -1,8 +1,13 @@
 """TLS 1.3 without I/O: the caller passes in the bytes that it received, and sends those returned.
 
-Nodes, both clients and the web process use this module. The TLS sockets of `ssl` and of asyncio
-cannot half-close, and asyncio's take 280 KiB each. With this module, the caller half-closes the TCP
-connection alone. A client trusts a server by its *pin*, the fingerprint of its certificate.
+Nodes, both clients and the web process use this module instead of the TLS sockets of `ssl` and
+asyncio. Those cannot half-close, and asyncio's take 280 KiB each. Here the caller owns the TCP
+socket, and can half-close it without involving TLS.
+
+A client trusts a server by its *pin*, the fingerprint of its certificate. A `Credential` is an
+access token with a pin. While the cluster's secret is being replaced, a node has several
+certificates, and a client may have several credentials. A client asks for a certificate by sending
+PIN.raftnet as the server name.
 """
 
 import contextlib
@@ -36,7 +41,7 @@ class Tls:
     )
 
     def __init__(self, context: ssl.SSLContext, credentials: Sequence[Credential] = ()) -> None:
-        """Make the server's end. Clients use `client`."""
+        """Make the server's end, or with `credentials` a client's end (see `client`)."""
         self.is_established = False
         self.has_ended = False  # the other end has sent close_notify
         self.credential: Credential | None = None  # a client's credential whose pin has matched
@@ -45,7 +50,7 @@ class Tls:
         self._incoming = ssl.MemoryBIO()
         self._outgoing = ssl.MemoryBIO()
         server_name = None
-        if credentials:  # a client asks for a certificate by this name; see Certificates
+        if credentials:  # ask for the certificate of the first credential
             server_name = credentials[0].pin + _NAME_SUFFIX
         self._ssl = context.wrap_bio(
             self._incoming,
@@ -62,22 +67,26 @@ class Tls:
 
     @property
     def context(self) -> ssl.SSLContext:
-        """The context whose certificate a server has shown."""
+        """The connection's context. At a server, it identifies the certificate that was shown."""
         return self._ssl.context
 
     def handshake(self, data: bytes = b"") -> bytes:
         """Continue the handshake, and return the bytes to send. A client starts with no data.
 
-        Once `is_established`, `decrypt(b"")` returns any data that came with the handshake. A
-        client raises PinError if the server has another certificate or answers without TLS."""
+        `data` are the bytes that were received. Call this until `is_established` is true. Then call
+        `decrypt(b"")` to get any application data that arrived with the handshake.
+
+        Only a client has `_credentials`. It raises PinError if the server's certificate matches
+        none of their pins, or if the server answers without TLS.
+        """
         if data and self._is_fresh:
             self._is_fresh = False
-            if self._credentials and data[0] == 0:  # the start of a frame without TLS
+            if self._credentials and data[0] == 0:  # only an unencrypted frame starts with 0
                 raise PinError("the node has no secret and does not use TLS", is_plain=True)
         self._incoming.write(data)
         try:
             self._ssl.do_handshake()
-        except ssl.SSLWantReadError:
+        except ssl.SSLWantReadError:  # the handshake needs more bytes from the other end
             return self._outgoing.read()
         except ssl.SSLError as error:
             raise FrameError(f"the TLS handshake failed: {_reason(error)}") from None
@@ -92,7 +101,7 @@ class Tls:
 
     def encrypt(self, data: bytes | memoryview) -> bytes:
         """Return the TLS records for this data. They must all be sent, in order."""
-        if len(data) > RECORD_BYTES:
+        if len(data) > RECORD_BYTES:  # work in pieces, because OpenSSL's buffer never shrinks
             view = memoryview(data)
             return b"".join(
                 [
@@ -111,7 +120,7 @@ class Tls:
 
         The result may be empty.
         """
-        if len(data) > RECORD_BYTES:
+        if len(data) > RECORD_BYTES:  # work in pieces, because OpenSSL's buffer never shrinks
             view = memoryview(data)
             return b"".join(
                 [
@@ -119,7 +128,7 @@ class Tls:
                     for start in range(0, len(view), RECORD_BYTES)
                 ]
             )
-        if self.has_ended:
+        if self.has_ended:  # the other end has sent close_notify
             return b""
         incoming = self._incoming
         plain = []
@@ -171,7 +180,7 @@ def _client_context() -> ssl.SSLContext:
 def server_context(certificate_path: str, key_path: str | None = None) -> ssl.SSLContext:
     """Return a server's context. Raises OSError, of which ssl.SSLError is a subclass."""
     context = _new_context(ssl.PROTOCOL_TLS_SERVER)
-    context.num_tickets = 0
+    context.num_tickets = 0  # send no tickets for resuming a session
     context.load_cert_chain(certificate_path, key_path, password="")  # never prompt for one
     return context
 
@@ -192,8 +201,9 @@ class Certificates:
     def accept(self, hello: bytes = b"") -> Tls:
         """Return the server's end of a connection whose first record is `hello`.
 
-        The certificate is chosen by searching `hello` for each server name. With an `sni_callback`,
-        Python would print a traceback for each name that is not ASCII.
+        The certificate is chosen by searching the bytes of `hello` for each server name. The usual
+        way would be an `sni_callback`, but with one, Python prints a traceback whenever a client
+        sends a name that is not ASCII.
         """
         for context, secret in self._secrets.items():
             if (secret.pin + _NAME_SUFFIX).encode() in hello:
