@@ -2,6 +2,9 @@
 
 A credential has a token and a *pin*, which identifies the certificate of the cluster's nodes. A
 PinError means that a node's secret, or its lack of one, does not match the client's credential.
+
+To *dial* is to open a connection to a node. The client then sends a *greeting*, and the node
+replies with a HELLO, which has its own address and the id of its cluster.
 """
 
 from typing import TYPE_CHECKING
@@ -58,8 +61,12 @@ def auth_frame(tls: "Tls") -> bytes:
 
 
 def read_grant(address: str, frame: Frame) -> auth.Grant:
-    """Return the rights in the answer to AUTH. Raises RefusedError, MalformedError, or FrameError,
-    of which TokenTooNewError is temporary."""
+    """Decode a node's answer to AUTH, and return the rights that it grants to the connection.
+
+    Raises TokenTooNewError if the node cannot accept the token now, although the leader might.
+    Raises RefusedError if the refusal is final, and MalformedError or FrameError for an invalid
+    answer.
+    """
     kind, _, body = frame
     if kind == Kind.ERROR:
         code, leader, text = requests.decode_error(body)
@@ -74,7 +81,8 @@ def read_grant(address: str, frame: Frame) -> auth.Grant:
 
 
 def read_hello(endpoint: Endpoint, frame: Frame) -> requests.Hello:
-    """Return the node's HELLO, like greeting.read_reply. Raises TokenNeededError too."""
+    """Decode the node's reply to the greeting. Raises TokenNeededError if the node requires a token
+    and the client has none. Other errors of `greeting.read_reply` pass through."""
     try:
         return greeting.read_reply(endpoint.address, frame)
     except RefusedError as error:
@@ -86,7 +94,8 @@ def read_hello(endpoint: Endpoint, frame: Frame) -> requests.Hello:
 def has_time_to_redial(began: float, now: float, deadline: float) -> bool:
     """Return whether there is time for a pause and another dial before the deadline.
 
-    The last dial lasted from `began` to `now`. The pause and the next dial may take twice as long.
+    The last dial lasted from `began` to `now`, and the next is expected to take as long. As a
+    margin, the time for the pause and the dial is doubled.
     """
     return now + 2 * (REDIAL_S + now - began) < deadline
 
@@ -94,7 +103,7 @@ def has_time_to_redial(began: float, now: float, deadline: float) -> bool:
 def revocation(address: str, frame: Frame) -> RefusedError | None:
     """Return the error if this frame ends a connection whose token was revoked or has expired."""
     kind, request_id, body = frame
-    if kind != Kind.ERROR or request_id:
+    if kind != Kind.ERROR or request_id:  # an ERROR with request id 0 is about the connection
         return None
     try:
         code, _, text = requests.decode_error(body)

@@ -1,13 +1,16 @@
 """The rules for finding the leader and for backing off, without I/O.
 
 A *link* is a client's connection to the leader, which reconnects by itself. To *dial* is to open a
-connection to a node. The link reports each event here, and learns whether to leave its node and how
-many seconds to pause. Times are those of `clock` (clocks.py).
+connection to a node. The link reports each event here, and learns whether to *leave* its node for
+another, and how many seconds to pause. Times are those of `clock` (clocks.py).
 
 After a lost connection the link tries the next node at once. If a follower names the leader, the
 link goes there. Otherwise it asks the follower again at growing intervals, since the follower will
 hear who is elected. A pause is a fraction of the outage so far. So it never makes an outage much
 longer, and thousands of clients retry rarely in a long one.
+
+An *exchange* is a request in flight. Its outcome is `known` if it was certainly not executed. Its
+`resume` token lets a caller ask for the outcome later, and is None for a read.
 """
 
 import math
@@ -86,6 +89,7 @@ class FailureState:
             problem += f": {refusal.text}"
         self.problem = problem
         self.disk_full = refusal.code == ErrorCode.DISK_FULL
+        # Note a node that is not the leader and names none.
         if refusal.code in RETRY_ELSEWHERE and not refusal.leader:
             self.leaderless = address
         else:
@@ -103,7 +107,8 @@ class FailureState:
         return self.usual_pause_s(now) * random.uniform(0.5, 1.0)
 
     def final(self, exchange: Exchange, refusal: Refusal) -> RaftnetError:
-        """Return the error for a permanent refusal, which `note` has recorded."""
+        """Return the error for a permanent refusal. The caller must first pass the refusal to
+        `note`, which composes the text."""
         text = self.problem
         if refusal.code not in _CODES_WITH_ADVICE:
             text += f" ({_MEANING.get(refusal.code, 'refused')})"
@@ -116,7 +121,7 @@ class FailureState:
         if self.disk_full and was_not_executed:
             return RefusedError(ErrorCode.DISK_FULL, f"the request was not executed{details}")
 
-        if self.mismatch:
+        if self.mismatch:  # a node with another secret may be the leader
             problem = self.mismatch
         elif self.leaderless:
             problem = "no leader"
@@ -140,13 +145,14 @@ class FailureState:
     def _details(self) -> str:
         """Return the recorded failures as a suffix for an error's text, or "" if there are none."""
         details = ""
+        # Mention a node without a leader, unless the last error is about that node anyway.
         if self.leaderless and not self.problem.startswith(f"{self.leaderless}: "):
             details += f"; {self.leaderless} has no leader"
         if self.problem:
             details += f"; last error: {self.problem}"
         if self.mismatch:
             details += f"; {self.mismatch}"
-        if self.expiry and self.expiry not in details:
+        if self.expiry and self.expiry not in details:  # a follower found the token expired
             details += f"; {self.expiry}"
         return details
 
@@ -175,7 +181,11 @@ def permanent_error(exchange: Exchange, code: int, text: str, leader: str | None
 
 
 class LeaderSearch:
-    """One link's search for the leader."""
+    """One link's search for the leader.
+
+    `nodes` has the addresses: the `servers` that the client was given, and further members that it
+    has `learned` from replies. `trouble` has the failures since the last answer.
+    """
 
     def __init__(self, nodes: Nodes) -> None:
         self.nodes = nodes
@@ -185,7 +195,7 @@ class LeaderSearch:
         self.is_healthy = True  # nothing went wrong since the last answer
         self.target: str | None = None  # the address from the last redirect
         self._dials: deque[float] = deque(maxlen=DIALS_MAX)  # times of the latest dials
-        self._steps = 0  # failures and redirects since the last pause
+        self._switches = 0  # failures and redirects since the last pause
         self._has_reported_unreachable = False  # to `nodes.nobody`, since the last answer
         self._connected_at = 0.0  # when the connection was made
         # By address: the type of the last dial's error. A successful dial clears it.
@@ -200,7 +210,7 @@ class LeaderSearch:
     def reset_backoff(self) -> None:
         """Make the next attempt count as the first. The last problem is kept for error texts."""
         self.trouble.since = None
-        self._steps = 0
+        self._switches = 0
         self._failed_dials.clear()
 
     def outage_s(self, now: float) -> float:
@@ -220,10 +230,11 @@ class LeaderSearch:
         return target
 
     def dial_delay_s(self, now: float) -> float:
-        """Return how long to wait to stay within DIALS_MAX dials per DIAL_SPAN_S."""
+        """Return how long to wait, so that there are at most DIALS_MAX dials within DIAL_SPAN_S."""
         dials = self._dials
         if len(dials) < DIALS_MAX:
             return 0.0
+        # `dials` has the start times of the last DIALS_MAX dials, the oldest first.
         return max(0.0, dials[0] + DIAL_SPAN_S - now)
 
     def dialling(self, now: float) -> None:
@@ -241,9 +252,9 @@ class LeaderSearch:
         failures = self._failed_dials
         addresses = {*self.nodes.servers, *self.nodes.learned}
         failures[address] = type(error)
-        if isinstance(error, PinError):
+        if isinstance(error, PinError):  # the node's secret does not match the client's
             self.trouble.mismatch = str(mismatch(address, error))
-        elif isinstance(error, ExpiredHereError):
+        elif isinstance(error, ExpiredHereError):  # by this follower's clock, the token has expired
             self.trouble.expiry = f"{address}: {error}"
             is_expired_everywhere = all(
                 failures.get(node) is ExpiredHereError for node in addresses
@@ -257,7 +268,13 @@ class LeaderSearch:
         return RefusedError(ErrorCode.UNAUTHENTICATED, self.trouble.mismatch)
 
     def _is_secret_wrong(self, addresses: set[str], dial_s: float) -> bool:
-        """Return whether the failed dials show that none of these nodes will accept the client."""
+        """Return whether the failed dials show that the client has the wrong secret for these
+        nodes.
+
+        All nodes must have been tried, and at least one must have shown another secret (PinError).
+        If a majority has, that decides. Otherwise the client keeps trying if it has ever been let
+        in, or if a node may only have needed more than `dial_s`, the dial's time limit.
+        """
         failures = self._failed_dials
         mismatched = {address for address, kind in failures.items() if issubclass(kind, PinError)}
         has_tried_all = addresses <= failures.keys()
@@ -277,10 +294,11 @@ class LeaderSearch:
     ) -> float:
         """Record a failed dial, and return the seconds to pause before the next one.
 
-        If no node is reachable any more, this is reported to `nodes.nobody`. `dial_s` is the time
-        limit that the dial had, and `deadline` that of the whole call.
+        If no node is reachable any more, the program is told through a callback. `dial_s` is the
+        time limit that the dial had, and `deadline` that of the whole call.
         """
-        if isinstance(error, TokenTooNewError):  # the node is up, and may have named the leader
+        if isinstance(error, TokenTooNewError):
+            # The node is up, but cannot accept the token yet. If it named the leader, dial that.
             if self.redirect:
                 leader_address = self.nodes.way_to(error.leader)
                 if leader_address and not self.nodes.is_avoided(leader_address, now):
@@ -296,7 +314,8 @@ class LeaderSearch:
         return self.failed(address, error, now, deadline)
 
     def _report_unreachable(self, now: float, deadline: float) -> None:
-        """Tell `nodes.nobody` that no node is reachable, once per outage."""
+        """Tell the program that no node is reachable, once per outage. `nodes.nobody` is its
+        optional callback for that."""
         if self.nodes.nobody is not None and not self._has_reported_unreachable:
             self._has_reported_unreachable = True
             self.is_healthy = False
@@ -308,30 +327,32 @@ class LeaderSearch:
     def stranger(self, met: Greeted) -> FrameError | None:
         """Check that the node on the new connection `met` belongs to the client's cluster.
 
-        Returns None if it does, or if it has no cluster yet. Otherwise returns an error, after
-        which the link tries another node. Raises RefusedError instead if the node is one of the
-        given servers, and is not another shard of the same store.
+        Returns None if it does, or if it has no cluster yet. For a node of another cluster, this
+        usually returns an error, and the link tries another node. But if the user gave that
+        address, and it is not another shard of the same store, the list of servers is wrong:
+        RefusedError is raised.
         """
         nodes = self.nodes
         cluster_id = met.cluster_id
         if cluster_id == NO_CLUSTER:
             return None
-        expected_id = nodes.pin(cluster_id)
+        expected_id = nodes.pin(cluster_id)  # the first cluster that the client has met
         if cluster_id == expected_id:
             return None
-        if excuse := self.shards.excuse(met):
+        if excuse := self.shards.excuse(met):  # it is in another shard, or is still starting
             return _OtherShardError(excuse)
         problem = (
             f"{met.address} belongs to cluster {cluster_id.hex()}, but this client was "
             f"connected to cluster {expected_id.hex()}"
         )
-        nodes.is_suspect = True
+        nodes.is_suspect = True  # this shard may have been removed or restored
         if met.address not in nodes.servers:  # a former member's address
             return FrameError(problem)
         raise RefusedError(ErrorCode.WRONG_CLUSTER, f"{problem}: check the list of servers")
 
     def arrived(self, met: Greeted, now: float) -> None:
-        """Record that the connection `met` was opened, with its round trip and the node's name."""
+        """Record that the connection `met` was opened: its round trip, from which the time limits
+        are computed, and the address by which the node calls itself."""
         nodes = self.nodes
         nodes.timeouts.sampled(met.address, met.round_trip_s, now)
         nodes.timeouts.greeted(met.round_trip_s)
@@ -356,28 +377,31 @@ class LeaderSearch:
     ) -> float:
         """Record a failure of the node at `address`, and return the seconds to pause.
 
-        With `dialled`, a dial has failed. Without it, an open connection closed, sent damaged data
-        or timed out. `deadline` is that of the whole call. The pause is 0.0 until all nodes have
-        been tried.
+        If `dialled` is true, a dial has failed. Otherwise an open connection closed, sent damaged
+        data or timed out. `deadline` is that of the whole call. The pause is 0.0 until all nodes
+        have been tried.
         """
         text = describe_os_error(error)
         if address not in text:
             text = f"{address}: {text}"
-        in_time = now < deadline  # otherwise the call's own time limit ended
+        # After the deadline, the cause is the call's own time limit, and not the node.
+        in_time = now < deadline
         explains_outage = in_time and not isinstance(error, _OtherShardError)
         if explains_outage or not self.trouble.problem:
             self.trouble.problem = text
+        # A node that has failed is no longer reported as running without a leader.
         if in_time and address == self.trouble.leaderless:
             self.trouble.leaderless = ""
         nodes = self.nodes
-        nodes.left(address, now)
+        nodes.left(address, now)  # so the other nodes are dialled first
+        # Other nodes may still name it as the leader. `avoid` ignores such redirects for a while.
         if isinstance(error, TimeoutError):
-            if in_time:  # otherwise the node did not get its full time
-                nodes.timeouts.too_late(address)
+            if in_time:
+                nodes.timeouts.too_late(address)  # doubles the time limits
             nodes.avoid(address, now + AVOID_S)
-        elif dialled:  # other nodes may still name it as the leader
+        elif dialled:
             nodes.avoid(address, now + self.trouble.usual_pause_s(now))
-        return self._step(now)
+        return self._count_switch(now)
 
     def not_leader(self, address: str, leader: str, now: float) -> Step:
         """Decide what to do after the node at `address` said that it is not the leader.
@@ -388,7 +412,7 @@ class LeaderSearch:
         nodes = self.nodes
         self.is_healthy = False
         if leader and self.redirect:
-            leader_address = nodes.way_to(leader)
+            leader_address = nodes.way_to(leader)  # differs from `leader` behind a mapped port
             if leader_address != address:
                 if not nodes.is_avoided(leader_address, now):
                     nodes.left(address, now)
@@ -397,14 +421,15 @@ class LeaderSearch:
                             f"{address} is not the leader; redirecting to {leader_address}"
                         )
                     self.target = leader_address
-                    # A redirect counts as a step, because two nodes may name each other.
-                    return Step(leaves=True, pause_s=self._step(now))
-                # The leader's address has just failed. But a server that has never greeted may be
-                # that leader, behind a mapped port.
+                    # A redirect counts as a switch, because two nodes may name each other.
+                    return Step(leaves=True, pause_s=self._count_switch(now))
+                # The leader's address has just failed. But behind a mapped port, the leader may be
+                # one of the given servers that has never been reached, so try those.
                 if nodes.has_unidentified_server(now):
                     nodes.left(address, now)
-                    return Step(leaves=True, pause_s=self._step(now))
+                    return Step(leaves=True, pause_s=self._count_switch(now))
 
+        # No leader can be dialled. Wait here, but not for long: this node may itself be cut off.
         pause_s = self.pause_s(now)
         stay_s = max(STAY_S, 2 * nodes.timeouts.round_trip_s(address))
         if now - self._connected_at > stay_s:
@@ -412,21 +437,21 @@ class LeaderSearch:
             return Step(leaves=True, pause_s=pause_s)
         return Step(leaves=False, pause_s=pause_s)
 
-    def _step(self, now: float) -> float:
-        """Count a move to another node, and return the seconds to pause before it. The link pauses
-        only after it has made more moves than there are known nodes."""
+    def _count_switch(self, now: float) -> float:
+        """Count a switch to another node, and return the seconds to pause before it. That is 0.0
+        until the link has made more switches than there are known nodes."""
         self.is_healthy = False
         if self.trouble.since is None:
             self.trouble.since = now
-        self._steps += 1
+        self._switches += 1
         node_count = len(self.nodes.servers) + len(self.nodes.learned)
-        if self._steps > node_count:
+        if self._switches > node_count:
             return self.pause_s(now)
         return 0.0
 
     def pause_s(self, now: float) -> float:
-        """Return the seconds to pause before the next attempt, and begin a new round of the
-        nodes."""
-        self._steps = 0
+        """Return the seconds to pause before the next attempt. After that pause, the link may again
+        try every node without pausing."""
+        self._switches = 0
         self.is_healthy = False
         return self.trouble.pause_s(now)

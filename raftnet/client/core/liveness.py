@@ -1,10 +1,12 @@
 """The rule for when the node at the other end of a connection counts as silent, without I/O.
 
-A request may take long, but a live node answers a STATUS at once. So after a *quiet period* without
-incoming bytes, the link sends a STATUS as a *probe*. If still no byte arrives in time, the node is
-*silent*, and the link leaves it. While only probes are answered, the quiet period doubles. A node
-in use is also probed every REFRESH_S, because the reply names the members and shows the round trip.
-Times are those of `clock`, and are passed in.
+A *link* is a client's connection to the leader. A request may take long, but a live node answers a
+STATUS at once. So after a *quiet period* without incoming bytes, the link sends a STATUS as a
+*probe*. If still no byte arrives in time, the node is *silent*, and the link tries another node.
+Each answered probe doubles the quiet period (`backoff`), until a request is sent or answered.
+
+A node in use is also probed every REFRESH_S, because the reply names the members and shows the
+round trip. Times are those of `clock`, and are passed in.
 """
 
 from raftnet.client.core.networkerrors import NO_ANSWER
@@ -23,8 +25,11 @@ IDLE_S = 30.0  # a shard may have been removed and switched off after this time
 
 
 class Liveness:
-    """The state of one link, over all its connections. A link that closes its sending side cannot
-    probe (`half_closes`), and waits for HALF_CLOSED_S instead."""
+    """The state of one link, over all its connections.
+
+    `half_closes` means that the link shuts down its sending side after its requests. It then cannot
+    probe, and the node counts as silent after HALF_CLOSED_S.
+    """
 
     def __init__(self, nodes: Nodes, now: float, half_closes: bool = False) -> None:
         self.refresh_at = now + REFRESH_S_FIRST
@@ -36,7 +41,7 @@ class Liveness:
         self._nodes = nodes
         self._half_closes = half_closes
         self._address = ""
-        self._doubted_at: float | None = None  # when the wait for the probe's reply began
+        self._reply_awaited_since: float | None = None  # when the wait for the probe's reply began
         self._probed_at: float | None = None  # None: the reply is no round-trip sample
         self._probe_covers = 0.0  # becomes `received_until` when the probe is answered
 
@@ -46,13 +51,14 @@ class Liveness:
         self.is_probing = False
         self.backoff = 1.0
         self.heard_at = now
-        self._doubted_at = None
+        self._reply_awaited_since = None
 
     def heard(self, at: float) -> None:
-        """Count silence from this time: bytes arrived then, or nothing was expected before."""
+        """Count the node's silence from the time `at`, unless it is counted from later already.
+        Either bytes arrived at that time, or the link was idle until then and expected none."""
         if at > self.heard_at:
             self.heard_at = at
-            self._doubted_at = None
+            self._reply_awaited_since = None
 
     def hurry(self) -> None:
         """Reset the quiet period to its usual length, because a request was sent or answered."""
@@ -67,17 +73,22 @@ class Liveness:
         return not self.is_probing and not self._half_closes and now >= self._quiet_until()
 
     def check(self, now: float) -> float:
-        """Return the time at which to call this again. Raises TimeoutError if the node is silent:
-        the quiet period is over, and the probe was not answered in time either."""
+        """Check that the node is not silent, and return the time at which to check again.
+
+        Raises TimeoutError if the quiet period is over, and the probe was not answered in time
+        either.
+        """
         if self._half_closes:
             limit = self.heard_at + HALF_CLOSED_S
         else:
-            if self._doubted_at is None:
+            if self._reply_awaited_since is None:
                 quiet_until = self._quiet_until()
                 if now < quiet_until or not self.is_probing:
                     return quiet_until
-                self._doubted_at = now  # not quiet_until: this process may have been paused
-            limit = self._doubted_at + self._nodes.timeouts.answer_s(self._address)
+                # The reply's time starts now, not at `quiet_until`: this process may have been
+                # paused.
+                self._reply_awaited_since = now
+            limit = self._reply_awaited_since + self._nodes.timeouts.answer_s(self._address)
         if now >= limit:
             raise TimeoutError(NO_ANSWER)
         return limit
@@ -90,29 +101,40 @@ class Liveness:
         return self.heard_at + max(usual_s, min(QUIET_S_MAX, usual_s * self.backoff))
 
     def is_stale(self, now: float) -> bool:
-        """Return whether a connection to a shard was unused for so long that a new one is safer. A
-        command that is sent to a machine that is gone can never go to another shard."""
+        """Return whether a connection to a shard has been unused for so long that it should be
+        replaced.
+
+        The shard may have been removed and switched off meanwhile. A command sent on the old
+        connection would then have an unknown outcome, and so could not be sent to another shard.
+        This is always false for an unsharded cluster, whose shard number is 0.
+        """
+        # A link in use keeps `refresh_at`, the time of its next regular probe, close to `now`.
         return bool(self._nodes.shard) and now > max(self.refresh_at, self.heard_at) + IDLE_S
 
     @property
     def probe(self) -> bytes:
-        """The frames of a probe. While the client takes its cluster for unsharded, they include
-        another greeting, whose reply shows whether the cluster has become a shard."""
+        """The frames to send as a probe.
+
+        An unsharded cluster may become a shard at any time, and its reply to a greeting (HELLO)
+        shows that. So the probe includes a greeting until the client knows that the store is
+        sharded.
+        """
         routes = self._nodes.routes
-        if routes is None or routes.is_needed:
+        if routes is None or routes.is_needed:  # it ignores shards, or knows of them already
             return PROBE
         return _PROBE_WITH_HELLO
 
     def probed(self, now: float, covers: float) -> None:
-        """Note that a probe was sent. It follows every request that was sent before the time
-        `covers`, which is by `session_clock`."""
+        """Note that a probe was sent. Its reply will prove that the node has received all requests
+        that were sent before the time `covers`, which is by `session_clock`."""
         self.is_probing = True
         self._probed_at = now
         self._probe_covers = covers
         self.refresh_at = now + REFRESH_S
 
     def drop_sample(self) -> None:
-        """Take no round trip from the probe in flight: its reply may have been waiting unread."""
+        """Do not measure the round trip with the probe in flight. Its reply may have arrived long
+        before the client reads it."""
         self._probed_at = None
 
     def replied(self, kind: int, body: bytes, now: float) -> None:
@@ -127,12 +149,12 @@ class Liveness:
             and routes is not None
             and greeting.sharding_of(body) == greeting.Sharding.SHARD
         ):
-            routes.is_needed = True  # so the next call reads the map
+            routes.is_needed = True  # the cluster has become a shard: the next call reads the map
         if kind != Kind.STATUS_REPLY or not self.is_probing:
             return
         self.is_probing = False
         self.received_until = self._probe_covers
-        self.backoff *= 2
+        self.backoff *= 2  # the node is alive, so wait longer before the next probe
         if self._probed_at is not None:
             self._nodes.timeouts.sampled(self._address, now - self._probed_at, now)
         if self._nodes.endpoint.redirect:

@@ -14,6 +14,7 @@ NO_ANSWER = "timed out"  # also the text of a socket's TimeoutError
 def is_foreign(error: BaseException) -> bool:
     """Return whether the program itself raised the error, and not the network. For example, job
     queues raise a TimeoutError from a signal handler to limit a job's time."""
+    # The errors of sockets always have an errno or a text.
     if not error.args or _is_from_signal_handler(error):
         return True
     # A network's timeout has an errno, or the text of a socket's timeout.
@@ -35,8 +36,9 @@ def _is_from_signal_handler(error: BaseException) -> bool:
 
 
 def _code_of(handler: object) -> object:
-    """Return the code of a function, a method, a functools.partial or a callable object."""
-    handler = getattr(handler, "func", handler)
+    """Return the code object that runs when `handler` is called, or None if it is not written in
+    Python. It may be a function, a method, a functools.partial or a callable object."""
+    handler = getattr(handler, "func", handler)  # unwrap a partial
     return getattr(handler, "__code__", None) or getattr(type(handler).__call__, "__code__", None)
 
 

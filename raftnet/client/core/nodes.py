@@ -4,7 +4,10 @@ Any number of threads use it, and a signal handler may interrupt each of them an
 change is one assignment or one dict operation, and none depends on an earlier one.
 
 The *servers* are the addresses that the client was given. Other members are *learned* from the
-nodes' replies. A node's *name* is its own address. Behind mapped ports (containers) the client
+nodes' replies. To *dial* is to open a connection, and a node is *left* when it fails or is not the
+leader.
+
+A node's *name* is the address by which it calls itself. Behind mapped ports (containers) the client
 cannot reach that address, and uses one that it was given instead. Each *greeting*, a node's first
 reply on a connection, shows which name belongs to which address.
 """
@@ -49,12 +52,15 @@ class Nodes:
         self.nobody = nobody
         self.redirected = redirected
         self.timeouts = Timeouts()
-        self.awaited: Callable[[], str] | None = None  # see Client.awaited
+        # A function that describes what the calls in flight wait for (Client.awaited).
+        self.awaited: Callable[[], str] | None = None
         self.grant = ROOT_GRANT  # the rights of the newest connection
         self.shard = 0  # this cluster's shard number, or 0 if the client's map does not list it
         self.routes: Any = None  # the client's Routes, which its links update
-        self.asked_at = -math.inf  # when another shard was asked about this one
-        self.is_suspect = False  # a call found no leader, or another cluster
+        self.asked_at = -math.inf  # when another shard was last asked for the map of shards
+        # A call found no leader, or another cluster. So this shard may have been removed or
+        # restored.
+        self.is_suspect = False
         self.learned: list[str] = []  # members that are not among the servers
         self.first_resolved: list[str] = []  # the IP addresses of the first server, with port
         # "cluster" -> the id that was seen first. This is a dict so that `pin` is atomic.
@@ -65,19 +71,22 @@ class Nodes:
         self._unreached: dict[str, str] = {}  # address -> why the last dial failed
 
     def only(self, address: str) -> "Nodes":
-        """Return a Nodes that has only the node with this name. It shares the cluster id and the
-        measured round trips with the cluster or shard of that node."""
+        """Return a Nodes that connects only to the node named `address`. It shares the cluster id
+        and the measured round trips with that node's cluster."""
         nodes = Nodes(self.endpoint.only(self.way_to(address)))
         cluster = self
-        if self.routes:
+        if self.routes:  # in a sharded store, the node may belong to another shard
             cluster = self.routes.nodes_of(self.routes.number_at(address))
         nodes.timeouts = cluster.timeouts
         nodes._pinned = cluster._pinned
         return nodes
 
     def of_other_cluster(self, addresses: Iterable[str]) -> "Nodes":
-        """Return the nodes of another cluster, with the same credentials and time limits. Its
-        outages do not go to `nobody`, whose advice is about the given servers."""
+        """Return the nodes of another cluster, with the same credentials and time limits.
+
+        The callback `nobody` advises the user to check the given servers, which does not fit
+        another cluster. So that cluster's outages are reported to `redirected` instead.
+        """
         nodes = Nodes(
             self.endpoint.at(addresses), nobody=self.redirected, redirected=self.redirected
         )
@@ -106,7 +115,7 @@ class Nodes:
         learned = [address for address in learned if address not in unwanted]
         if servers or learned:
             self.learned = learned
-            self.servers = servers or learned
+            self.servers = servers or learned  # `servers` must not become empty
 
     def learn_from(self, status: NodeStatus) -> None:
         """Record the members in a status, if the node belongs to this cluster."""
@@ -123,6 +132,7 @@ class Nodes:
     @property
     def was_reached(self) -> bool:
         """Whether any node has ever let this client in."""
+        # A shard number comes from the map of shards, which some node must have sent.
         return bool(self._names or self.shard)
 
     def way_to(self, name: str) -> str:
@@ -135,11 +145,13 @@ class Nodes:
         return name
 
     def least_recently_left(self) -> str:
-        """Return a node that was never left, or else the one that was left longest ago. A long
-        list is first tried from both ends, because it may begin with a whole shard that is down."""
+        """Return the address to try next: one that was never left, or else the one that was left
+        longest ago. Raises MalformedError if no address is known."""
         if not self.servers and not self.learned:
             raise MalformedError(NO_SERVER)
         addresses = self.servers + self.learned
+        # A long list may begin with a whole shard that is down. So if a dial has failed and none
+        # has succeeded yet, use the order: first, last, second, second to last, and so on.
         if len(self.servers) > _ONE_CLUSTER and self._left and not self.was_reached:
             alternating = []
             for from_start, from_end in zip(addresses, reversed(addresses)):
@@ -152,7 +164,8 @@ class Nodes:
         return any(server != besides and server not in self._left for server in self.servers)
 
     def has_unidentified_server(self, now: float) -> bool:
-        """Return whether a given server has never greeted, and so may be any node."""
+        """Return whether one of the given servers has never greeted, so that its name is unknown. A
+        server that has just failed does not count."""
         return any(
             address not in self._names and not self.is_avoided(address, now)
             for address in self.servers

@@ -1,13 +1,15 @@
 """The rules of staggered dials, in the manner of RFC 8305, without I/O.
 
-A machine that is lost sends no reset, and the kernel of a frozen node still accepts connections.
-So a dial has a head start, after which the next address is dialled as well. The first node that
-sends a byte wins, and the other dials are closed. Until then a dial sends only the greeting, or the
-first record of a TLS handshake: requests and tokens go to the winner alone.
+To *dial* is to open a connection to a node. A dial can hang: a machine that is lost sends no reset,
+and the kernel of a frozen node still accepts connections. So each dial runs alone only for a short
+*head start*, after which the next address is dialled as well. The first node that sends a byte
+wins, and the other dials are closed. Until then a dial sends only the greeting, or the first record
+of a TLS handshake: requests and tokens go to the winner alone.
 
-A *race* belongs to its first address, and the other addresses are its *rivals*. If the first
+A *race* is made for its `first` address, and the other addresses are its *rivals*. If the first
 address fails before any node has answered, the race ends with its error, and the caller continues
-as if no rival had been dialled.
+as if no rival had been dialled. An *attempt* is a dial to one IP address, or the DNS look-up before
+it, whose `info` is None.
 
 blocking/dialling.py and aio/dialling.py run a race. Times are those of `clock`, and are passed in.
 """
@@ -65,7 +67,7 @@ class Race:
         self._head_start_s = head_start_s
         self._waiting = [Attempt(address) for address in (first, *rivals)]
         self._running: list[Attempt] = []
-        self._next_at = -math.inf  # when the head start of the newest attempt ends
+        self._head_start_ends_at = -math.inf  # of the newest attempt; no other starts before
 
     # --- what to do
 
@@ -77,7 +79,7 @@ class Race:
         attempt = next(waiting for waiting in self._waiting if now >= waiting.not_before)
         self._waiting.remove(attempt)
         self._running.append(attempt)
-        self._next_at = math.inf
+        self._head_start_ends_at = math.inf
         return attempt
 
     def overdue(self, now: float) -> list[Attempt]:
@@ -94,17 +96,20 @@ class Race:
         running."""
         if not self._waiting or len(self._running) >= RUNNING_MAX:
             return math.inf
-        return max(self._next_at, min(attempt.not_before for attempt in self._waiting))
+        return max(self._head_start_ends_at, min(attempt.not_before for attempt in self._waiting))
 
     # --- events
 
     def began(self, attempt: Attempt, now: float) -> None:
-        """Start the attempt's head start. The time that this process took to prepare it, for
-        example to load `ssl`, is not the node's fault."""
+        """Note that the attempt has begun, and start its head start and its time limit.
+
+        Both count from now, not from `take_due`. This process may have needed time in between, for
+        example to load `ssl`, and that is not the node's fault.
+        """
         attempt.began = now
         if attempt.info is not None:
             attempt.deadline = now + self.dial_s
-        self._next_at = now + self._head_start_s
+        self._head_start_ends_at = now + self._head_start_s
 
     def found(self, look_up: Attempt, infos: Sequence[AddressInfo]) -> None:
         """Add an attempt for each IP address that a look-up has found. The first is due at once.
@@ -112,17 +117,21 @@ class Race:
         IP addresses that were too slow in earlier races go last.
         """
         self._running.remove(look_up)
-        # The last item of an AddressInfo is the socket address.
+        # `overtaken_at` has the time at which each socket address, `info[-1]`, last lost a race.
         ordered = sorted(infos, key=lambda info: silences.overtaken_at.get(info[-1], -math.inf))
         self._waiting[:0] = [Attempt(look_up.address, info) for info in ordered]
-        self._next_at = -math.inf
+        self._head_start_ends_at = -math.inf
 
     def connected(self, attempt: Attempt, now: float) -> None:
-        """Note that a dial has connected and sent its first bytes. If connecting took long, the
-        node is far away, and gets the time for another round trip."""
+        """Note that a dial has connected and sent its first bytes, and set the deadline for the
+        node's answer.
+
+        Connecting took about one round trip, and so will the answer. So the head start lasts for at
+        least twice that time from now.
+        """
         attempt.connecting_s = now - attempt.began
         attempt.deadline = now + greeting_s(self.dial_s, attempt.connecting_s)
-        self._next_at = max(self._next_at, now + 2 * attempt.connecting_s)
+        self._head_start_ends_at = max(self._head_start_ends_at, now + 2 * attempt.connecting_s)
 
     def failed(self, attempt: Attempt, error: Exception, now: float) -> None:
         """Remove a failed attempt, and make the next one due at once.
@@ -131,7 +140,7 @@ class Race:
         race's first address, the error is raised instead, which ends the race.
         """
         self._running.remove(attempt)
-        self._next_at = -math.inf
+        self._head_start_ends_at = -math.inf
         address = attempt.address
         if any(other.address == address for other in self._running + self._waiting):
             return
@@ -140,8 +149,11 @@ class Race:
         self._waiting.append(Attempt(address, not_before=now + REDIAL_S))  # it may be restarting
 
     def won(self, winner: Attempt) -> None:
-        """Record the first dial that a node has answered, and the earlier dials that it
-        overtook."""
+        """Record the first dial that a node has answered.
+
+        Attempts that began earlier and still have no answer were *overtaken*. Later races try their
+        IP addresses last.
+        """
         self.address = winner.address
         self.has_winner = True
         self.greeting_s = greeting_s(self.dial_s, winner.connecting_s)
@@ -151,17 +163,20 @@ class Race:
         ]
         for attempt in earlier:
             if attempt.info is not None:
-                silences.note(silences.overtaken_at, attempt.info[-1], winner.began)
+                socket_address = attempt.info[-1]
+                silences.note(silences.overtaken_at, socket_address, winner.began)
 
     def end(self, now: float) -> None:
         """Note that the race is over: won, failed, or interrupted by the program."""
 
 
 class LeaderRace(Race):
-    """A link's next dial in its search for the leader, with the cluster's other nodes as rivals.
+    """The next dial in a client's search for the leader, with the cluster's other nodes as rivals.
 
-    Followers must not hide a leader that is farther away. So a redirect has no rivals, a node that
-    has just reported no leader is no rival, and the head start grows during an outage."""
+    A near follower would always win against a leader that is farther away. Three rules prevent
+    that: a dial that follows a redirect has no rivals, a node that has just reported no leader is
+    no rival, and the head start grows during an outage.
+    """
 
     def __init__(self, search: LeaderSearch, now: float) -> None:
         self._search = search
@@ -179,15 +194,20 @@ class LeaderRace(Race):
             ROUND_TRIPS * nodes.timeouts.round_trip_s(first),
             min(PAUSE_S_MAX, search.outage_s(now) / _OUTAGE_DIVISOR),
         )
-        # If all nodes are in the race, ending it early gains nothing, and they may be far away.
-        # But the link of a shard has the other shards to ask.
+        # A patient race has a longer time limit. That suits a race that includes all nodes: they
+        # may be far away, and there is no other node to try. But if the cluster is a shard, the
+        # race should end early, so that the client can ask the other shards.
         is_patient = nodes.only_one or (rivals == others and not nodes.shard)
         dial_s = nodes.timeouts.dial_s(first, is_patient)
         super().__init__(first, dial_s, rivals, head_start_s)
 
     def found(self, look_up: Attempt, infos: Sequence[AddressInfo]) -> None:
-        """Add the attempts for a look-up's result, and record the IP addresses of the first server.
-        They tell which shard the program means, even if a node of another shard wins."""
+        """Add the attempts for a look-up's result.
+
+        If the look-up was for the first server that the client was given, also record its IP
+        addresses. That server's shard is the client's own cluster, even if a node of another shard
+        wins the race.
+        """
         super().found(look_up, infos)
         nodes = self._search.nodes
         if look_up.address == nodes.endpoint.address:
@@ -214,9 +234,12 @@ class LeaderRace(Race):
             self._search.nodes.left(self.first, now)
 
     def retry_first(self) -> bool:
-        """Make the link dial the first address again, alone, if a rival won and then failed its
-        greeting. The first node may be slow, but the right one. Returns whether the winner was a
-        rival."""
+        """Call this if the dial has failed. Returns whether a rival had won the race, and so has
+        failed later, during its greeting.
+
+        In that case the next dial goes to the first address again, without rivals. That node may be
+        slow, but the right one.
+        """
         if self.address == self.first:
             return False
         self._search.target = self.first

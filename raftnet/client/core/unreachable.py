@@ -32,5 +32,5 @@ class NoClusterWarning:
 
 
 def stay_silent(problem: str) -> None:
-    """Do nothing. This is the `nobody` callback of a program that reports outages in its own
-    way."""
+    """Ignore the report that no node is reachable. A program that reports outages in its own way
+    passes this as the client's `nobody` callback."""
