@@ -8,8 +8,8 @@ and further calls wait in the order in which they were made.
 from raftnet.errors import NoAnswerError
 from raftnet.wire.operations import Memory, Per, select
 
-# The commands that settle or extend leases. They never wait behind other kinds of calls, because
-# their leases could end meanwhile.
+# The commands that settle (ack, nack, ...) or extend leases. They never wait behind other kinds of
+# calls, because their leases could end meanwhile.
 SETTLING = select(lambda row: row.cost.per is Per.RECEIPT or row.memory is Memory.STORES)
 # The share of its time limit for which a call waits for its turn. If it were sent just before its
 # limit, its outcome would be unknown, and its session would be left open.
@@ -19,7 +19,8 @@ WAIT_SHARE = 0.9
 def no_turn_error(last_problem: str = "") -> NoAnswerError:
     """Return the error for a call that timed out while it waited behind earlier calls.
 
-    `last_problem` describes the link's newest failure, or is "" if there was none.
+    `last_problem` describes the connection's latest failure, or is "" if there was none. The error
+    has `known=True`, which means that the request was certainly not executed.
     """
     text = "the request timed out behind earlier calls of this client, and was not executed"
     if last_problem:

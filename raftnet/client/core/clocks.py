@@ -10,7 +10,7 @@ if _CLOCK is None:
     clock = time.monotonic
 else:
     clock = functools.partial(time.clock_gettime, _CLOCK)
-_WALL_CLOCK_AHEAD = time.time() - clock()
+_WALL_CLOCK_AHEAD = time.time() - clock()  # the difference at the time of the import
 
 
 def wall_clock() -> float:
@@ -19,8 +19,12 @@ def wall_clock() -> float:
 
 
 def session_clock() -> float:
-    """Return the time for the age of requests: clock() plus any suspension that only the wall clock
-    shows (of a virtual machine, or of a laptop without CLOCK_BOOTTIME)."""
+    """Return the time by which the age of requests and sessions is measured.
+
+    `clock` may stand still while a virtual machine or a laptop is suspended, but sessions still
+    expire. So if the wall clock has advanced further than `clock` since the import, its time is
+    used.
+    """
     now = clock()
     by_wall_clock = time.time() - _WALL_CLOCK_AHEAD
     if by_wall_clock > now:  # every call gets here, and max() is slower

@@ -1,9 +1,11 @@
 """Exchanges: the requests that a link sends, together with the state of their answers.
 
 A *link* is a client's connection to the leader. It writes an exchange's `output`, and passes each
-incoming frame to `receive` until the exchange is no longer `unanswered`. On a sharded store, every
-name belongs to a *slot*, and each slot to one shard. A shard answers MOVED for a slot that it does
-not own.
+incoming frame to `receive` until the exchange is no longer `unanswered`.
+
+On a sharded store, every queue or key name belongs to a *slot*, and each slot to one shard. A shard
+answers MOVED for a slot that it does not own. A request's *subjects* are the names or slots that
+decide which shard serves it.
 """
 
 from typing import Protocol
@@ -60,7 +62,8 @@ class Read:
     known = True
     resume = None
     overdue = False
-    about: slots.Subject = b""  # a read without a name needs only the shard of this subject
+    # If set, this subject decides the shard, for a read that names no queue or key itself.
+    about: slots.Subject = b""
 
     def __init__(
         self, kind: int, body: bytes, reply_kind: int, request_id: int, of_leader: bool = False
@@ -112,11 +115,14 @@ class Read:
         return refusal
 
     def movable_slot(self, prefix: bytes) -> int | None:
-        """Return the slot that a READ is about, or None for other requests and READs without
-        one."""
+        """Return the slot whose owner must serve this read.
+
+        Returns None if the request is not a READ (a STATUS, for example), or has no subject.
+        `prefix` is not used.
+        """
         if self._reply_kind != Kind.READ_REPLY:
             return None
-        if self.about != b"":
+        if self.about != b"":  # the caller has given the subject
             return slots.slot_of(self.about)
         subjects = slots.subjects_of(self._frame[_READ_COMMAND_AT:])
         if not subjects:
@@ -129,8 +135,8 @@ class Read:
         return None
 
     def _check(self, body: bytes) -> Refusal | None:
-        """Return NOT_LEADER if a follower sent a STATUS that the leader must answer, or else
-        None."""
+        """Check a reply's body. Returns the refusal NOT_LEADER if the leader's STATUS was asked
+        for, but a follower has answered. Otherwise returns None."""
         if self._of_leader:
             status = requests.decode_status(body)
             if status.role != "leader":
@@ -142,8 +148,10 @@ class NextChange(Read):
     """A WATCH of a key that lasts until the first change. `answer` is the WATCH_EVENT with that
     change. It is None if the node no longer has the requested changes.
 
-    A watch from index 0 begins with the key's current value. With `while_value`, the watch
-    continues only if the key has that value, and the first event is the answer until then."""
+    `while_value` is for a watch from index 0, whose first event has the key's current value. If
+    that value equals `while_value`, the watch continues, and the first event is the answer until
+    the key changes. Any other value ends the watch at once.
+    """
 
     _is_over = False
 
@@ -157,9 +165,10 @@ class NextChange(Read):
         return not self._is_over
 
     def receive(self, kind: int, request_id: int, body: bytes) -> Refusal | None:
-        """Process one frame from the node. Returns a Refusal unless that refusal ends the watch.
+        """Process one frame from the node.
 
-        The watch is over after a change of the key, or after the error WATCH_GONE or MOVED.
+        The watch is over after a change of the key, or after the error WATCH_GONE or MOVED. Returns
+        a Refusal for any other error, and otherwise None.
         """
         if self._is_over or request_id != self._request_id:
             return None
@@ -169,9 +178,11 @@ class NextChange(Read):
             if changes or is_first:
                 self.answer = body
                 values = [change.value for change in changes or ()]
+                # Continue only if the event shows nothing but the value `while_value`.
                 self._is_over = values != [self._while_value]
             return None
         refusal = super().receive(kind, request_id, body)
+        # The base class has stored the error's code in `refused`.
         self._is_over = self.refused in (ErrorCode.WATCH_GONE, ErrorCode.MOVED)
         if self._is_over:
             return None
@@ -195,10 +206,12 @@ class NextChange(Read):
 
 
 class EarlierRequest(Read):
-    """A request of a session that another process began, sent again with the same sequences.
+    """A request of a session that another process began, sent again with the same sequence numbers.
 
-    Commands that were executed return their kept replies, and the others are executed now. If the
-    session may have ended (`late`), nothing is executed unless it still exists."""
+    The cluster returns the stored replies of the commands that it has executed, and executes the
+    others now. `late` means that the session may have expired. Nothing is then executed unless it
+    still exists.
+    """
 
     known = False
 
@@ -206,10 +219,11 @@ class EarlierRequest(Read):
         self, session: bytes, sequence: int, late: bool, commands: list[bytes], request_id: int
     ) -> None:
         if late:
-            # A session that has ended refuses a request that acknowledges anything.
+            # The cluster does not open an expired session again for a request that acknowledges
+            # any reply. So this number must be above 0, even in the session's first request.
             acknowledged = sequence
         else:
-            acknowledged = sequence - 1
+            acknowledged = sequence - 1  # the replies to all earlier commands were received
         body = requests.encode_request(session, sequence, acknowledged, commands)
         super().__init__(Kind.REQUEST, body, Kind.REPLY, request_id)
         self._sequence = sequence
@@ -221,7 +235,8 @@ class EarlierRequest(Read):
         return self._slot
 
     def leave(self, shard: int) -> Refusal | None:
-        """Return the error MOVED."""
+        """Act as if the shard had answered MOVED, and return that refusal. The caller then sends
+        the request to the slot's new owner."""
         return REROUTED
 
     def _check(self, body: bytes) -> Refusal | None:

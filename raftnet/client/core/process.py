@@ -3,7 +3,8 @@
 A connection, a session, a lock and a lease belong to one process. Their owner stores
 `this_process()`, and compares it before each use.
 
-A restored image of a process has the identity of the original. replacement.py has its rules.
+A process that is restored from an image has the identity of the original, so this module cannot
+detect it. replacement.py protects sessions in that case.
 """
 
 import os
@@ -30,11 +31,11 @@ def this_process() -> Process:
 
 
 def halt_if_forked(owner: Process) -> None:
-    """Never return if the calling thread was copied from the process `owner` by a fork.
+    """Sleep for ever if the calling thread was copied from the process `owner` by a fork.
 
     A fork drops real threads, but copies the green threads of gevent and eventlet. So a background
-    thread calls this before each round of its work. The copy does not end, because `threading` has
-    forgotten it and would print an error.
+    thread calls this before each round of its work. The copy sleeps instead of ending, because
+    `threading` has forgotten it, and would print an error if it ended.
     """
     while owner != this_process():
         time.sleep(_HALTED_SLEEP_S)

@@ -1,5 +1,8 @@
 """Replaces a session after a pause, without I/O.
 
+A *session* numbers a client's writes, so that the cluster executes a retried one only once. Its
+`acknowledged` is the number of the last answered command, or 0 before the first answer.
+
 A process that is restored from an image, as by Lambda SnapStart or CRIU, cannot tell that it is one
 of several copies. If two copies continued one session, the cluster would take the request of the
 second for a retry, and confirm it without executing it. All that a copy notices is that time has
@@ -35,13 +38,14 @@ def session_after(
     """Return a new session for single calls, to replace `old`, which was unused for `idle_s`. If
     the cluster still has `old`, the new session closes it."""
     session = new_session(shard, request_ids)
-    if not old.acknowledged or idle_s >= SESSION_IDLE_S:
+    if not old.acknowledged or idle_s >= SESSION_IDLE_S:  # never answered, or left to expire
         return session
     return ReplacingSession(session.session, request_ids, old)
 
 
 def fallback_of(session: ClientSession) -> ClientSession | None:
-    """Return the `fallback` of a ReplacingSession, or None."""
+    """Return the previous session if the cluster had no room for its replacement `session`, and the
+    previous one can still be used. Otherwise return None."""
     if isinstance(session, ReplacingSession):
         return session.fallback
     return None
@@ -74,20 +78,24 @@ class ReplacingSession(ClientSession):
 
     @property
     def _may_have_expired(self) -> bool:
-        """Whether the first request must wait for the answer to the CLOSE.
+        """Whether the cluster may have executed the first request, and forgotten this session
+        since.
 
-        If this session had expired, its first request would open it again, and be executed twice.
-        But `old` expires first, so while the cluster remembers `old`, it remembers this session.
+        Sending that request again would then open the session again, and execute it twice. So it is
+        held back until the CLOSE is answered. `old` expires before this session, so if the cluster
+        still knows `old`, the retry is safe.
         """
+        # The request is retried beyond the usual time limit for retries, has not kept the session
+        # alive by waiting at a node, and has an unknown outcome.
         return self._is_past_window and not self._is_waiting and not self.known
 
     def output(self, now: float) -> bytes:
-        """Return the frames to send now. The CLOSE for `old` precedes the first request, or is sent
-        alone if that request must wait for its answer."""
+        """Return the frames to send now. Until the first request is answered, they begin with the
+        CLOSE for `old`."""
         if not self._is_close_due or self.acknowledged:
             return ClientSession.output(self, now)  # hot path: super() is slower
-        if self._may_have_expired:
-            if self._close_request_id is not None:
+        if self._may_have_expired:  # send only the CLOSE, whose answer shows if a retry is safe
+            if self._close_request_id is not None:  # it is in flight already
                 return b""
             return self._close_frame()
         frames = super().output(now)
@@ -97,12 +105,13 @@ class ReplacingSession(ClientSession):
         return self._close_frame() + frames
 
     def _close_frame(self) -> bytes:
-        self._close_request_id = next(self._request_ids) & 0xFFFFFFFF
+        """Return the frame that closes `old`, and remember its request id."""
+        self._close_request_id = next(self._request_ids) & 0xFFFFFFFF  # a request id has 32 bits
         return requests.encode_single_request(
             self._close_request_id,
             self._old_id,
             self._close_sequence,
-            self._close_sequence - 1,
+            self._close_sequence - 1,  # acknowledges the replies to all earlier commands of `old`
             commands.encode_close(),
         )
 
@@ -113,12 +122,14 @@ class ReplacingSession(ClientSession):
         self._is_close_due = bool(self._old_id)
 
     def restart_window(self) -> None:
-        """Send the unanswered frames again, once it is certain that they cannot run twice."""
+        """Allow the unanswered frames to be sent again, however old they are. This session may have
+        expired by now, so `output` first checks with the CLOSE that a retry is safe."""
         super().restart_window()
         self._is_past_window = True
 
     def heard(self, asked: float) -> None:
-        """Note that the request waits. That keeps this session alive for longer than `old`."""
+        """Note that the request is waiting for messages at a node that was alive at the time
+        `asked`. A session does not expire while its request waits, so this one outlives `old`."""
         super().heard(asked)
         self._is_waiting = True
 
@@ -131,7 +142,9 @@ class ReplacingSession(ClientSession):
             return self._receive_for_close(kind, body)
         refusal = super().receive(kind, request_id, body)
         has_no_room = refusal is not None and refusal.code == ErrorCode.SESSION_LIMIT
-        # Only one copy of a process gets the reply to the CLOSE, so `old` is this one's alone.
+        # Continue `old` only if the request was certainly not executed (`known`), and this process
+        # got the reply to the CLOSE. Only one copy of a process gets that reply, so no other copy
+        # uses `old`. Its next sequence number is the one after the CLOSE.
         if has_no_room and self.known and self._has_closed_old:
             self.fallback = ClientSession(self._old_id, self._close_sequence + 1, self._request_ids)
         return refusal
@@ -139,8 +152,9 @@ class ReplacingSession(ClientSession):
     def _receive_for_close(self, kind: int, body: bytes) -> Refusal | None:
         """Process the answer to the CLOSE of `old`.
 
-        Returns None, unless the first request was held back for this answer. Then it returns a
-        Refusal: either the node's own, or _SEND_AGAIN, which makes the link send that request.
+        Usually the first request was sent along with the CLOSE, and this returns None. If that
+        request was held back for this answer, a Refusal is returned. It is _SEND_AGAIN if the
+        request is now safe to send, and otherwise the node's refusal of the CLOSE.
         """
         is_request_held_back = self._is_close_due and self._may_have_expired
         self._close_request_id = None
@@ -154,6 +168,7 @@ class ReplacingSession(ClientSession):
             if reply.refusal is not None:
                 refusal = Refusal(*reply.refusal, leader="")
 
+        # Both answers show that the cluster still knows `old`, so this session has not expired.
         if refusal is None or refusal.code == ErrorCode.ALREADY_ACKNOWLEDGED:
             self._is_close_due = False
             refusal = _SEND_AGAIN

@@ -1,10 +1,14 @@
 """Resuming: asking for the outcome of an earlier request, possibly from another process.
 
-A token is `session:sequence:number`. The number's last eight hexadecimal digits are a checksum of
-the request, so that no other request is mistaken for it. The digits before them are the send time
-in wall-clock minutes; tokens of earlier versions have none. While the session certainly exists, the
-request is resent unchanged, and executed if it never was. Later it only asks: an expired session is
-reported, and nothing is executed twice (protocol.md, Asking for an outcome later).
+A *token* names that request, as `session:sequence:number`. The number's last eight hexadecimal
+digits are a checksum of the request, so that no other request is mistaken for it. The digits before
+them are the send time in wall-clock minutes; tokens of earlier versions have none. The checksum
+covers the *marked* bytes: the command without anything that changes when the call is repeated.
+
+To resume, the client sends the request again in the same session. The cluster returns the stored
+reply, or executes the request if it never has. After LATE_S the request is *late*: its session may
+have expired. It is then sent in a form that an expired session refuses, so that nothing is executed
+twice (protocol.md, Asking for an outcome later).
 """
 
 import time
@@ -44,8 +48,8 @@ class Token(NamedTuple):
 
 
 def is_of(number: int | None, marked: bytes) -> bool:
-    """Return whether a token that ends with `number` may belong to the request `marked` (see
-    Token). A token without a number fits every request."""
+    """Return whether a token that ends with `number` may belong to the command `marked`: its
+    checksum must match. A token without a number fits every command."""
     return number is None or number & _CHECKSUM_MASK == request_checksum(marked)
 
 
@@ -58,7 +62,7 @@ class Resumed:
         self._number = number
         self._process = this_process()
         minutes = (number or 0) >> _CHECKSUM_BITS
-        self.sent = float(minutes * _MINUTE_S)  # as in a Token
+        self.sent = float(minutes * _MINUTE_S)  # the Unix time of the first send; 0.0 if unknown
 
     @classmethod
     def from_token(cls, token: str) -> "Resumed":
@@ -69,7 +73,8 @@ class Resumed:
     def session(self, marked: bytes, request_ids: Iterator[int]) -> ClientSession:
         """Return the session in its state before the earlier request, ready to send it again.
 
-        Raises MalformedError if `marked` (see Token) is of another request, or in a forked child.
+        `marked` identifies the command that the caller is about to send. Raises MalformedError if
+        the token belongs to another command, or if this is a forked child.
         """
         if self._process != this_process():
             raise MalformedError(

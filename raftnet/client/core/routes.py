@@ -1,11 +1,13 @@
 """Routes: a client's map of a sharded store, and the nodes of each shard.
 
-A *store* consists of several clusters, its *shards*. Every name belongs to a *slot*, and the *map*
-lists the shards and the owner of each slot. A *view* is one shard's copy of the map, with that
-shard's number and state. The client's *home* is the cluster of its first address.
+A *store* consists of several clusters, its *shards*, which are numbered from 1. Every queue or key
+name belongs to a *slot*, and the *map* lists the shards and the owner of each slot. A *view* is one
+shard's copy of the map, with that shard's number (0 for an unsharded cluster) and state. A shard is
+*lost* if an operator has given it up. The client's *home* is the cluster of its first address.
 
-A client reads the map from the first node that greets it as a shard. Any number of threads use this
-object. Two of them may overwrite each other's updates, which only causes another MOVED.
+A node's first reply on a connection, its *greeting*, says whether it belongs to a shard. The client
+reads the map from the first node that does. Any number of threads use this object. Two of them may
+overwrite each other's updates. A request then goes to the wrong shard, which answers MOVED.
 """
 
 import itertools
@@ -30,18 +32,20 @@ class Routes:
         self.map: ShardMap | None = None
         self.is_needed = False  # whether a call may have to go elsewhere than home
         self.sharded_at = math.inf  # by `clock`: the store was sharded at this time or before
-        self.unsharded_until = 0.0  # by `clock`: see aio/idempotent.py
+        # By `clock`: until when an idempotent command may assume that there are no shards.
+        self.unsharded_until = 0.0
         self.greeted: dict[str, bytes] = {}  # address -> the cluster id of the node there
         self._others: dict[bytes, Nodes] = {}  # by cluster id, which a restore changes
         self._owners: list[Nodes] = []  # by slot, up to FIRST_SHARD
         self._before_restore: set[bytes] = set()  # the cluster ids in a restored home's map
-        self._turns = itertools.count()
+        self._informant_counter = itertools.count()
 
     def attach(self) -> None:
-        """Register these routes with the home, so that its links update the map.
+        """Register these routes with the home, so that its connections update the map.
 
-        The map starts as that of another client, if the home was copied from that client's nodes,
-        or made from its `store_endpoint`.
+        If this client was derived from another one, it starts with that client's map. The map is
+        then found in the copied nodes or in the endpoint. A client that follows no redirects has no
+        map.
         """
         home = self.home
         if not home.endpoint.redirect:
@@ -55,7 +59,7 @@ class Routes:
             return
         shard_map, age_s = store
         if cluster_id := _first_cluster(home.servers, shard_map, greeted={}):
-            home.pin(cluster_id)
+            home.pin(cluster_id)  # sets `home.cluster_id`, unless that is set already
         if home.cluster_id in _cluster_ids(shard_map):
             self._use(shard_map, age_s)
 
@@ -92,9 +96,10 @@ class Routes:
 
         numbers = range(1, len(shard_map.shards) + 1)
         nodes_by_number = {number: self.nodes_of(number) for number in numbers}
+        # The list has one more item than there are slots. That last one, at the index FIRST_SHARD,
+        # is the shard that keeps the tokens and the master copy of the list of shards.
         self._owners = [nodes_by_number[owner] for owner in (*shard_map.owners, shard_map.first)]
-        self.is_needed = True
-
+        self.is_needed = True  # from now on, each call must look up its shard
         # The home learns its own addresses, and stops dialling those of the other shards.
         other_addresses: set[str] = set()
         for shard in shard_map.shards:
@@ -105,6 +110,7 @@ class Routes:
                 other_addresses -= set(shard.addresses)
                 distinct_members = dict.fromkeys([*home.learned, *shard.addresses])
                 home.learn(list(distinct_members))
+        # A node that has greeted as one of the home's is kept, whatever the map says.
         if home.shard:
             home.forget(
                 address
@@ -113,17 +119,22 @@ class Routes:
             )
 
     def learn_if_related(self, view: View) -> None:
-        """Merge a map from an unverified node if it lists a cluster that this client knows. The
-        store id does not suffice, because a copy that was restored from backups has it too."""
+        """Merge the view of a node that may belong to another store.
+
+        The view is used only if it lists a cluster that this client knows, and its shard was not
+        restored from a backup. Comparing the store id would not be enough, because a test copy that
+        was restored from backups has the same one.
+        """
         known_ids = {self.home.cluster_id, *self._before_restore, *_cluster_ids(self.map)}
         if not view.is_restored and not known_ids.isdisjoint(_cluster_ids(view.map)):
             self.learn(view)
 
     def meet(self, address: str, cluster_id: bytes, view: View) -> None:
-        """Merge the view of a node that has greeted.
+        """Merge the view of the node at `address`, which has greeted with this cluster id.
 
-        The first such node also decides which cluster is the home. The map of a shard that was
-        restored from a backup is not used, because that shard may be a copy for a test.
+        The first call also binds the home to a cluster: that of the first given server whose shard
+        is known. The map of a shard that was restored from a backup is not used, because that shard
+        may be a copy for a test.
         """
         home = self.home
         if home.cluster_id == NO_CLUSTER:
@@ -131,14 +142,14 @@ class Routes:
             first_id = _first_cluster(servers, view.map, {address: cluster_id})
             # The id under which the map lists this node's shard. A restore changes the real id.
             listed_id = view.map.shards[view.number - 1].cluster_id
-            if first_id in (b"", listed_id):
+            if first_id in (b"", listed_id):  # no server is known, or the first is in this shard
                 home.pin(cluster_id)
             else:
                 home.pin(first_id)
         if cluster_id != home.cluster_id:
             self.learn_if_related(view)
         elif view.is_restored:
-            self._before_restore = _cluster_ids(view.map)
+            self._before_restore = _cluster_ids(view.map)  # to recognize the other shards
         else:
             self.learn(view)
 
@@ -169,6 +180,7 @@ class Routes:
 
     def owner_of(self, slot: int) -> Nodes:
         """Return the nodes of the shard that owns the slot, as far as this client knows."""
+        # Without a map, `_owners` is empty. The numbers above FIRST_SHARD have no single owner.
         if self._owners and slot <= FIRST_SHARD:
             return self._owners[slot]
         return self.home
@@ -176,8 +188,9 @@ class Routes:
     def direct(self, data: bytes, start: int) -> Nodes | None:
         """Return the nodes of the shard that owns the command at offset `start` of `data`.
 
-        Returns None if the call needs a Router: the command has no single slot, the map is not
-        known yet, or the owner is suspect.
+        Returns None if the caller must use a Router (calls/routing.py) instead. That is so if the
+        command has no single slot, the map is not known yet, or the owner may have been removed or
+        restored (`is_suspect`).
         """
         slot = single_slot(data, start)
         if slot is None or not self._owners:
@@ -204,9 +217,10 @@ class Routes:
         return 0
 
     def next_informant(self, nodes: Nodes) -> str:
-        """Return the address of a node that can be asked for the map while the shard `nodes` is
-        down. It belongs to another shard, and is a different one each time. Returns "" if there is
-        none."""
+        """Return the address of a node to ask for the map while the shard `nodes` is down.
+
+        Successive calls cycle through the nodes of the other shards. Returns "" if there is none.
+        """
         if self.map is None:
             return ""
         addresses = _alternating(
@@ -216,10 +230,11 @@ class Routes:
         )
         if not addresses:
             return ""
-        return addresses[next(self._turns) % len(addresses)]
+        return addresses[next(self._informant_counter) % len(addresses)]
 
     def url_addresses(self, members: list[str]) -> list[str]:
-        """Return a URL's addresses: the `members` of one cluster, and nodes of other shards."""
+        """Return the addresses for a connection URL: the `members` of one cluster, interleaved with
+        the nodes of other shards."""
         other_shards = []
         if self.map is not None:
             for shard in self.map.shards:
@@ -228,10 +243,11 @@ class Routes:
         return url_order([members, *other_shards])
 
     def should_follow(self, error: BaseException) -> bool:
-        """Return whether the error is MOVED, and this client follows redirects.
+        """Return whether the request should be sent to another shard after this error: the error is
+        MOVED, and this client follows redirects.
 
-        In the session of a slot (slotsessions.py), MOVED may also be the `__cause__` of a
-        NoAnswerError.
+        If an earlier attempt may have been executed, the error is a NoAnswerError with MOVED as its
+        `__cause__`. That happens in sessions that move with their slot (slotsessions.py).
         """
         if not self.home.endpoint.redirect or not isinstance(error, RaftnetError):
             return False
@@ -242,7 +258,8 @@ class Routes:
 
 
 def url_order(shards: Sequence[Iterable[str]]) -> list[str]:
-    """Return one list of servers for these shards. It begins with the first shard's first node."""
+    """Return one list of servers, given the addresses of each shard: the first address of every
+    shard, then the second, and so on. Only the first URL_SHARDS shards are included."""
     return _alternating(shards[:URL_SHARDS])
 
 

@@ -1,9 +1,14 @@
 """ShardSearch: when a link reads the map of a store, and when a request leaves its shard. No I/O.
 
-routes.py explains maps, views and slots. A link reads the map from the first node that greets it as
-a shard. While its own shard does not answer, it asks a node of another shard, an *informant*. If
-the map then names another owner for a request that was certainly not executed, the link answers
-that request with MOVED, as the shard itself would.
+A *store* consists of several clusters, its *shards*. Every name belongs to a *slot*, and the *map*
+says which shard owns each slot. A *view* is one shard's copy of the map, and `routes` has the
+client's copy. A *link* is the client's connection to one shard, and an *exchange* is a request in
+flight on it.
+
+A link reads the map from the first node that greets it as a shard. While its own shard does not
+answer, it asks a node of another shard, an *informant*. If the map then names another owner for a
+request that was certainly not executed, the link answers that request with MOVED, as the shard
+itself would.
 """
 
 from typing import Any, Protocol
@@ -43,7 +48,8 @@ def read_view(body: bytes) -> View:
 
 
 class ShardSearch:
-    """The state of one link. It does nothing if the nodes belong to no client's routes."""
+    """The state of one link. `nodes` are the nodes of the link's shard. If their `routes` is None,
+    the client keeps no map, and the methods do nothing."""
 
     def __init__(self, nodes: Nodes) -> None:
         self._nodes = nodes
@@ -52,20 +58,24 @@ class ShardSearch:
     # --- the node that was dialled
 
     def wants_map(self, met: Greeted) -> bool:
-        """Record the greeting of the new connection `met`, and return whether to send LOCAL_MAP on
-        it before anything else. That is needed if the node is a shard's, and the client has no map
-        yet or expected another cluster."""
+        """Record the greeting of the new connection `met`, and return whether the link must read
+        the map from that node before anything else.
+
+        It must if the node belongs to a shard, and the client has no map yet or expected another
+        cluster.
+        """
         routes = self._nodes.routes
         if routes is None:
             return False
         routes.greeted[met.address] = met.cluster_id
         if met.sharding != Sharding.SHARD:
             return False
-        routes.home.grant = met.grant
+        routes.home.grant = met.grant  # the token's rights, which `leaving` needs
         return routes.map is None or met.cluster_id != self._nodes.cluster_id
 
     def take_map(self, met: Greeted, body: bytes | None) -> FrameError | None:
-        """Merge the reply to LOCAL_MAP into the client's map. `body` is None if the node refused.
+        """Merge the map that the new connection `met` has returned into the client's map. `body` is
+        the reply to LOCAL_MAP, or None if the node refused.
 
         Returns an error if the link should try another node, or else None.
         """
@@ -77,10 +87,12 @@ class ShardSearch:
         except (RefusedError, MalformedError):
             return FrameError(f"{met.address} did not return the map of its store")
         routes.meet(met.address, met.cluster_id, view)
+        # an operator has given up its shard
         if routes.map is not None and view.number in routes.map.lost:
             if met.cluster_id != nodes.cluster_id:
                 return FrameError(f"{met.address} belongs to shard {view.number}, which is lost")
         elif routes.map is None and view.is_restored and nodes.has_untried(met.address):
+            # A restored shard serves nothing yet, and another given server may have a usable map.
             return FrameError(f"{met.address} waits for `raftnet shards sync`")
         return None
 
@@ -93,7 +105,7 @@ class ShardSearch:
         if routes is None:
             return ""
         number = routes.number_of(met.cluster_id)
-        if number and number != nodes.shard:
+        if number and number != nodes.shard:  # 0 means that the map does not list that cluster
             nodes.forget([met.address])
             return f"{met.address} belongs to shard {number}"
         if met.sharding == Sharding.UNKNOWN:
@@ -103,9 +115,10 @@ class ShardSearch:
     # --- other shards
 
     def informant(self, outage_s: float, now: float) -> str:
-        """Return the address of another shard's node to ask for the map now, or "" if no such
-        request is due. `outage_s` is how long the link's own shard has not answered."""
+        """Return the address of another shard's node to ask for the map now, or "" if it is too
+        early to ask. `outage_s` is how long the link's own shard has not answered."""
         nodes = self._nodes
+        # Ask less often as the outage grows.
         every_s = min(max(outage_s / 4, ASK_EVERY_S_MIN), ASK_EVERY_S_MAX)
         if nodes.routes is None or outage_s < ASK_AFTER_S or now < nodes.asked_at + every_s:
             return ""
@@ -120,10 +133,11 @@ class ShardSearch:
     # --- requests
 
     def leaving(self, exchanges: list[Any]) -> list[Any]:
-        """Return the exchanges that must go to another shard, on which the link calls `leave`.
+        """Return those exchanges that should be sent to another shard, and can be.
 
-        When the first map arrives, every exchange that can move is routed again, so that its
-        session names a shard and can be resumed with any list of servers.
+        Usually these are the ones whose slot has another owner. But when the client gets its first
+        map, all that can move are returned. They are then sent again in a session whose id names
+        its shard, so that a resume token works with any list of servers.
         """
         nodes = self._nodes
         routes = nodes.routes
@@ -134,7 +148,7 @@ class ShardSearch:
         leaving = []
         for exchange in exchanges:
             slot = exchange.movable_slot(routes.home.grant.prefix)
-            if slot is None:
+            if slot is None:  # it has no slot, or may have been executed here
                 continue
             # The numbers above FIRST_SHARD stand for requests that have no single owner.
             if is_first_map or (slot <= FIRST_SHARD and routes.owner_of(slot) is not nodes):
@@ -142,7 +156,8 @@ class ShardSearch:
         return leaving
 
     def why_gone(self) -> str:
-        """Return why no answer can come from this shard any more, or ""."""
+        """Return a text if the link's shard is gone for good, or else "". It is gone if the map
+        lists another cluster id under its number."""
         nodes = self._nodes
         routes = nodes.routes
         if routes is None or not nodes.shard or routes.nodes_of(nodes.shard) is nodes:

@@ -1,5 +1,8 @@
 """SlotSessions: the idle sessions of streams, by slot (protocol.md, Homes of sessions).
 
+A *session* numbers a client's commands, so that a retried one is executed only once. Its
+`acknowledged` is the number of the last answered command, or 0 before the first answer.
+
 Every queue belongs to a *slot*, which can move between shards. A stream of enqueues has many
 requests in flight, so it needs a *slot session*, which moves with the slot of its queue. There are
 no locks: list operations are atomic.
@@ -20,10 +23,15 @@ from raftnet.wire.slots import HOME_BYTES, slot_session
 
 
 class StreamSession(ReplacingSession):
-    """A session of one slot, which continues under a new id after a pause (replacement.py).
+    """The session of a stream, which changes its id when the old id cannot be used any more.
 
-    It does so too if the slot's owner no longer knows it: the session has expired, or its shard was
-    lost or restored. Commands that were certainly not executed are then sent again."""
+    One case is a pause of PAUSE_S, after which this process may be one of several restored copies
+    (replacement.py). The other is that the slot's owner no longer knows the session: it has
+    expired, or its shard was lost or restored. Commands that were certainly not executed are then
+    sent again.
+
+    The base class keeps unsent commands in `_waiting`, and requests in flight in `_frames`.
+    """
 
     def __init__(self, slot: int, request_ids: Iterator[int]) -> None:
         self._slot = slot
@@ -37,6 +45,7 @@ class StreamSession(ReplacingSession):
             pause_s = now - self._written_at
             self._written_at = now
             if pause_s >= PAUSE_S and not self._frames:
+                # the session to close, unless it was never answered or is left to expire
                 old = None
                 if self.acknowledged and pause_s < SESSION_IDLE_S:
                     old = self.plain_copy()
@@ -52,28 +61,30 @@ class StreamSession(ReplacingSession):
         refusal = super().receive(kind, request_id, body)
         if refusal is None:
             return None
-        if self.fallback is not None:
+        if self.fallback is not None:  # no room for this session, but the previous one can continue
             self._continue_in(self.fallback)
         elif refusal.code == ErrorCode.SESSION_EXPIRED and self.known and self.acknowledged:
+            # `known` means that the unanswered commands were certainly not executed.
             self._continue_in(ClientSession(self._new_id()))
         else:
             return refusal
         return refusal._replace(code=ErrorCode.BUSY)
 
     def plain_copy(self) -> ClientSession:
-        """Return a session that continues after the last answer, and never changes its id."""
+        """Return an ordinary ClientSession with this session's current id. Its next command follows
+        the last answered one."""
         return ClientSession(self.session, self.lowest_unanswered, self._request_ids)
 
     def _new_id(self) -> bytes:
         return slot_session(self._slot, os.urandom(SESSION_BYTES - HOME_BYTES))
 
     def _continue_in(self, other: ClientSession, old: ClientSession | None = None) -> None:
-        """Take the id and the position of `other`, and submit the unanswered commands again from
-        there. The session `old`, if given, is closed ahead of them."""
+        """Take over the id and the sequence numbers of `other`, and submit the unanswered commands
+        again under that id. If `old` is given, a CLOSE for that session is sent ahead of them."""
         unanswered = []
         for frame in self._frames:
             for command in commands.split_commands(frame.body, REQUEST_HEAD_BYTES):
-                unanswered.append(encode_counted(command))
+                unanswered.append(encode_counted(command))  # with its length in front, as submitted
         unanswered += self._waiting
         answers = self._answers  # these must survive the reset
         ReplacingSession.__init__(self, other.session, self._request_ids, old)
@@ -90,7 +101,8 @@ class SlotSessions:
         self._idle: dict[int, list[tuple[StreamSession, float]]] = {}
 
     def take(self, slot: int, request_ids: Iterator[int], idle_s: float) -> StreamSession:
-        """Return an idle session of the slot, or a new one."""
+        """Return a session of the slot that has been idle for less than `idle_s`, or else a new
+        one. It numbers its frames with `request_ids`."""
         while True:
             try:
                 session, used = self._idle.get(slot, []).pop()
