@@ -1,8 +1,11 @@
 """One asyncio connection to one node: dial, greet, send, receive.
 
-To *dial* is to open the socket. The *greeting* is the first exchange on it, in which the node names
-itself and its cluster. The rules are those of blocking/connection.py. Frames are buffered until
-`frames` or `subscribe` is called.
+To *dial* is to open the socket. Several nodes may be dialled at once in a *race*, which the first
+to answer wins. The *greeting* is the first exchange on a connection, in which the node names itself
+and its cluster. The rules are those of blocking/connection.py.
+
+Incoming frames are kept in a buffer until `frames` takes them, or until `subscribe` sets a
+callback, the *subscriber*.
 """
 
 import asyncio
@@ -40,7 +43,11 @@ _READ_BYTES = 1 << 16
 
 
 class AsyncConnection(asyncio.BufferedProtocol):
-    """A connection, greeted once `dial` returns it. Its public attributes match Connection's."""
+    """A connection to one node. `won` is the dial that has opened its socket, and has read the
+    node's first bytes.
+
+    The public attributes are set by the greeting, and match those of the blocking Connection.
+    """
 
     def __init__(self, address: str, won: Dial) -> None:
         self.address = address
@@ -67,7 +74,8 @@ class AsyncConnection(asyncio.BufferedProtocol):
     # --- called by the event loop
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Keep the transport for writing, and decode the answer that won the race."""
+        """Keep the transport for writing. Then decode the bytes that the dial has already read from
+        the socket, as if they had just arrived."""
         # uvloop's transports have the methods of this class, but do not inherit from it.
         self._transport = cast(asyncio.Transport, transport)
         size = len(self._first_answer)
@@ -75,7 +83,8 @@ class AsyncConnection(asyncio.BufferedProtocol):
         self.buffer_updated(size)
 
     def get_buffer(self, _: int) -> memoryview:
-        """Return the read buffer. Without one, each read allocates 256 KiB: three system calls."""
+        """Return the buffer into which the event loop reads. It is reused, because a plain Protocol
+        allocates 256 KiB for each read, which costs three system calls."""
         return self._buffer
 
     def buffer_updated(self, count: int) -> None:
@@ -98,8 +107,8 @@ class AsyncConnection(asyncio.BufferedProtocol):
     # --- receiving
 
     def _decrypt(self, tls: "Tls", data: bytes) -> bytes:
-        """Return the plaintext of these bytes. Returns b"" if they belong to the handshake, which
-        they then continue, or if the connection has failed."""
+        """Return the plaintext of these bytes. During the TLS handshake, use them to continue it
+        instead, and return b"". Also returns b"" if the connection has failed."""
         if self._error is None:
             try:
                 if tls.is_established:
@@ -154,10 +163,11 @@ class AsyncConnection(asyncio.BufferedProtocol):
     # --- dialling
 
     async def _greet(self, endpoint: Endpoint, sent_at: float, step_s: float) -> None:
-        """Finish the greeting that the dial began at `sent_at`, and record the node's identity.
+        """Finish the greeting, and record the node's identity and the round trip.
 
-        With TLS, the dial began the handshake instead, and AUTH and the greeting follow it. The
-        handshake and the greeting have `step_s` each.
+        Without TLS, the dial has already sent the greeting, at `sent_at`. With TLS, it has only
+        begun the handshake. This then finishes the handshake, and sends AUTH and the greeting. The
+        handshake and the greeting may take `step_s` each.
         """
         if self._tls is not None:
             async with _within(step_s):
@@ -209,15 +219,14 @@ class AsyncConnection(asyncio.BufferedProtocol):
             self._transport.write_eof()
 
     def active_at(self, now: float) -> float:
-        """Return when the node last showed a sign of life.
+        """Return when the node last showed a sign of life: it sent bytes, or it accepted some.
 
-        A sign of life is that the node sent bytes, or accepted some that were waiting in the write
-        buffer at the previous call. Bytes that leave at once show nothing, as the system buffers
-        them.
+        A write that succeeds at once proves nothing, because the system buffers it. So accepted
+        bytes count only if they were still stuck in the write buffer at the previous call.
         """
         unsent = self.unsent_bytes
         sent = self._written_bytes - unsent
-        if sent > self._sent_when_stalled:
+        if sent > self._sent_when_stalled:  # never true if nothing was stuck at the previous call
             self._heard_at = now
         if unsent:
             self._sent_when_stalled = sent
@@ -333,8 +342,11 @@ async def ask_node(
     limit_s: float,
     idle: IdleConnections | None = None,
 ) -> bytes:
-    """Ask the endpoint's first node once, and return the reply's body. The connection is taken
-    from `idle` and put back, if that is given. Raises NoAnswerError or RefusedError."""
+    """Send one request to the endpoint's first node, and return the reply's body.
+
+    If the pool `idle` is given, the connection is taken from it and put back. Raises NoAnswerError
+    or RefusedError.
+    """
     address = endpoint.address
     read = Read(kind, body, reply_kind, request_id=1)
     connection = None
@@ -359,7 +371,7 @@ async def ask_node(
     except (OSError, FrameError, MalformedError) as error:
         raise NoAnswerError(f"{address}: {describe_os_error(error)}", known=True) from error
     finally:
-        if connection is not None:
+        if connection is not None:  # the request has failed, or there is no pool
             connection.close()
             if idle is not None:
                 idle.drop(address)
@@ -368,8 +380,9 @@ async def ask_node(
 
 
 async def ask_on(connection: AsyncConnection, read: Read, limit_s: float) -> None:
-    """Run a read on a connection without a subscriber, and close the connection if that fails. A
-    refusal leaves the read without an answer."""
+    """Send a read on a connection that has no subscriber yet, and wait until `read.answer` is set.
+    If the node refuses the read, that stays None. Any other error closes the connection, and is
+    raised."""
     try:
         with contextlib.suppress(RefusedError):
             async with _within(limit_s):

@@ -1,6 +1,10 @@
 """Runs a race of dials (core/race.py) with one task for each attempt.
 
-It uses only the `sock_` methods of the event loop, because Windows's loop has no `add_reader`.
+A *race* opens connections to several addresses, one shortly after another, and the first node that
+answers wins. An *attempt* is a *dial*, which connects to the IP address in its `info`, or the DNS
+look-up before that, whose `info` is None.
+
+Only the event loop's `sock_` methods are used, because Windows's loop has no `add_reader`.
 """
 
 import asyncio
@@ -68,6 +72,8 @@ class _Attempts:
         return None
 
     def _began(self, attempt: Attempt) -> None:
+        """Tell the race that the attempt has begun, and wake `wait`, because the time of the next
+        attempt is now known."""
         self._race.began(attempt, clock())
         self._changed.set()
 

@@ -1,14 +1,18 @@
 """AsyncLink: the connection to the leader that all calls of a client share. It reconnects itself.
 
-Each call in flight holds a CallSlot (slots.py), and the code that began the call gives the slot
-back. The slot's *exchange* (core/exchange.py) produces the frames to send, and takes the replies. A
-*streaming* call has many requests, and stays in flight after each answer.
+Each call in flight holds a *slot* (CallSlot, slots.py), which the code that began the call frees.
+The slot's *exchange* (core/exchange.py) produces the frames to send, and takes the replies. For a
+write, the exchange is the slot's `session`. Its outcome is `known` if the request was certainly not
+executed. The slot's `future` is None if its caller was cancelled. A *streaming* call has many
+requests, and stays in flight after each answer.
 
-core/leadersearch.py decides which node to try and when, as for the blocking Link. One task searches
-for the leader; while connected, calls are sent and answered without any task of the library.
+`search` (core/leadersearch.py) decides which node to dial and when, and its `trouble` has the
+recent failures. One task searches for the leader. The link is *ready* once that task has sent the
+calls in flight. Further calls are then sent and answered without any task of the library.
 
-One timer serves all calls: it fails the overdue ones, and checks that the node is alive, with a
-*probe* if necessary (core/liveness.py).
+One timer serves all calls, and fails the overdue ones. If the node has been quiet for a while, the
+timer also sends a STATUS as a *probe*. A node that does not answer it is *silent*, and the link
+tries another (core/liveness.py). On a slow network, every deadline is extended by `extra_s`.
 """
 
 import asyncio
@@ -82,7 +86,7 @@ class AsyncLink(LoopOwner, SlotPool):
         # the timer
         self._timer: asyncio.TimerHandle | None = None
         self._timer_at = math.inf  # when the timer fires; inf if it is not set
-        self._due = math.inf  # no call times out before this
+        self._earliest_deadline = math.inf  # no call times out before this
         self._liveness = Liveness(nodes, clock(), half_close)
         self._quiet_s = nodes.timeouts.quiet_s("")  # a new call is checked after this time
 
@@ -104,8 +108,12 @@ class AsyncLink(LoopOwner, SlotPool):
     # --- calls
 
     async def wait_for_turn(self, turns: Turns, limit_s: float, weight: int = 1) -> float:
-        """Wait for a turn after `turns.take` has failed, and return the seconds that this took.
-        Raises NoAnswerError if too little of the call's time limit `limit_s` would be left."""
+        """Wait until `turns`, which limits the calls in flight, has room for a call of this
+        `weight`. Returns the seconds that this took.
+
+        Call this after `turns.take` has failed. Raises NoAnswerError if the wait uses up most
+        (WAIT_SHARE) of the call's time limit `limit_s`.
+        """
         began = clock()
         wait_s = WAIT_SHARE * (limit_s + self.nodes.timeouts.extra_s)
         has_turn = await turns.wait(weight, wait_s)
@@ -145,8 +153,8 @@ class AsyncLink(LoopOwner, SlotPool):
         future = slot.future = self.loop.create_future()
         now = clock()
         slot.deadline = deadline = now + limit_s
-        if deadline < self._due:  # noqa: PLR1730  # hot path: min() is slower
-            self._due = deadline
+        if deadline < self._earliest_deadline:  # noqa: PLR1730  # hot path: min() is slower
+            self._earliest_deadline = deadline
         # Move the timer if it would fire too late to check the node or to end this call.
         if now + self._quiet_s < self._timer_at or deadline < self._timer_at:
             self._schedule_check(now)
@@ -159,11 +167,15 @@ class AsyncLink(LoopOwner, SlotPool):
         limit_s: float,
         resumes: Callable[[NoAnswerError, Nodes], bool] | None,
     ) -> "asyncio.Future[CallSlot]":
-        """Send the slot's commands again after they failed with `error`, and return the new future.
-        Raises `error` instead if `resumes` is None or returns False."""
+        """Retry a call that has failed with `error`, with a new time limit, and return its new
+        future.
+
+        The function `resumes` decides whether to retry. If it is None or returns False, `error` is
+        raised instead.
+        """
         if resumes is None or not resumes(error, self.nodes):
             raise error
-        slot.session.restart_window()
+        slot.session.restart_window()  # allow the retry, however old the request is
         slot.trouble = None
         return self.begin(slot, slot.session, limit_s, slot.waits)
 
@@ -174,7 +186,7 @@ class AsyncLink(LoopOwner, SlotPool):
         if now is None:
             now = session_clock()
         data = slot.exchange.output(now)
-        if slot.exchange.overdue:
+        if slot.exchange.overdue:  # too old to send again: its session may have expired
             self._out_of_time(slot)
         elif data:
             self.write(data)
@@ -186,7 +198,8 @@ class AsyncLink(LoopOwner, SlotPool):
             self.send(slot)
 
     def write(self, data: bytes) -> None:
-        """Send a frame. Frames of tasks that run in the same loop iteration are batched."""
+        """Send a frame. The first one after an incoming frame is written at once. Later ones are
+        collected, and written together after the tasks that are ready have run."""
         if self._write_now:
             self._write_now = False
             assert self._connection is not None
@@ -221,7 +234,7 @@ class AsyncLink(LoopOwner, SlotPool):
             if self.on_abandoned is not None:
                 self.on_abandoned(slot, error)
         elif slot.streaming:
-            if slot.future.done():  # the caller has been woken, and is not waiting again
+            if slot.future.done():  # an earlier answer used it up; the error needs a new one
                 slot.future = self.loop.create_future()
             slot.future.set_exception(error)
             slot.future.exception()  # mark as retrieved: the caller checks it later
@@ -230,9 +243,9 @@ class AsyncLink(LoopOwner, SlotPool):
 
     def _out_of_time(self, slot: CallSlot) -> None:
         """Fail the slot's call with a timeout that names the latest problem."""
-        trouble = slot.trouble or self.search.trouble
+        trouble = slot.trouble or self.search.trouble  # the call's own refusals come first
         if not self._is_ready or self._liveness.is_probing:  # no leader is known to be alive
-            self.nodes.is_suspect = True
+            self.nodes.is_suspect = True  # this shard may have been removed or restored
         if self._connection is None and self._dialled and not trouble.problem:
             trouble.problem = f"{self._dialled}: timed out"
         self.end(slot, trouble.out_of_time(slot.exchange))
@@ -245,7 +258,7 @@ class AsyncLink(LoopOwner, SlotPool):
         The low bits of a request id are the number of the call's slot. Refusals are handled
         together after the last frame.
         """
-        self._write_now = not self._outgoing
+        self._write_now = not self._outgoing  # the next frame need not wait, unless others do
         in_flight = self.in_flight
         search = self.search
         refused: list[tuple[CallSlot, Refusal]] | None = None
@@ -272,13 +285,13 @@ class AsyncLink(LoopOwner, SlotPool):
                 refused.append((slot, refusal))
                 continue
             if not search.is_healthy and kind != _ERROR:
-                search.answered()
+                search.answered()  # the outage is over
             if slot.streaming or not slot.exchange.unanswered:
                 self._answered(slot)
-            elif kind != _ERROR and slot.session.has_unsent:  # the reply has made room
+            elif kind != _ERROR and slot.session.has_unsent:  # the reply has made room to send more
                 self.send(slot)
         if has_frame_for_call:
-            self._liveness.hurry()
+            self._liveness.hurry()  # probe after the usual quiet period again
         if refused is not None:
             self._handle_refusals(refused)
 
@@ -290,11 +303,15 @@ class AsyncLink(LoopOwner, SlotPool):
         if future is None:
             if self.on_abandoned is not None:
                 self.on_abandoned(slot, None)
-        elif not future.done():  # a cancelled call finds the answer in `abandon`
+        elif not future.done():  # if it was just cancelled, CancelledCalls finds the answer
             future.set_result(slot)
 
     def _handle_refusals(self, refused: list[tuple[CallSlot, Refusal]]) -> None:
-        """Retry refused requests on this node or another, or fail them if the refusal is final."""
+        """Retry refused requests, or fail them if the refusal is final.
+
+        A code in RETRY_HERE, such as BUSY, is retried at the same node. A code in RETRY_ELSEWHERE,
+        such as NOT_LEADER, starts a search for the leader, unless the client follows no redirects.
+        """
         if self._connection is None:
             return
         address = self._connection.address
@@ -305,7 +322,8 @@ class AsyncLink(LoopOwner, SlotPool):
             if slot.future is None and slot.request is None:
                 self.discard(slot)  # cancelled, so it is not retried
                 continue
-            if code in RETRY_HERE and not self._half_close:  # other calls are not affected
+            # Retry only this call. A half-closed connection cannot send, and is replaced below.
+            if code in RETRY_HERE and not self._half_close:
                 self._retry_later(slot, address, refusal)
                 continue
             search.refused(address, refusal)
@@ -336,8 +354,9 @@ class AsyncLink(LoopOwner, SlotPool):
     def _has_time(self, slot: CallSlot, now: float) -> bool:
         """Return whether the slot's request is still worth sending at the time `now`.
 
-        It is if an answer can arrive before the deadline, or if the outcome is unknown anyway.
-        Otherwise the call should time out as certainly not executed.
+        A request that is sent just before its deadline times out with an unknown outcome. It is
+        better left unsent, so that the error can say that it was not executed. If its outcome is
+        unknown already, sending it does no harm.
         """
         assert self._connection is not None
         timeouts = self.nodes.timeouts
@@ -358,7 +377,7 @@ class AsyncLink(LoopOwner, SlotPool):
         All calls are sent again, so each gets CANCELLED or its stored reply, and no message is
         lost. This does nothing while the link is searching for the leader."""
         if self._is_ready:
-            self.search.target = self.address
+            self.search.target = self.address  # dial the same node
             self._drop()
             self._start_search()
 
@@ -395,7 +414,8 @@ class AsyncLink(LoopOwner, SlotPool):
             self._send_all(self._connection)
 
     def _send_all(self, connection: AsyncConnection) -> None:
-        """Mark the link as ready, and send every call in flight that still has time."""
+        """Mark the link as ready, and send every call in flight that has enough time left for an
+        answer. Streaming callers are woken, so that they can send more."""
         self._is_ready = True
         now = clock()
         for slot in list(self.in_flight.values()):
@@ -409,10 +429,14 @@ class AsyncLink(LoopOwner, SlotPool):
             connection.write_end()
 
     async def _ask_other_shard(self, outage_s: float) -> None:
-        """Read the map from another shard if that is due after an outage of `outage_s`, and then
-        reroute the calls whose names have moved (core/shardsearch.py)."""
+        """Check whether the calls in flight now belong to another shard, and reroute those that do.
+
+        `outage_s` is how long this link's shard has not answered. If that is long enough, the map
+        of shards is first read from a node of another shard.
+        """
         shards = self.search.shards
         if address := shards.informant(outage_s, clock()):
+            # The limit covers both opening a connection and the read.
             limit_s = max(DIAL_S_MIN, 2 * ROUND_TRIPS * self.nodes.timeouts.round_trip_s(address))
             with contextlib.suppress(NoAnswerError, RefusedError, MalformedError):
                 endpoint = self.nodes.endpoint.only(address)
@@ -421,7 +445,8 @@ class AsyncLink(LoopOwner, SlotPool):
         self._reroute()
 
     def _reroute(self) -> None:
-        """Answer with MOVED the calls that the map of shards assigns to another shard.
+        """End the calls that the map of shards assigns to another shard, as if this shard had
+        answered MOVED. Their callers then send them to the new owner.
 
         If this link's shard is gone for good, the calls with an unknown outcome fail too. Thousands
         of calls may be waiting, so the same map is applied only once a second.
@@ -439,6 +464,7 @@ class AsyncLink(LoopOwner, SlotPool):
         slots_by_exchange = {slot.exchange: slot for slot in self.in_flight.values()}
         for exchange in shards.leaving(list(slots_by_exchange)):
             slot = slots_by_exchange[exchange]
+            # `leave` either returns MOVED as an error, or stores it as the exchange's answer.
             if refusal := exchange.leave(self.nodes.shard):
                 self.end(slot, permanent_error(exchange, refusal.code, refusal.text, leader=None))
             else:
@@ -466,15 +492,15 @@ class AsyncLink(LoopOwner, SlotPool):
         try:
             connection = await dial(self.nodes.endpoint, math.inf, race)
             wrong_node_error = None
-            if search.shards.wants_map(connection):
+            if search.shards.wants_map(connection):  # a shard's node: read the map of shards first
                 read = Read(Kind.READ, LOCAL_MAP, Kind.READ_REPLY, PROBE_ID)
                 await ask_on(connection, read, max(dial_s, ROUND_TRIPS * connection.round_trip_s))
                 wrong_node_error = search.shards.take_map(connection, read.answer)
             if wrong_node_error is None:
-                wrong_node_error = search.stranger(connection)
+                wrong_node_error = search.stranger(connection)  # None if it is in our cluster
         except (OSError, FrameError, MalformedError) as error:
-            race.retry_first()
-            if refused := search.locked_out(race.address, error, dial_s):
+            race.retry_first()  # if another address had won the race, dial the first one next
+            if refused := search.locked_out(race.address, error, dial_s):  # a useless credential
                 self._refuse_all(refused)
                 return
             deadlines = [slot.deadline for slot in self.in_flight.values()]
@@ -502,9 +528,9 @@ class AsyncLink(LoopOwner, SlotPool):
         self.search.arrived(connection, now)
         self._connection = connection
         self._write_now = True
-        self.nodes.grant = connection.grant
+        self.nodes.grant = connection.grant  # the rights that the node gave to the token
         self._liveness.connected(connection.address, now)
-        if self._liveness.needs_refresh(now):
+        if self._liveness.needs_refresh(now):  # the regular probe, which lists the members, is due
             self._probe(now)
         connection.subscribe(self._on_frames, self._on_lost)
 
@@ -523,10 +549,11 @@ class AsyncLink(LoopOwner, SlotPool):
             self._pause_s = self.search.failed(address, error, clock(), dialled=False)
             self._start_search()
         elif not self._half_close:
-            self.nodes.left(address, clock())
+            self.nodes.left(address, clock())  # the next call tries the other nodes first
 
     def _drop(self) -> None:
-        """Close the connection. Requests sent on it may or may not have been executed."""
+        """Close the connection, and mark the calls in flight to be sent again. The requests that
+        were sent on it may or may not have been executed."""
         assert self._connection is not None
         self._connection.close()
         self._connection = None
@@ -554,7 +581,9 @@ class AsyncLink(LoopOwner, SlotPool):
 
     def forget_sent(self, slot: CallSlot) -> None:
         """Mark the slot's requests to be sent again."""
-        if slot.waits:  # a session does not age while its request waits at a live node
+        # A session cannot expire while its request waits at a live node. So the time limit for
+        # retries counts from the last probe that the node answered.
+        if slot.waits:
             slot.session.heard(self._liveness.received_until)
         slot.exchange.connection_lost()
         slot.trouble = None
@@ -564,6 +593,7 @@ class AsyncLink(LoopOwner, SlotPool):
         if self.process != this_process():
             return
         self.is_closed = True
+        # Fail the calls that are still waiting for their turn: the program's, and the library's.
         self.lanes.close_for_program()
         self.lanes.internal.close()
         if self._search_task is not None:
@@ -594,15 +624,16 @@ class AsyncLink(LoopOwner, SlotPool):
     # --- the timer
 
     def _schedule_check(self, now: float) -> None:
-        """Set the timer after a call began to wait or the link connected. If the link was idle, the
-        node's silence counts from now."""
+        """Set the timer for the next deadline or the next check of the node, whichever is first.
+        This is called when a call begins to wait, and when the link has connected."""
         if self._timer is None:  # the link was idle
-            if self._is_ready and self._liveness.is_stale(now):  # `begin` connects again
+            # After a long idle time, the node may be gone. `begin` then dials it again.
+            if self._is_ready and self._liveness.is_stale(now):
                 self.search.target = self.address
                 self._drop()
-            self._liveness.heard(now)
-        self._liveness.hurry()
-        self._set_timer(now, min(self._due, now + self._quiet_s))
+            self._liveness.heard(now)  # the idle time does not count as the node's silence
+        self._liveness.hurry()  # probe after the usual quiet period again
+        self._set_timer(now, min(self._earliest_deadline, now + self._quiet_s))
 
     def _set_timer(self, now: float, at: float) -> None:
         if self._timer is not None:
@@ -616,11 +647,12 @@ class AsyncLink(LoopOwner, SlotPool):
         now = clock()
         self._timer = None
         self._timer_at = math.inf
-        if now >= self._due:
+        if now >= self._earliest_deadline:
             self._end_overdue(now)
         if self._is_ready and self._liveness.needs_refresh(now):
             self._probe(now)
-        # Calls may give up too early to find a node silent, so their requests are still watched.
+        # Calls may time out before the node counts as silent. So keep checking it as long as
+        # something was written after its last frame, even if no call is left.
         is_reply_expected = self._is_ready and not self._write_now
         if self.in_flight or is_reply_expected:
             check_at = math.inf
@@ -629,9 +661,11 @@ class AsyncLink(LoopOwner, SlotPool):
                     check_at = self._check_node(now)
                 except TimeoutError as error:
                     self._on_lost(error)
-            self._set_timer(now, min(self._due, check_at, now + QUIET_S_MAX))
+            self._set_timer(now, min(self._earliest_deadline, check_at, now + QUIET_S_MAX))
         elif self.has_moved_calls and self._connection is not None:
-            self._drop()  # or the node would count the moved calls as in flight for ever
+            # Cancelled calls were ended on a second connection (cancelled.py). The node counts them
+            # as in flight on this one until it is closed.
+            self._drop()
 
     def _check_node(self, now: float) -> float:
         """Probe the node if it has been quiet for too long, and return when to check again. Raises
@@ -644,14 +678,19 @@ class AsyncLink(LoopOwner, SlotPool):
         return self._liveness.check(now)
 
     def _probe(self, now: float) -> None:
+        """Send a probe. Its reply will prove that the node has received all earlier requests, so
+        those are flushed first."""
         assert self._connection is not None
-        self.flush()  # the probe follows all that was sent
+        self.flush()
         self._connection.write(self._liveness.probe)
         self._liveness.probed(now, session_clock())
 
     def _probe_answered(self, kind: int, body: bytes) -> None:
+        """Process the reply to a probe."""
         now = clock()
-        if now >= self._timer_at:  # other tasks have held up the event loop
+        # If the timer is overdue, other tasks have held up the event loop. The reply may then have
+        # been waiting, and does not show the real round trip.
+        if now >= self._timer_at:
             self._liveness.drop_sample()
         self._liveness.replied(kind, body, now)
 
@@ -662,4 +701,4 @@ class AsyncLink(LoopOwner, SlotPool):
             if now >= slot.deadline + extra_s:
                 self._out_of_time(slot)
         deadlines = [slot.deadline for slot in self.in_flight.values()]
-        self._due = extra_s + min(deadlines, default=math.inf)
+        self._earliest_deadline = extra_s + min(deadlines, default=math.inf)

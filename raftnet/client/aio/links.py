@@ -1,6 +1,7 @@
 """Links: a client's link to each shard on one event loop, and its background work on them.
 
-A *link* is the shared connection to one shard's leader (link.py). An *internal* command is one that
+A *link* is the shared connection to one shard's leader (link.py), and a Nodes object stands for a
+shard. A Command is a write, and a Question is a read or a pause. An *internal* command is one that
 the library sends on its own, for example to extend a lease or to return messages.
 """
 
@@ -38,7 +39,7 @@ class Links:
 
     def __init__(self, client_state: ClientState, nodes: Nodes, give_up_s: float) -> None:
         self._client_state = client_state
-        self._give_up_s = give_up_s
+        self._internal_limit_s = give_up_s
         self._tasks: set[asyncio.Task[Any]] = set()
         self.by_nodes: dict[Nodes, AsyncLink] = {}
         self.cancelled: dict[AsyncLink, CancelledCalls] = {}
@@ -65,18 +66,21 @@ class Links:
     # --- internal commands
 
     async def run_internal(self, command: Command, limit_s: float | None = None) -> Any:
-        """Run a command at its shard and return its result. `end_calls` does not interrupt it."""
+        """Run an internal command at the shard that owns it, and return its result. Unlike the
+        program's calls, it continues while the client is closing."""
         if limit_s is None:
-            limit_s = self._give_up_s
+            limit_s = self._internal_limit_s
+        # The router yields the command, and any reads that are needed to find its shard.
         router = Router(CallerState(self._client_state), limit_s, limit_s)
         return await follow(
             router.send(command), lambda request: self._run(request, limit_s + request.wait_s)
         )
 
     async def run_extension(self, command: Command, lease_s: float) -> Any:
-        """Run a command that extends leases. It tries for as long as they may last, because the
-        client's time limit may be too short to notice that a node is unreachable."""
-        return await self.run_internal(command, max(lease_s, self._give_up_s))
+        """Run a command that extends leases of `lease_s`, and keep trying for at least that long.
+        The client's own time limit may end before it has noticed an unreachable node and tried
+        another."""
+        return await self.run_internal(command, max(lease_s, self._internal_limit_s))
 
     async def _run(self, request: Command | Question, limit_s: float) -> Any:
         """Run one request of an internal command on the link of its shard."""
@@ -84,15 +88,16 @@ class Links:
             return await asyncio.sleep(request.wait_s)
         self.home.check_owner()  # a forked child that runs its parent's loop renews nothing
         link = self.at(request.nodes or self.home.nodes)
-        turns = link.lanes.internal
+        turns = link.lanes.internal  # limits the internal calls in flight
         if not turns.take(1):
             limit_s -= await link.wait_for_turn(turns, limit_s)
+        # A slot holds the state of one call on the link, including its session.
         slot = link.take(writes=isinstance(request, Command), turns=turns)
         link.internal.add(slot.number)
         try:
             if isinstance(request, Question):
                 read: Any = Read(request.kind, request.body, request.reply_kind, slot.next_id())
-                read.about = request.about
+                read.about = request.about  # the name or slot that decides its shard
                 await link.begin(slot, read, limit_s)
                 result = request.read(CallerState(self._client_state), read.answer)
             else:
@@ -103,7 +108,7 @@ class Links:
             # If the cluster has no room for a new session, the previous one can run the request.
             can_fall_back = isinstance(error, RefusedError) and fallback_of(slot.session)
             link.internal.discard(slot.number)
-            link.discard(slot)
+            link.discard(slot)  # if it can fall back, this gives the slot the previous session
             if can_fall_back:
                 return await self._run(request, limit_s)
             raise
@@ -112,8 +117,8 @@ class Links:
         return result
 
     def run_in_background(self, operation: Command | Steps) -> asyncio.Task[None]:
-        """Run commands in their own task, each for at most END_S, even if the caller is
-        cancelled."""
+        """Run commands in a task of their own, which continues if the caller is cancelled. Each
+        command may take END_S, and errors are ignored."""
         return self.start(self.run_quietly(operation))
 
     async def run_quietly(self, operation: Command | Steps) -> None:
@@ -124,8 +129,11 @@ class Links:
     # --- closing
 
     async def settle(self) -> None:
-        """End all parked calls (cancelled.py) now, and wait until their messages are returned and
-        all background tasks have ended."""
+        """Finish the background work before the client closes.
+
+        Cancelled dequeues and leases stay in flight for a while, *parked* (cancelled.py). End them
+        now, and wait until their messages are returned and all background tasks have ended.
+        """
         await asyncio.sleep(0)  # let ending consumer loops return their messages
         while self._tasks or any(cancelled.parked for cancelled in self.cancelled.values()):
             for cancelled in list(self.cancelled.values()):
@@ -136,7 +144,8 @@ class Links:
                 await asyncio.sleep(0.001)  # a parked call's answer is on the way
 
     def close(self) -> None:
-        """Cancel the remaining work, which reports any messages that may be lost."""
+        """Cancel the background tasks, and close all links. A task that was returning messages then
+        reports that they may be lost."""
         self._is_closed = True
         for task in self._tasks:
             task.cancel()

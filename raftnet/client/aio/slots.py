@@ -1,7 +1,9 @@
-"""CallSlot: the state of one call on the shared connection. SlotPool reuses the slots.
+"""CallSlot: the state of one call on the shared connection, the *link*. SlotPool reuses the slots.
 
 These slots are unrelated to the slots into which a sharded store divides its names. Each has its
-own session, which the cluster uses to execute a retried command only once.
+own session, which the cluster uses to execute a retried command only once. A session's
+`acknowledged` is the number of its last answered command, or 0 before the first answer. A *turn* is
+a call's share of the limit on calls in flight (turns.py).
 """
 
 import asyncio
@@ -54,11 +56,12 @@ class CallSlot:
     def __init__(self, number: int, nodes: Nodes) -> None:
         self.number = number
         self.nodes = nodes
+        # Every request id has the slot's number in its low bits, so a reply leads to its slot.
         self.ids = itertools.count(number, SLOTS_MAX)
         self.session: ClientSession = new_session(nodes.shard, self.ids)
         self.used = session_clock()  # when the session was last used
         self.written = self.used  # when its latest write began
-        self.exchange: Exchange = self.session
+        self.exchange: Exchange = self.session  # what the call sends: the session, or a Read
         self.request: Command | None = None  # the command in flight
         self.future: asyncio.Future[CallSlot] | None = None
         self.deadline = 0.0
@@ -119,7 +122,9 @@ class SlotPool:
         slot.weight = weight
         if writes:
             now = session_clock()
-            # Replace a session that has paused (core/replacement.py), or was never answered.
+            # After a pause, this process may be one of several restored copies, which must not
+            # share a session (core/replacement.py). A session that was never answered is replaced
+            # too.
             if now - slot.written >= PAUSE_S or not slot.session.acknowledged:
                 slot.session = session_after(
                     slot.session, now - slot.used, self.nodes.shard, slot.ids
@@ -138,8 +143,11 @@ class SlotPool:
             turns.release(slot.weight)
 
     def discard(self, slot: CallSlot) -> None:
-        """Free a slot whose session may still get answers, by replacing the session. If the
-        cluster had no room for that session, the next call continues the previous one."""
+        """Free a slot whose session may still get answers, and give the slot another session.
+
+        That is usually a new one. But if the cluster had no room for the discarded session, it is
+        the slot's previous session.
+        """
         fallback = fallback_of(slot.session)
         if fallback is None:
             slot.new_session()
@@ -148,7 +156,8 @@ class SlotPool:
         self.give_back(slot)
 
     def free_after_error(self, slot: CallSlot) -> None:
-        """Free the slot of a failed call. Its session is kept if the error was the answer."""
+        """Free the slot of a failed call. Its session is replaced if a request is still unanswered,
+        and kept if the error came from a reply."""
         if slot.session.unanswered:
             self.discard(slot)
         else:

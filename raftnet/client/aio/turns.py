@@ -35,7 +35,8 @@ class Turns:
         self._is_closed = False
 
     def take(self, weight: int) -> bool:
-        """Take a turn if the call need not wait, and return whether it did."""
+        """Take a turn, unless the limit is reached or earlier calls are waiting. Returns whether
+        the turn was taken."""
         if self._room <= 0 or self._waiting_tasks:
             return False
         self._room -= weight
@@ -105,6 +106,7 @@ class Lanes:
         self.internal = Turns(CALLS_MAX)  # the library's own commands, such as renewals
 
     def close_for_program(self) -> None:
-        """Fail the program's calls that wait for a turn."""
+        """Fail the program's calls that wait for a turn, because the client is closing. The
+        library's `internal` calls may still run."""
         for turns in self.reads, self.writes, self.settling, self.waits:
             turns.close()
