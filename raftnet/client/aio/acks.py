@@ -1,8 +1,13 @@
 """AsyncAcks: the I/O of an AckPipeline (calls/acks.py) for an AsyncClient.
 
-A consume() loop sends its acknowledgements without waiting for the replies. While replies are
-missing, a separate *reader* task holds the CallSlot (slots.py), so cancelling the loop affects
-nothing that was sent. Frames are written at once, because the next job may block the event loop.
+A consume() loop sends its acknowledgements without waiting for the replies. One is *unconfirmed*
+until its reply arrives. The base class keeps the new ones in `_unsent`, and in `_moved` those that
+were refused because their queue has moved to another shard.
+
+They are sent in the session of a *slot* (CallSlot, slots.py), on the *link*, the client's shared
+connection. While replies are missing, a separate *reader* task holds the slot, so cancelling the
+loop affects nothing that was sent. Frames are written at once, because the next job may block the
+event loop.
 """
 
 import asyncio
@@ -37,10 +42,11 @@ class AsyncAcks(AckPipeline):
         self._resumes: Resumes | None = None  # of the latest `confirm`
 
     def is_usable(self) -> bool:
-        """Return whether the caller may use the pipeline; never after the client was closed."""
+        """Return whether the caller may use the pipeline. Beyond the base class's conditions, the
+        client must not have been closed, and the event loop must be the same."""
         return (
             super().is_usable()
-            and self._client._links is self._links
+            and self._client._links is self._links  # closing the client drops its links
             and self._link.loop is asyncio.get_running_loop()
         )
 
@@ -59,13 +65,13 @@ class AsyncAcks(AckPipeline):
         """Wait for all acknowledgements. If a `lease` command is given, send it after them and
         return its result; otherwise return None.
 
-        After a timeout, `resumes` decides whether to keep trying. If the caller is cancelled or
-        fails, the messages that the lease gets are returned to their queue.
+        After a timeout, the function `resumes` decides whether to keep trying. If the caller is
+        cancelled or fails, the messages that the lease gets are returned to their queue.
         """
         self._resumes = resumes
         if not self and lease is None:  # `not self`: nothing is unconfirmed
             return None
-        replies: list[Reply] = []
+        replies: list[Reply] = []  # receives the lease's reply
         reader = self._send(lease, replies)
         try:
             await asyncio.wait([reader])
@@ -81,12 +87,13 @@ class AsyncAcks(AckPipeline):
             raise
         if lease is None:
             return None
-        if is_moved(replies[0]):
+        if is_moved(replies[0]):  # the queue is on another shard, so send the lease there
             return await self._client._send(lease)
         return result_of(lease, replies[0])
 
     async def finish(self, limit_s: float = math.inf) -> None:
-        """Wait for all acknowledgements, for `limit_s` or the client's time limit at most."""
+        """Wait for all acknowledgements, for `limit_s` or the client's time limit at most. Those
+        that remain unconfirmed are reported in a warning."""
         timeout_s = None
         if limit_s != math.inf:
             timeout_s = limit_s
@@ -99,7 +106,8 @@ class AsyncAcks(AckPipeline):
             self._give_up(error)
 
     async def _settle(self) -> None:
-        """Wait for all acknowledgements before the task's next call, which fails if they do."""
+        """Wait for all acknowledgements before the task's next call. If that times out, raise
+        NoAnswerError for that call. Other errors are ignored."""
         try:
             await self.confirm()
         except RaftnetError as error:
@@ -123,16 +131,18 @@ class AsyncAcks(AckPipeline):
         if self._taken is None:
             self._link = self._links.at(self._shard())
             slot = self._link.take(writes=True)
-            self._link.internal.add(slot.number)
+            self._link.internal.add(slot.number)  # closing the client does not interrupt it
             reader = self._links.start(self._read_all(slot))
             self._taken = slot, reader
 
         link = self._link
         limit_s = self._client._timeout_s
-        if slot.session.next_sequence == 1:  # after the link's own MOVED, sequences start again
+        # If the link has found that the queue moved, it has answered all commands with MOVED and
+        # restarted the session at 1. Read those replies before their numbers are used again.
+        if slot.session.next_sequence == 1:
             self._read(slot.session)
         self._submit(slot.session, lease, replies)
-        if slot.number in link.in_flight:
+        if slot.number in link.in_flight:  # earlier acknowledgements are still unanswered
             slot.deadline = clock() + limit_s
             link.send(slot)
         elif slot.session.unanswered and not _has_failed(slot):
@@ -152,6 +162,7 @@ class AsyncAcks(AckPipeline):
                     try:
                         await slot.future
                     except NoAnswerError as error:
+                        # Retry if `_resumes` allows it; otherwise this raises the error.
                         self._link.resume(slot, error, self._client._timeout_s, self._resumes)
                 self._read(session)
                 if not self._moved:
@@ -178,7 +189,7 @@ class AsyncAcks(AckPipeline):
             self._link.discard(slot)
             self._forget_session()
         if not self:  # nothing is unconfirmed
-            self._unregister()
+            self._unregister()  # the task's later calls need not wait for this pipeline
 
 
 def _has_failed(slot: CallSlot) -> bool:

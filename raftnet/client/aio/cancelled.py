@@ -1,15 +1,18 @@
 """CancelledCalls: keeps cancelled calls from losing messages.
 
 A cancelled dequeue or lease stays in flight and is *parked* for PARK_S. The next call for the same
-messages *adopts* it, so a loop with a timeout around each dequeue keeps its place and sends
-nothing. If no such call comes, the wait is ended and any messages go back to their queue.
+messages *adopts* it, and gets its answer. So a loop with a timeout around each dequeue keeps its
+place among the waiting consumers, and sends nothing. If no such call comes, the wait at the node is
+ended, and any messages go back to their queue.
 
 To end a wait, its request is sent again on a second connection, which is then half-closed. The node
 cancels the request or returns the stored reply (protocol.md, Connections). No reply is lost, other
 calls continue, and nodes of every version support this.
 
-Each call is held in a CallSlot (slots.py). A cancelled call's slot has no `future`. It keeps its
-`request` only if that request takes messages.
+Each call holds a *slot* (CallSlot, slots.py) on the *link*, the client's shared connection.
+`link.give_back` frees a slot, and `link.discard` also abandons the slot's session. A cancelled
+call's slot has no `future`. It keeps its `request` only if that takes messages. An outcome is
+`known` if the request was certainly not executed.
 """
 
 import asyncio
@@ -36,7 +39,8 @@ class _Parked(NamedTuple):
 
 
 class CancelledCalls:
-    """The cancelled calls of one link. `start` and `run_internal` are those of its Links."""
+    """The cancelled calls of one link. `start` runs a coroutine as a background task, and
+    `run_internal` sends a command on behalf of the library."""
 
     def __init__(
         self,
@@ -72,17 +76,18 @@ class CancelledCalls:
         session = slot.session
         assert request is not None
         if not returns.takes(request.command):
-            slot.request = None  # it takes no messages; it may still be executed, as documented
+            slot.request = None  # nothing to return; it may still be executed, as documented
         if not session.unanswered:
             self._on_abandoned(slot, error=None)
         elif session.known:  # it was never sent, or always refused
             self._link.discard(slot)
-        elif slot.request is not None:
+        elif slot.request is not None:  # a dequeue or lease that is in flight
             self._park(slot)
         elif slot.number not in self._link.in_flight:  # it failed just after it was cancelled
             self._link.discard(slot)
 
     def _park(self, slot: CallSlot) -> None:
+        """Keep the slot's call for `park_s`, during which another call may adopt it."""
         self.parked[slot.number] = _Parked(slot, clock() + self.park_s)
         if self._timer is None:
             self._timer = self._link.loop.call_later(self.park_s, self._on_timer)
@@ -97,6 +102,7 @@ class CancelledCalls:
 
         The parked call must have its answer already, or be a wait that ends within `limit_s`.
         """
+        # Requests are compared by `marked`, the part that stays the same when a call is repeated.
         if request.marked is None or not returns.takes(request.command):
             return None
         now = clock()
@@ -133,12 +139,15 @@ class CancelledCalls:
         elif not _messages_in(slot) or slot.request is None:
             self.parked.pop(slot.number, None)
             self._link.give_back(slot)
-        elif not self._hand_over(slot):
+        elif not self._hand_over(slot):  # no other call is waiting for these messages
             self._park(slot)
 
     def _hand_over(self, slot: CallSlot) -> bool:
-        """Pass the slot's messages to a call that waits for the same kind of messages, and park
-        that call's own request instead. Returns whether there was such a call."""
+        """Give the messages in a cancelled call's reply to another call that waits for the same
+        kind of messages. Returns whether there was such a call.
+
+        That call's own request is still in flight and no longer needed, so it is parked.
+        """
         assert slot.request is not None
         for other in self._link.in_flight.values():
             future = other.future
@@ -185,12 +194,12 @@ class CancelledCalls:
         again on a half-closed second connection."""
         link = self._link
         second_link = AsyncLink(link.nodes, half_close=True)
-        second_link.search.target = link.address or None
-        link.has_moved_calls = True
+        second_link.search.target = link.address or None  # dial the same node
+        link.has_moved_calls = True  # makes the link drop its connection once it is idle
         futures = []
         for slot in slots:
             link.in_flight.pop(slot.number, None)
-            link.forget_sent(slot)
+            link.forget_sent(slot)  # so that the request is sent again
             futures.append(second_link.begin(slot, slot.session, RESEND_S, waits=True))
         try:
             outcomes = await asyncio.gather(*futures, return_exceptions=True)
@@ -255,7 +264,12 @@ class CancelledCalls:
     # --- closing
 
     def end_calls(self) -> None:
-        """Fail the program's calls in flight. Dequeues and leases among them are parked."""
+        """Fail the program's calls in flight, because the client is closing. The library's own
+        (`internal`) calls continue.
+
+        A dequeue or lease that may have been executed is parked. Any messages that it takes then go
+        back to their queue, so its error can say that it had no effect (`known=True`).
+        """
         self._link.lanes.close_for_program()
         for slot in list(self._link.in_flight.values()):
             future = slot.future
@@ -267,7 +281,7 @@ class CancelledCalls:
             elif slot.request is not None and returns.takes(slot.request.command):
                 error = NoAnswerError("the client was closed during the call", known=True)
                 slot.future = None
-                self._park(slot)  # so any messages that it takes go back to their queue
+                self._park(slot)
             else:
                 error = NoAnswerError(
                     "the client was closed during the call; the request may have "
@@ -282,6 +296,7 @@ class CancelledCalls:
     def end_parking(self) -> None:
         """End all parked calls now, and each later one as soon as it is parked."""
         self.park_s = 0.0
+        # The time 0.0 is in the past, so all of them are due.
         self.parked = {slot.number: _Parked(slot, 0.0) for slot, _ in self.parked.values()}
         self.stop_timer()
         self._on_timer()

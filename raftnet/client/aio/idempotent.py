@@ -1,18 +1,22 @@
 """Idempotent commands: each runs alone in a named session, so that any process can send it again.
 
-Several processes may send the command at once. It is executed once and all get the same reply,
-because the reply is never acknowledged and the cluster keeps it until the session expires. The
-leader answers only the latest sender, so each sender repeats it every REPEAT_S until it is
-answered.
+Several processes may send the command at once, with the same session id. The cluster executes it
+once, and keeps the reply until the session expires, because no sender acknowledges it. So all get
+the same reply. The leader answers only the latest sender, so each sender repeats the command every
+REPEAT_S until it is answered.
 
-On a sharded store, the command runs in a *slot session*, which moves between shards together with
-the command's slot. A process that has not noticed the sharding yet still uses the *plain session*,
-at shard 1. So for TRANSITION_S, the other processes first send a command in the plain session that
-can only get MOVED. Then either the earlier reply is found, or no process can execute the command
-there any more. If shard 1 is down, commands for the names of other shards skip this step.
+On a sharded store, every name belongs to a *slot*, and the *map* says which shard owns each slot.
+Other shards answer MOVED. The command runs in a *slot session*, which moves between shards with its
+slot. But a process that has not noticed the sharding yet still uses the *plain session*, at shard
+1, so the command could run once in each session.
 
-Rules: a repeated command must be decoded like the first one, so IdempotentClient always uses the
-oldest form of a command, whichever forms the nodes support.
+To prevent that, for TRANSITION_S after the sharding, a sender first sends a dummy command in the
+plain session. If the real command was executed there, the sender gets its stored reply. Otherwise
+the dummy takes its sequence number, so that it can never be executed there. If shard 1 is down,
+commands for the names of other shards skip this step.
+
+A repeated command must be decoded like the first one. So IdempotentClient always uses the oldest
+*form* (encoding) of a command, even if the nodes support a newer one.
 """
 
 import asyncio
@@ -66,24 +70,29 @@ _ONLY_MOVED = Command(queuecommands.encode_ack([(0, MOVED_DELIVERY)]), lambda *_
 
 
 class _NamedSession(ClientSession):
-    """A session whose only command other processes may have sent, so a missing answer never proves
-    that it was not executed. A final refusal does, as nodes look for a stored reply first."""
+    """A session whose only command other processes may have sent too.
+
+    So even if this process has sent nothing, the command may have been executed. Only a final
+    refusal proves that it was not, because a node looks for a stored reply before it refuses.
+    """
 
     @property
     def known(self) -> bool:
         """Whether the command was certainly not executed for any sender."""
-        return self.dead
+        return self.dead  # set by a final refusal
 
     @property
     def resume(self) -> str | None:  # type: ignore[override]
-        """The resume token, or None if this process has not sent the command."""
-        if super().known:
+        """The resume token, or None if this process has not sent the command, or was always
+        refused."""
+        if super().known:  # no attempt of this process can have been executed
             return None
         return super().resume
 
 
 class FirstShard:
-    """Looks for earlier replies at shard 1, for names that other shards own.
+    """Limits the wait for shard 1, when a command for another shard looks for an earlier reply
+    there.
 
     Once a request has waited for shard 1 in vain, no other request waits for it until it has
     answered again.
@@ -99,7 +108,7 @@ class FirstShard:
         While shard 1 is down, one request at a time runs in the background, to notice when it is
         back. Raises RefusedError.
         """
-        if self._is_down and self._asking:
+        if self._is_down and self._asking:  # a request is running in the background already
             return None
         task = asyncio.create_task(send())
         self._asking.add(task)
@@ -144,7 +153,7 @@ async def send_idempotent(
     unknown. That error's `resume` is None if this call sent nothing.
     """
     routes = client._routes
-    subjects = subjects_of(command.command[OPERATION_AT:])
+    subjects = subjects_of(command.command[OPERATION_AT:])  # the names that decide its shard
     if routes.map is None and clock() >= routes.unsharded_until:
         await _read_map(client)
     if routes.map is None:
@@ -153,7 +162,7 @@ async def send_idempotent(
             return reply
         await _read_map(client)  # the cluster has just become a shard
 
-    slot = FIRST_SHARD
+    slot = FIRST_SHARD  # a number after the real slots, for commands that the first shard serves
     if subjects:
         slot = slot_of(subjects[0])
     if slot >= SLOTS:  # the command has no real slot, so it stays in the plain session
@@ -176,20 +185,23 @@ async def send_idempotent(
             if error.code != ErrorCode.SESSION_EXPIRED:
                 raise
 
+    # The slot session's id is the plain one, with its first bytes replaced to name the slot.
     session_of_slot = slot_session(slot, session[HOME_BYTES:])
     return await _send_to_owner(client, session_of_slot, command, only_asks, subjects)
 
 
 async def _read_map(client: AsyncClient) -> None:
-    """Read the map of shards. If there is none, the cluster counts as unsharded for LOOK_S."""
+    """Read the map of shards into the client's routes. If there is none, the client assumes for the
+    next LOOK_S that the cluster is unsharded."""
     routes = client._routes
     asked_at = clock()
     try:
         await client._route(client._router().find_map())
-    except NoAnswerError as error:  # another process may have sent the command
+    except NoAnswerError as error:
+        # The outcome is unknown, because another process may have sent the command.
         raise NoAnswerError(str(error), known=False, problem=error.problem) from None
     except RefusedError as error:
-        if not is_too_old(error):
+        if not is_too_old(error):  # nodes that are too old for shards have no map
             raise
     routes.unsharded_until = asked_at + LOOK_S
 
@@ -217,7 +229,7 @@ async def _send_to_owner(
             raise NoAnswerError(
                 f"the request timed out (outcome unknown): {error.problem}",
                 known=False,
-                resume=f"{session.hex()}:1",
+                resume=f"{session.hex()}:1",  # the session's only command has the number 1
                 problem=error.problem,
             ) from None
 
@@ -230,15 +242,18 @@ async def _send(
     only_asks: bool,
     earlier_wait_s: float = 0.0,
 ) -> Reply:
-    """Send the command to one shard, repeat it every REPEAT_S, and return the reply.
+    """Send the command to the shard `nodes`, repeat it every REPEAT_S, and return the reply.
 
-    An earlier command of the session may still be waiting at the node, for at most
-    `earlier_wait_s`.
+    With `only_asks`, it is not executed unless the cluster knows the session. Another process may
+    have sent a command in this session that waits for messages. `earlier_wait_s` is the length of
+    that wait, and extends the time limit.
     """
     link = client._for_this_loop.at(nodes)
     wait_s = max(command.wait_s, earlier_wait_s)
+    # Borrow a CallSlot, the state of one call on the connection, and give it the named session. Its
+    # own session is restored below, or the next call would have to open a new one.
     slot = link.take()
-    own_session = slot.session  # restored below, or the next call would open a new session
+    own_session = slot.session
     slot.session = _NamedSession(session, next_sequence=1, request_ids=slot.ids, late=only_asks)
     slot.session.submit(command.command)
     future = link.begin(slot, slot.session, wait_s + client.timeout_s, waits=wait_s > 0)
@@ -265,9 +280,11 @@ class _OldestForms(ClientState):
 
 
 class IdempotentClient(AsyncClient):
-    """A client that runs one command, through `perform`. It has the methods of `client` and reads
-    through it. A call that needs several commands, or a connection, raises MalformedError before
-    anything is done."""
+    """A client that sends at most one command, by passing it to the function `perform`.
+
+    It has the methods of an AsyncClient, and passes reads on to `client`. A call that needs several
+    commands, or a connection of its own, raises MalformedError before anything is done.
+    """
 
     def __init__(
         self, client: AsyncClient, perform: Callable[[Command[Any]], Awaitable[Any]]
@@ -283,7 +300,8 @@ class IdempotentClient(AsyncClient):
         self._client_state = _OldestForms(client._nodes)
         self._routes = client._routes
         self._client_state.routes = client._routes
-        self._client_state.client = client._client_state.client  # acknowledges the messages
+        # Leased messages are later acknowledged through the real client.
+        self._client_state.client = client._client_state.client
         self._own = CallerState(self._client_state)
 
     def queue(self, name: str = "default") -> "IdempotentQueue":
@@ -292,11 +310,13 @@ class IdempotentClient(AsyncClient):
 
     @property
     def _caller(self) -> CallerState:  # type: ignore[override]
+        """The state of the calling task. This client has only one caller."""
         return self._own
 
     @property
     def _for_this_loop(self) -> Links:
-        """Raise MalformedError: a call that needs a link of its own takes several requests."""
+        """Raise MalformedError. In an AsyncClient, this returns the connections. Only calls that
+        take several requests, such as streams, use them directly."""
         raise _refusal("this operation")
 
     async def _ask(self, question: Question[Any]) -> Any:
@@ -329,8 +349,11 @@ def _refused(operation: str) -> Any:
 
 
 class IdempotentQueue(AsyncQueue):
-    """A queue of an IdempotentClient. A wait is a single command: it ends after at most
-    dequeues.WAIT_PIECE_S, or when the process that sent it last exits."""
+    """A queue of an IdempotentClient.
+
+    A wait for messages must be a single command here. So it ends after at most
+    dequeues.WAIT_PIECE_S, or earlier if the process that last sent the command exits.
+    """
 
     async def dequeue(  # type: ignore[override]
         self, wait_s: Time = 0.0, lease_s: Time | None = None

@@ -1,14 +1,17 @@
 """AsyncRunner: runs the operations of calls/ for an AsyncClient.
 
 An *operation* is a Command (a write, sent in a session), a Question (a read), or a generator that
-yields them and receives their results. All calls to a shard share one AsyncLink, and each holds a
-CallSlot until it is answered. A cancelled call leaves its slot to CancelledCalls, where the next
-call for the same messages may *adopt* it.
+yields them and receives their results. All calls to a shard share one connection, its *link*. Each
+call holds a *slot* (CallSlot) with a session until it is answered. A link limits its calls in
+flight, so a call may have to wait for its *turn*. A cancelled dequeue stays in flight, *parked*,
+and the next call for the same messages may *adopt* it (cancelled.py).
 
 A request goes to the client's *home*, the cluster that it was given, unless the store is sharded.
-Then it goes straight to the owner of its names, or through a Router (calls/routing.py) if that
-owner is unknown or answers MOVED. A command is *resumed* if it continues the session of an earlier
-request whose outcome is unknown (core/resume.py).
+Then it goes straight to the shard that owns its queue or key. If that owner is unknown or answers
+MOVED, a Router (calls/routing.py) finds it.
+
+A client can be created to *resume* an earlier request whose outcome is unknown. It then sends that
+command again in the earlier session (core/resume.py).
 """
 
 import asyncio
@@ -100,7 +103,7 @@ class AsyncRunner(ClientBase):
             try:
                 await self._finish_pipelines()
                 async with asyncio.timeout(min(limit_s, self._timeout_s)):
-                    await links.settle()
+                    await links.settle()  # return the messages of cancelled calls
                     closing = []
                     for link in list(links.by_nodes.values()):
                         closing += _end_sessions(link, limit_s)
@@ -110,7 +113,8 @@ class AsyncRunner(ClientBase):
                 await links.wait_closed()
 
     async def _finish_pipelines(self) -> None:
-        """Wait for the acknowledgements of consume() loops; only briefly after a cancellation."""
+        """Wait until the acknowledgements that consume() loops have sent are answered. If the
+        current task is being cancelled, wait for END_S at most."""
         if self._pipelines:
             task = asyncio.current_task()
             limit_s = math.inf
@@ -142,8 +146,8 @@ class AsyncRunner(ClientBase):
             )
         links = Links(self._client_state, self._nodes, self._timeout_s)
         self._links = links
-        self._nodes.awaited = links.home.awaited
-        self._pipelines.clear()  # they belong to the old loop
+        self._nodes.awaited = links.home.awaited  # describes what the calls are waiting for
+        self._pipelines.clear()  # the pending acknowledgements belong to the old loop
         return links
 
     @property
@@ -166,14 +170,15 @@ class AsyncRunner(ClientBase):
         return state
 
     async def _settle(self, data: bytes = b"", start: int = OPERATION_AT) -> None:
-        """Wait for this task's unfinished work, which must precede its next call.
+        """Wait for this task's unfinished streams and acknowledgements, which must be executed
+        before its next call.
 
-        `data[start:]` is that call's command, if it is given. Acknowledgements for another shard
-        than the command's are then not awaited.
+        `data[start:]` is that call's command, if it is given. On a sharded store, the command
+        cannot see the effect of acknowledgements on another shard, so it does not wait for those.
         """
         for settle in list(self._caller.unsettled):
             if self._routes.is_needed and self._is_apart(settle, data[start:]):
-                continue
+                continue  # these acknowledgements go to another shard
             await settle()
 
     def _precede_next_call(self, task: "asyncio.Task[None]") -> None:
@@ -220,14 +225,14 @@ class AsyncRunner(ClientBase):
     async def _send(self, request: Command) -> Any:
         """Run a command at its shard, in the session of a slot, and return its result."""
         links = self._for_this_loop
-        caller = self._caller
+        caller = self._caller  # its `newest` gets the fields of this command's resume token
         client_state = self._client_state
         command, _, wait_s, marked, nodes, resumes = request
         if nodes is not None:  # the request names its shard
             link = links.at(nodes)
         else:
             link = links.home
-            if caller.unsettled:
+            if caller.unsettled:  # the task's streams and acknowledgements go first
                 await self._settle(command)
             if self._routes.is_needed:  # the store is sharded
                 owner = self._routes.direct(command, OPERATION_AT)
@@ -244,7 +249,7 @@ class AsyncRunner(ClientBase):
             adopted = cancelled.adopt(request, limit_s)
         if adopted is not None:  # a cancelled call has already sent this request
             slot, future = adopted
-            session = slot.session
+            session = slot.session  # its last sequence number is that request's
             caller.newest = session.session, session.next_sequence - 1, marked, sent_at
         else:
             turns = link.lanes.writes  # each kind of call has its own limit (turns.py)
@@ -252,7 +257,7 @@ class AsyncRunner(ClientBase):
                 turns = link.lanes.waits
             elif command[OPERATION_AT] in SETTLING:
                 turns = link.lanes.settling
-            weight = 1 + len(command) // BYTES_PER_CALL
+            weight = 1 + len(command) // BYTES_PER_CALL  # a large command counts as several calls
             if not turns.take(weight):
                 caller.newest = None  # if it is cancelled now, there is nothing to resume
                 limit_s -= await link.wait_for_turn(turns, min(limit_s, self._timeout_s), weight)
@@ -272,11 +277,11 @@ class AsyncRunner(ClientBase):
                 try:
                     slot = await future  # may be the slot of a cancelled call
                     break
-                except NoAnswerError as error:
+                except NoAnswerError as error:  # retry if `resumes` allows it, or else raise
                     future = link.resume(slot, error, max(wait_s, 0.0) + self._timeout_s, resumes)
             result = result_of(request, slot.reply())
-        except MalformedError as error:
-            link.discard(slot)  # if the session were used again, it would acknowledge that reply
+        except MalformedError as error:  # the reply does not fit the command
+            link.discard(slot)  # the session's next request would let the cluster delete that reply
             if resumed is None:
                 raise
             raise client_state.keep_resumed(resumed, error) from error
@@ -291,7 +296,7 @@ class AsyncRunner(ClientBase):
             remaining = shortened(request, began=slot.deadline - self._timeout_s)
             return await self._route_command(remaining, error, was_resumed=resumed is not None)
         except BaseException:
-            cancelled.abandon(slot, future)
+            cancelled.abandon(slot, future)  # parks the call if it may have taken messages
             raise
         if wait_s > 0:  # the session was in use until now
             slot.used = session_clock()
@@ -304,8 +309,8 @@ class AsyncRunner(ClientBase):
         """Send a command through a Router to the shard that owns its names, and return its result.
 
         A command for several shards is split, and its parts run concurrently. `refusal` is the
-        MOVED that an earlier attempt got, and `was_resumed` says whether that attempt resumed a
-        request.
+        MOVED that an earlier attempt got. `was_resumed` says that this attempt was sent in the
+        session of a resumed request, and the command is then not split.
         """
         router = self._router(request.wait_s)
         if not was_resumed:
@@ -317,21 +322,24 @@ class AsyncRunner(ClientBase):
         return await self._route(router.command(request, refusal, was_resumed))
 
     async def _route(self, steps: Operation) -> Any:
-        """Run the steps of a Router. They end if the client is closed during a pause."""
+        """Run the requests and pauses with which a Router finds a shard, and return the result. If
+        the client is closed meanwhile, the next request raises NoAnswerError instead of being
+        sent."""
         links = self._for_this_loop
 
         def perform(request: Any) -> Any:
-            if self._links is not links:
-                raise NoAnswerError("the client was closed during the call", True)
+            if self._links is not links:  # closing the client drops its links
+                raise NoAnswerError("the client was closed during the call", known=True)
             return self._perform(request)
 
         return await follow(steps, perform)
 
     def _resume(self, link: AsyncLink, slot: CallSlot, marked: bytes) -> Resumed | None:
-        """Give the slot the session of the request that the client was told to resume.
+        """Give the slot the session of the earlier request that the client was told to resume.
 
-        Returns that request, or None if another call has taken it. Raises MalformedError if it is
-        not the command `marked`.
+        Returns that request, or None if another call has resumed it already. `marked` identifies
+        the command that is about to be sent. If the earlier request was a different one, this frees
+        the slot and raises MalformedError.
         """
         try:
             taken = self._client_state.take_resumed(marked, slot.ids)
@@ -344,8 +352,11 @@ class AsyncRunner(ClientBase):
         return resumed
 
     async def _ask(self, question: Question) -> Any:
-        """Run a Question and return its result. It is a watch, a pause, a read from the leader of a
-        shard, or a read from the node at its `address`."""
+        """Run a Question, and return the reply as decoded by its function `read`.
+
+        The question is a watch, a pause, a read from the node at its `address`, or else a read from
+        the leader of a shard.
+        """
         kind, body, reply_kind, read, address, of_leader, wait_s, shard, about, _ = question
         caller = self._caller
         limit_s = wait_s + self._timeout_s
@@ -367,12 +378,12 @@ class AsyncRunner(ClientBase):
             link = links.at(shard)
         else:
             link = links.home
-            if caller.unsettled:
+            if caller.unsettled:  # the task's streams and acknowledgements go first
                 if kind == _READ:
                     await self._settle(body, READ_AT)
                 else:
                     await self._settle()
-            if self._routes.is_needed and kind == _READ:
+            if self._routes.is_needed and kind == _READ:  # the store is sharded
                 owner = self._routes.direct(body, READ_AT)
                 if owner is None:
                     return await self._route(self._router(wait_s).question(question))
@@ -384,34 +395,40 @@ class AsyncRunner(ClientBase):
         slot = link.take(turns=turns)
         exchange = Read(kind, body, reply_kind, slot.next_id(), of_leader)
         if shard is not None:
-            exchange.about = about
+            exchange.about = about  # decides the shard of a read that names no queue or key
         try:
-            await link.begin(slot, exchange, limit_s, now=0.0)  # a read has no age
+            # Only a write needs its send time, so `now=0.0` saves reading the clock.
+            await link.begin(slot, exchange, limit_s, now=0.0)
         finally:
             link.give_back(slot)
         try:
             return read(caller, exchange.answer)  # type: ignore[arg-type]
         except RefusedError as error:
             if shard is None and self._routes.should_follow(error):  # the name has moved
+                # The argument is negative, and deducts the time that has passed from the limit.
                 router = self._router(slot.deadline - self._timeout_s - clock())
                 return await self._route(router.question(question, error))
             raise
 
     async def _ask_by_name(self, name: str, question: Question, limit_s: float) -> bytes:
-        """Ask the node with this name, and return the body of its reply. If the name cannot be
-        reached, as behind a mapped port, try the address at which that node has greeted."""
+        """Ask the node that calls itself by the address `name`, and return the body of its reply.
+
+        Behind a mapped port, that address is unreachable. The second attempt then uses another
+        address at which the same node has answered before, if there is one.
+        """
         nodes = self._nodes
         address = nodes.way_to(name)
         try:
             return await self._ask_node(address, question, limit_s)
         except NoAnswerError as error:
-            nodes.not_reached(address, str(error))
+            nodes.not_reached(address, str(error))  # `way_to` now prefers another address
             if nodes.way_to(name) == address:
                 raise
             return await self._ask_node(nodes.way_to(name), question, limit_s)
 
     def _ask_node(self, address: str, question: Question, limit_s: float) -> Awaitable[bytes]:
-        """Return an awaitable for one node's reply. It passes through the guard, if one is set."""
+        """Return an awaitable for one node's reply. If the program has set a `_guard`, that
+        function awaits the reply, and may fail the request early. A STATUS is never guarded."""
         reply = ask_node(
             self._nodes.endpoint.only(address),
             question.kind,
@@ -428,16 +445,18 @@ class AsyncRunner(ClientBase):
 async def _next_change(
     link: AsyncLink, watch: bytes, while_value: bytes | None, wait_s: float
 ) -> bytes | None:
-    """Watch a key for at most `wait_s`, and return the body of the event with its next change.
+    """Send the WATCH request `watch`, and return the body of the event with the key's next change.
+    Returns None if no event came within `wait_s`.
 
-    Returns None if no event came. core/exchange.py explains `while_value`, at NextChange.
+    With `while_value`, the first event has the key's current value. The watch then waits only if
+    that value equals `while_value`, and returns the first event if nothing changes.
     """
     answer = None
     timeout_s = None
     if wait_s != math.inf:
         timeout_s = wait_s
     with contextlib.suppress(TimeoutError):
-        async with asyncio.timeout(timeout_s), link.watch_turns:
+        async with asyncio.timeout(timeout_s), link.watch_turns:  # limits the open watches
             slot = link.take()
             exchange = NextChange(watch, slot.next_id(), while_value)
             try:
@@ -461,6 +480,7 @@ def _end_sessions(link: AsyncLink, limit_s: float) -> "list[asyncio.Future[CallS
     for slot in link.used_sessions():
         slot.session.submit(commands.encode_close())
         futures.append(link.begin(slot, slot.session, limit_s))
+    # The idle sessions of streams come with their CLOSE submitted, but need a slot to be sent.
     for session in link.slot_sessions.closing(SESSION_IDLE_S):
         slot = link.take()
         session.reconnect(slot.ids)

@@ -1,7 +1,8 @@
 """An AsyncClient's knowledge of its store, for the web process. Not part of the public library.
 
-A *store* is a set of shards, and a *view* is one shard's copy of their map (core/routes.py). The
-*root* of a name is the part that decides which shard owns it (wire/slots.py).
+A *store* is a set of clusters, its *shards*. The *map* says which shard owns each *slot*, a group
+of names. A *view* is one shard's copy of the map. The *root* of a name, the part before its first
+slash, decides its slot (wire/slots.py).
 """
 
 from raftnet.client.aio.client import AsyncClient
@@ -21,7 +22,8 @@ from raftnet.wire.statistics import Statistics
 
 
 def meet(client: AsyncClient, address: str, cluster_id: bytes, view: View) -> None:
-    """Give the client a shard's view, as if that node had greeted it."""
+    """Update the client's map with the view of the node at `address`, as if the client had
+    connected to that node and read the view itself."""
     client._routes.meet(address, cluster_id, view)
 
 
@@ -55,8 +57,9 @@ async def queues_page(
 ) -> tuple[queues.Names, bytes]:
     """Return one page of queue names like Client.queues_page, from as few shards as possible.
 
-    With `beside`, only the shard of that queue is asked. Otherwise, if `prefix` includes a whole
-    root, only that root's shard is asked. The caller must want only names with that prefix.
+    With `beside`, only the shard that owns the queue of that name is asked. Otherwise a `prefix`
+    such as b"mail/" has a whole root, so only that root's shard is asked. The result is not
+    filtered by `prefix`, and is complete only for names that have it.
     """
     if beside:
         about = beside
@@ -64,6 +67,7 @@ async def queues_page(
         about = b""  # ask all shards
     else:
         about = prefix
+    # Run the usual listing, but tell each of its reads which name decides the shard.
     return await follow(
         queues.page(client._caller, after, limit, None),
         lambda question: client._perform(question._replace(about=about)),

@@ -1,8 +1,11 @@
 """A pipelined stream of messages into one queue, like client/blocking/stream.py.
 
-A stream holds one CallSlot while it lasts, and a session that moves between shards with its queue
-(core/slotsessions.py). The task that iterates over it may call the client between two ids, and so
-may the iterator of the messages: the messages so far are then enqueued first.
+A stream holds one *slot* (CallSlot), the state of a call on the client's shared connection, the
+*link*. The stream's session numbers the messages, and moves between shards with its queue
+(core/slotsessions.py).
+
+The program may make other calls during the stream: between two ids, or in the iterator of the
+messages. Such a call first waits until the messages so far are enqueued.
 """
 
 import asyncio
@@ -46,19 +49,19 @@ class AsyncStream:
         self._links = client._for_this_loop
         nodes = await client._route(client._router().owner(self._queue_slot))
         link = self._links.at(nodes)
-        turns = link.lanes.waits
+        turns = link.lanes.waits  # limits the long calls in flight
         if not turns.take(1):
             await link.wait_for_turn(turns, client.timeout_s)
         self._connect(nodes)
         session = self._session = self._link.slot_sessions.take(
             self._queue_slot, self._slot.ids, SESSION_IDLE_S
         )
-        unsettled.append(self.settle)
+        unsettled.append(self.settle)  # the task's other calls await this first
         try:
             async for message in _as_async(messages):
                 if message is not None:
                     session.submit(encode(message_data(message)))
-                    if not session.full:
+                    if not session.full:  # collect a whole frame before sending
                         continue
                     await self._progress(waits=False)
                     while session.full:  # no room for more: wait for answers
@@ -96,7 +99,8 @@ class AsyncStream:
             await self._progress()
 
     def _push(self) -> None:
-        """Send the messages that the session allows to be in flight."""
+        """Send as many submitted messages as the session allows in flight, and give the slot a new
+        future for the next answer."""
         link = self._link
         slot = self._slot
         link.check_owner()
@@ -112,8 +116,8 @@ class AsyncStream:
     async def _progress(self, waits: bool = True) -> None:
         """Send the pending messages, and if `waits`, wait for the next answer.
 
-        After MOVED, the stream switches to the queue's new shard, where the next call sends the
-        same frames.
+        If the queue has moved to another shard, switch to that shard instead. The next call of this
+        method then sends the unanswered messages there.
         """
         client = self._client
         session = self._session
@@ -124,7 +128,7 @@ class AsyncStream:
             if waits:
                 await self._slot.future
         except RaftnetError as error:
-            if not client._routes.should_follow(error):
+            if not client._routes.should_follow(error):  # any error but MOVED
                 raise
             session.connection_lost()
             nodes = await client._route(
