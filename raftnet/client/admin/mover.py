@@ -1,6 +1,6 @@
 """The mover: the child process that delivers a shard's parcel (server/moverprocess.py).
 
-A *parcel* holds the data of the slots that a shard is moving to another shard. The mover uses the
+A *parcel* holds the queues and keys that a shard is moving to another shard. The mover uses the
 ordinary client, and retries until the parcel is gone or its node ends.
 """
 
@@ -32,6 +32,7 @@ def main() -> None:
     runner = Runner(Nodes(endpoint), TIMEOUT_S, resume=None)
     while True:
         try:
+            # `deliver` sends the parcel to its target, and then deletes it at the source.
             had_parcel = runner._perform(deliver(runner._router()))
             if not had_parcel:
                 os._exit(0)

@@ -1,6 +1,7 @@
 """Checks that a backup or a change of members concerns the shard that the user means.
 
-A list of servers may name several shards, and these commands use that of the first address.
+A list of servers may name several shards. These commands are meant for the shard of the first
+address. Shards are numbered from 1, and `nodes.shard` is 0 for an unsharded cluster.
 """
 
 import contextlib
@@ -23,7 +24,7 @@ def check_first_address(nodes: Nodes) -> None:
         return
     first = nodes.endpoint.address
     shard_addresses = routes.map.shards[nodes.shard - 1].addresses
-    if first in routes.greeted:
+    if first in routes.greeted:  # the node there has told the client its cluster id
         is_same_shard = routes.greeted[first] == nodes.cluster_id
     elif first in shard_addresses:
         is_same_shard = True
@@ -40,7 +41,8 @@ def check_first_address(nodes: Nodes) -> None:
 
 
 def check_no_other_shard(nodes: Nodes, addresses: Iterable[str], members: Iterable[str]) -> None:
-    """Raise RefusedError if an address that is not among the members belongs to another shard."""
+    """Raise RefusedError if one of the `addresses` in a change of members belongs to another shard
+    than `nodes`. The current `members` are not checked."""
     if not nodes.shard:
         return
     for address in sorted(set(addresses) - set(members)):

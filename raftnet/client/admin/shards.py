@@ -1,10 +1,11 @@
 """The functions behind `raftnet shards` and `GET /shards`. They are not part of the public library.
 
-Each takes a Client. `table` and `listed` also take an AsyncClient, and then return an awaitable.
+Each takes a Client. `table` and `listed` also take an AsyncClient, and then return an awaitable. A
+generator of Steps yields requests, which `client._perform` sends.
 
 A *store* is a set of clusters, its *shards*. Every name belongs to a *slot*, and the *map* says
-which shard owns each slot. A *parcel* holds the slots that are leaving a shard. To *sync* is to
-give every shard the newest map.
+which shard owns each slot. A *view* is one shard's own copy of the map, with its number. A *parcel*
+holds the slots that are leaving a shard. To *sync* is to give every shard the newest map.
 """
 
 import time
@@ -40,7 +41,7 @@ def table(client: Any) -> Any:
 def _table(store: Store) -> Steps[list[dict[str, Any]]]:
     """Ask all shards, and return the rows of `table`. The leader of a shard that does not answer is
     None."""
-    yield from store.look(needs_shards=False)
+    yield from store.look(needs_shards=False)  # fills `store.shards` with those that answer
     if not store.map.shards:  # the cluster is unsharded
         home = store.shards[1]
         return [
@@ -64,7 +65,7 @@ def _table(store: Store) -> Steps[list[dict[str, Any]]]:
             entry = store.map.shards[number - 1]
             leader = None
         else:
-            entry = state.entry
+            entry = state.entry  # has the current members, as its leader reports them
             leader = state.leader.address
         rows.append(
             {
@@ -99,18 +100,20 @@ def listed(client: Any) -> Any:
 
 
 def _listed(store: Store) -> Steps[tuple[int, tuple[Shard, ...]]]:
+    """Return the result of `listed`: the shard number of the client's own cluster, and all
+    shards."""
     routes = store.router.routes
     yield from store.find_map()
     limit_s = None  # the client's own limit
     if routes.map:
-        limit_s = OTHER_SHARD_S
+        limit_s = OTHER_SHARD_S  # wait only briefly, because the list is known already
     try:
         view = yield from store.view(routes.home, limit_s)
     except NoAnswerError:
         if routes.map is None:
             raise
         return 0, routes.map.shards
-    return view.number or 1, store.map.shards
+    return view.number or 1, store.map.shards  # an unsharded cluster reports 0
 
 
 def where(client: Any, names: list[bytes]) -> list[int]:
@@ -137,6 +140,7 @@ def _where(store: Store, names: list[bytes]) -> Steps[list[int]]:
         number = min(not_asked)
         asked.add(number)
         try:
+            # Reading a view merges it into `store.map`. LOOK_S is the time limit.
             yield from store.view(routes.nodes_of(number), LOOK_S)
         except (NoAnswerError, RefusedError):
             continue
@@ -150,23 +154,33 @@ def add(client: Any, addresses: list[str]) -> tuple[int, list[str]]:
 
 
 def sync(client: Any, addresses: list[str], accepts_loss: bool) -> tuple[list[str], list[str]]:
-    """Give all shards the newest map, and resume those that were restored from a backup.
+    """Give all shards the newest map, and let those that were restored from a backup serve again.
 
-    Returns two lists of lines: about the losses that were accepted, and about the shards that were
-    not updated.
+    `addresses` are nodes of shards that the map may not list. If slots have moved since a backup,
+    this raises RefusedError unless `accepts_loss`. Returns two lists of lines: about the losses
+    that were accepted, and about the shards that were not updated.
     """
     return _recovering(client, addresses, lambda recovery: recovery.resume(accepts_loss))
 
 
 def give_up(client: Any, numbers: list[int], addresses: list[str]) -> tuple[list[str], list[str]]:
-    """Remove shards that are lost for good. Returns the same as `sync`."""
+    """Remove the shards with these numbers, which are lost for good, and give their slots to the
+    others.
+
+    `addresses` are nodes of shards that the map may not list. Returns two lists of lines: about the
+    losses, and about the shards that were not updated.
+    """
     return _recovering(client, addresses, lambda recovery: recovery.give_up(numbers))
 
 
 def _recovering(
     client: Any, addresses: list[str], steps: Callable[[Recovery], Steps[None]]
 ) -> tuple[list[str], list[str]]:
-    """Run the `steps` of a recovery, and then sync the shards. Returns the same as `sync`."""
+    """Run the `steps` of a recovery, and then sync the shards.
+
+    `addresses` are nodes of shards that the map may not list. Returns two lists of lines: about the
+    losses that were accepted, and about the shards that were not updated.
+    """
     store = _store(client)
     recovery = Recovery(store, addresses, time.time)
     client._perform(steps(recovery))
@@ -183,13 +197,14 @@ def move(
 
 
 def rebalance(client: Any, max_size: int = MAX_SIZE, on_move: OnMove = bool) -> list[str]:
-    """Give all shards the same number of slots, and about the same amount of data. Returns the same
-    as `move`."""
+    """Give all shards the same number of slots, and about the same amount of data. `on_move` is
+    called for each move. Returns a line about each shard that was not updated afterwards."""
     return _moving(client, Moves.rebalance, max_size, on_move)
 
 
 def remove(client: Any, number: int, max_size: int = MAX_SIZE, on_move: OnMove = bool) -> list[str]:
-    """Empty a shard, and take it off the list. Returns the same as `move`."""
+    """Move all slots off a shard, and take it off the list. `on_move` is called for each move.
+    Returns a line about each shard that was not updated afterwards."""
     return _moving(client, lambda moves: moves.remove(number), max_size, on_move)
 
 

@@ -1,9 +1,13 @@
 """BlockingAcks: the I/O of an AckPipeline (calls/acks.py) for the blocking client.
 
-A consume() loop sends its acknowledgements without waiting for the replies. It holds a *channel*, a
-connection with a session (pool.py), only while replies are missing. The loop cannot read them while
-a job runs, so during a long job a thread does, and sends the acknowledgements again if the leader
-has changed. The lock is held whenever the channel is used, never while the program's code runs.
+A consume() loop sends its acknowledgements without waiting for the replies. One is *unconfirmed*
+until its reply arrives. The base class keeps the new ones in `_unsent`, and in `_moved` those that
+were refused because their queue has moved to another shard.
+
+While replies are missing, the loop holds a *channel*: a connection (`link`) with a session
+(pool.py). The loop cannot read replies while a job runs. So during a long job a background thread
+reads them, and sends the acknowledgements again if the leader has changed. The lock is held
+whenever the channel is used, never while the program's code runs.
 """
 
 import contextlib
@@ -59,10 +63,12 @@ class BlockingAcks(AckPipeline):
             link = channel.link
             session = channel.session
             self._submit(session)
+            # Connecting or finding the leader could block, so that is left to `_wait`.
             if link.connection is not None and link.search.is_healthy:
                 acknowledged_before = session.acknowledged
                 # Send, and take the replies that have already arrived.
                 link.turn(session, clock() + self._client._timeout_s, block=False)
+                # Process the replies, if any have arrived.
                 if session.acknowledged != acknowledged_before or not session.unanswered:
                     self._read(session)
                 self._is_written = not (session.has_unsent or self._moved)
@@ -80,15 +86,15 @@ class BlockingAcks(AckPipeline):
         """Wait for all acknowledgements. If a `lease` command is given, send it after them and
         return its result; otherwise return None.
 
-        After a timeout, `resumes` decides whether to keep trying. If the call is interrupted or
-        fails, the messages that the lease has got are returned to their queue.
+        After a timeout, the function `resumes` decides whether to keep trying. If the call is
+        interrupted or fails, the messages that the lease has got are returned to their queue.
         """
-        replies: list[Reply] = []
+        replies: list[Reply] = []  # receives the lease's reply
         try:
             self._wait(self._client._timeout_s, lease, replies, resumes=resumes)
             if lease is None:
                 return None
-            if is_moved(replies[0]):
+            if is_moved(replies[0]):  # the queue is on another shard, so send the lease there
                 return self._client._send(lease)
             return result_of(lease, replies[0])
         except BaseException:
@@ -98,19 +104,22 @@ class BlockingAcks(AckPipeline):
             raise
 
     def finish(self, limit_s: float = math.inf) -> None:
-        """Wait for all acknowledgements, for `limit_s` or the client's time limit at most."""
+        """Wait for all acknowledgements, for `limit_s` or the client's time limit at most, and end
+        the background thread. Those that remain unconfirmed are reported in a warning. Does nothing
+        in a forked child."""
         if self._process != this_process():
             return
         try:
             self._wait(min(limit_s, self._client._timeout_s), gives_up=True)
-        except NoAnswerError:  # the thread has held the lock all that time
+        except NoAnswerError:  # the background thread has held the lock all that time
             self._stop_waiting()
         finally:
             self._end_thread()
 
     def _settle(self) -> None:
-        """Wait for all acknowledgements before the thread's next call, which fails if they do."""
-        if self._process != this_process():  # the parent waits for them
+        """Wait for all acknowledgements before the program's next call in this thread. If that
+        times out, raise NoAnswerError for that call. Other errors are ignored."""
+        if self._process != this_process():  # a forked child leaves them to its parent
             self._unregister()
             return
         try:
@@ -135,7 +144,7 @@ class BlockingAcks(AckPipeline):
         deadline = clock() + limit_s
         if not self._lock.acquire(timeout=min(limit_s, threading.TIMEOUT_MAX)):
             raise NoAnswerError("the request timed out", known=False, problem=NO_ANSWER)
-        was_busy = self._is_busy
+        was_busy = self._is_busy  # true only in such a signal handler: the lock is reentrant
         try:
             self._is_busy = True
             # `self` is true while any acknowledgement is unconfirmed.
@@ -165,6 +174,7 @@ class BlockingAcks(AckPipeline):
                 if channel.session.unanswered:
                     self._client._run(channel, channel.session, deadline)
             except NoAnswerError as error:
+                # Retry if the function `resumes` allows it; otherwise this raises the error.
                 self._client._continue(channel, error, resumes)
             self._read(channel.session)
             if self._moved:  # these acknowledgements belong to another shard
@@ -174,12 +184,12 @@ class BlockingAcks(AckPipeline):
             raise
         except BaseException:  # such as Ctrl-C
             try:
-                if self._leases:
+                if self._leases:  # a lease is in flight, and may have taken messages
                     self._await_lease(channel)
             finally:
                 self._discard(was_interrupted=True)
             raise
-        self._unregister()
+        self._unregister()  # later calls need not wait for this pipeline
         self._is_written = True
         taken, self._taken = self._taken, None
         assert taken is not None
@@ -215,13 +225,17 @@ class BlockingAcks(AckPipeline):
             self._unregister()
 
     def _watch(self) -> None:
-        """Read the missing replies if the loop has sent nothing since the last check, and then end
-        the thread. The thread calls this every WATCH_S."""
+        """Read the missing replies if the loop is busy with a long job, and then end the background
+        thread.
+
+        That thread calls this every WATCH_S. The job counts as long if the loop has posted nothing
+        since the previous call.
+        """
         has_posted, self._has_posted = self._has_posted, False
         if has_posted or not self._lock.acquire(blocking=False):
             return
         try:
-            # The loop's own next request meets a refusal again, and raises it.
+            # A refusal is ignored here. The loop's next request gets it again, and raises it.
             with contextlib.suppress(RefusedError):
                 self._wait(self._client._timeout_s)
             self._end_thread()

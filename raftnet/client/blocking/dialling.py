@@ -1,4 +1,10 @@
-"""Runs a race of dials (core/race.py) on non-blocking sockets, in the calling thread."""
+"""Runs a race of dials (core/race.py) on non-blocking sockets, in the calling thread.
+
+A *race* opens connections to several addresses, one shortly after another, and the first node that
+answers wins. An *attempt* is a *dial*, which connects to the IP address in its `info`, or the DNS
+look-up before that, whose `info` is None. Once connected, a dial sends its *opening*: the start of
+the TLS handshake, or the protocol's greeting.
+"""
 
 import contextlib
 import math
@@ -60,8 +66,8 @@ class _Attempts:
                 self._start(attempt)
 
     def _start(self, attempt: Attempt) -> None:
-        """Begin to connect to the attempt's IP address, or to look up its node if it has none
-        yet."""
+        """Begin to connect to the attempt's IP address. If it has none yet, look up its host name
+        instead."""
         if attempt.info is not None:
             dial = self._dials[attempt] = Dial(self._endpoint, attempt.info, self._greets)
             self._race.began(attempt, clock())

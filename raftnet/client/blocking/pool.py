@@ -1,4 +1,8 @@
-"""The pool of channels. A channel is a connection and a session, used by one call at a time.
+"""The pool of channels. A channel is a connection (`link`) and a session, for one call at a time.
+
+A *session* numbers writes, so that a retried one is executed only once. Its `acknowledged` is the
+number of the last answered command, or 0 before the first answer. `turns` limits the short calls in
+flight: it has the `running` calls, and the `line` of those that wait for their turn.
 
 Rules: code below this level is single-threaded. A call returns its channel once it has its answer.
 After anything else (an error, Ctrl-C, a timeout raised on any line) the channel is discarded, so
@@ -49,7 +53,9 @@ class Channel:
         # Stands for the channel's call in `turns.running`. It is a weak reference, so that the turn
         # ends even if an interrupt loses the channel.
         self.turn = weakref.ref(self, turns.running.discard)
-        hash(self.turn)  # `discard` needs it, and a dead reference cannot compute it
+        # A weak reference caches its hash. `discard` needs the hash after the channel is gone, when
+        # it can no longer be computed.
+        hash(self.turn)
 
     def end(self, deadline: float, wait: bool = True, others: SlotSessions | None = None) -> None:
         """Close the channel's session, the idle stream sessions in `others`, and the connection.
@@ -59,26 +65,25 @@ class Channel:
         """
         link = self.link
         session = self.session
-        link.leave_silent_node()
+        link.leave_silent_node()  # disconnects if another call has found the node unresponsive
         with contextlib.suppress(RaftnetError):
             sessions = []
             if others and link.connection:
-                sessions = others.closing(SESSION_IDLE_S)
+                sessions = others.closing(SESSION_IDLE_S)  # each with its CLOSE submitted
             if session.acknowledged and session_clock() - self.session_used < SESSION_IDLE_S:
                 session.submit(commands.encode_close())
                 sessions.insert(0, session)
             for session in sessions:
                 if link.connection is not None:
-                    link.turn(session, deadline, block=wait)
+                    link.turn(session, deadline, block=wait)  # sends and receives once
                 while wait and session.unanswered and link.connection is not None:
                     link.turn(session, deadline)
         link.close()
 
 
 class Pool:
-    """The idle channels of one client.
-
-    The link of each new channel is a sibling of `link`."""
+    """The idle channels of one client to one cluster. Each new channel gets its own connection to
+    the same cluster as `link`."""
 
     def __init__(self, link: Link, request_ids: "itertools.count[int]"):
         self._link = link
@@ -112,13 +117,16 @@ class Pool:
             channel = free.pop()
         except IndexError:
             channel = Channel(self._link.sibling(), self.new_session(), session_clock(), turns)
-        if unanswered_at:  # some client of this process has found a node silent
+        # If some call in this process has found this node unresponsive, disconnect from it now.
+        if unanswered_at:
             channel.link.leave_silent_node()
         if deadline is not None:
             turns.running.add(channel.turn)
         now = channel.used = session_clock()
         if writes:
-            # Replace a session that has paused (core/replacement.py), or was never answered.
+            # After a pause, this process may be one of several restored copies, which must not
+            # share a session (core/replacement.py). A session that was never answered is replaced
+            # too.
             if now - channel.written >= PAUSE_S or not channel.session.acknowledged:
                 channel.session = session_after(
                     channel.session,
@@ -132,6 +140,8 @@ class Pool:
     def _take_in_turn(self, writes: bool, deadline: float) -> Channel:
         """Wait behind the earlier calls, and then return a channel as `take` does."""
         turns = self._turns
+        # `extra_s` extends every deadline on a slow network. The wait may take only a share of the
+        # remaining time, so that the request itself still has some.
         limit_s = deadline + self._link.timeouts.extra_s - clock()
         with turns.waiting(WAIT_SHARE * limit_s):
             channel = self.take(writes)
@@ -155,8 +165,11 @@ class Pool:
             self.close(clock() + END_S)
 
     def discard(self, channel: Channel) -> None:
-        """Close the channel of a call that has failed. If the cluster had no room for its session,
-        the next call continues the previous session."""
+        """Close the connection of a call that has failed, and let the next waiting call start.
+
+        The channel is usually dropped. But if the cluster had no room for its new session, it
+        returns to the pool with its previous session, which the next call continues.
+        """
         channel.link.close()
         self._turns.running.discard(channel.turn)
         self._turns.wake_first()
@@ -166,7 +179,9 @@ class Pool:
             self.give_back(channel)
 
     def leave_sessions(self) -> None:
-        """Abandon the sessions used so far, so that their replies are kept until they expire."""
+        """Give each idle channel a new session, and forget the old ones without closing them. The
+        cluster then keeps their replies until they expire, so that a request can still be
+        resumed."""
         self.slot_sessions.clear()
         for _ in range(len(self._free)):
             with contextlib.suppress(IndexError):  # a call has taken it

@@ -10,7 +10,10 @@ from raftnet.client.core.process import halt_if_forked, this_process
 
 class Wakeup:
     """A signal for one waiting thread. Unlike an Event it may be set from a signal handler, and
-    unlike a SimpleQueue it lets other green threads run under eventlet."""
+    unlike a SimpleQueue it lets other green threads run under eventlet.
+
+    The signal is set while its lock is free.
+    """
 
     def __init__(self) -> None:
         self._lock = threading.Lock()

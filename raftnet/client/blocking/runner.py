@@ -1,14 +1,19 @@
 """Runner: executes the operations of calls/ for the blocking client.
 
 An *operation* is a Command (a write, sent in a session), a Question (a read), or a generator that
-yields them and receives their results. Each call has its own *channel*, a connection with a session
-(pool.py), in any number of threads or forked processes. Calls wait for each other only in a burst
-(turns.py). core/session.py decides what a retry may repeat, and link.py where to send it.
+yields them and receives their results. Each call has its own *channel*, a connection (`link`) with
+a session (pool.py), in any number of threads or forked processes. Only if too many calls are in
+flight does a call wait for its *turn*. An *exchange* is a session or a read with requests in
+flight, and `link.turn` sends and receives once for it. On a slow network, every deadline is
+extended by `extra_s`.
 
 A request goes to the client's *home*, the cluster that it was given, unless the store is sharded.
-Then it goes straight to the owner of its names, or through a Router (calls/routing.py) if that
-owner is unknown or answers MOVED. A command is *resumed* if it continues the session of an earlier
-request whose outcome is unknown (core/resume.py).
+Then it goes straight to the shard that owns its queue or key. If that owner is unknown or answers
+MOVED, a Router (calls/routing.py) finds it.
+
+A client can be created to *resume* an earlier request whose outcome is unknown. It then sends that
+command again in the earlier session (core/resume.py). core/session.py decides what a retry may
+repeat, and link.py where to send it.
 """
 
 import functools
@@ -83,7 +88,7 @@ class Runner(ClientBase):
     def __init__(self, nodes: Nodes, timeout_s: Time | None, resume: Resume | None) -> None:
         super().__init__(nodes, timeout_s, resume)
         self._request_ids = itertools.count(1)
-        self._template = Link(nodes)
+        self._template = Link(nodes)  # each channel gets a link to the same nodes
         self._pool = Pool(self._template, self._request_ids)
         self._shard_pools: dict[Nodes, Pool] = {}  # of all shards but the client's home
         self._caller = _thread_local(threading.local)(self._client_state)
@@ -136,8 +141,9 @@ class Runner(ClientBase):
             return end.value
 
     def _perform_within(self, operation: Any, limit_s: float) -> Any:
-        """Run an operation with `limit_s` for each command, if the client's limit is longer. This
-        is for the library's own commands, such as renewals, which never wait behind a burst."""
+        """Run an operation, and allow each command `limit_s` or the client's time limit, whichever
+        is shorter. This is for the library's own commands, such as renewals, so they do not wait
+        for a turn."""
         # A command's time limit is its `wait_s` plus the client's, so a negative one shortens it.
         wait_s = min(0.0, limit_s - self._timeout_s)
         try:
@@ -179,7 +185,7 @@ class Runner(ClientBase):
         if nodes is not None:  # the request names its shard
             pool = self._pool_of(nodes)
         else:
-            if caller.unsettled:
+            if caller.unsettled:  # the thread's streams and acknowledgements go first
                 self._settle(command)
             if self._routes.is_needed:  # the store is sharded
                 owner = self._routes.direct(command, OPERATION_AT)
@@ -208,6 +214,7 @@ class Runner(ClientBase):
             resumed, channel.session = resumption
             sent_at = resumed.sent
         session = channel.session
+        # `newest` has the fields of the thread's resume token.
         caller.newest = session.session, session.next_sequence, marked, sent_at
         try:
             reply = None
@@ -215,13 +222,15 @@ class Runner(ClientBase):
                 if wait_s > 0:  # the command may wait at the node
                     session.submit(command)
                     self._wait(channel, session, deadline, stop)
-                elif resumed is None and session.acknowledged:  # a new session may owe a CLOSE
+                elif resumed is None and session.acknowledged:
+                    # The fast path. It is not for a session's first command, which may have to
+                    # be sent together with a CLOSE of the previous session.
                     reply = self._send_single(channel, command, deadline)
                 else:
                     session.submit(command)
                     self._run(channel, session, deadline)
             except NoAnswerError as error:
-                self._continue(channel, error, resumes, wait_s, stop)
+                self._continue(channel, error, resumes, wait_s, stop)  # retries, or raises
             result = result_of(request, reply or session.take_answers()[0])
         except RefusedError as error:
             if session.unanswered:
@@ -231,11 +240,13 @@ class Runner(ClientBase):
             if fallback_of(session) is not None:  # no room for a new session: use the old one
                 return self._send(request, stop)
             if nodes is None and self._routes.should_follow(error):
+                # The name has moved. The time that has passed is deducted from the retry's limit.
                 remaining = shortened(request, began=deadline - self._timeout_s)
                 return self._route(remaining, stop, error, was_resumed=resumed is not None)
             raise
         except MalformedError as error:
-            # the session is not used again: the next request would acknowledge that reply
+            # The reply does not fit the command. Abandon the session, because its next request
+            # would let the cluster delete that reply.
             pool.discard(channel)
             if resumed is None:
                 raise
@@ -256,11 +267,12 @@ class Runner(ClientBase):
     ) -> None:
         """Retry the channel's unanswered commands after `error`, until they are answered.
 
-        Each retry has a new time limit. Raises the latest error if `resumes` is None or returns
-        False.
+        Before each retry, the function `resumes` decides whether to continue. If it is None or
+        returns False, the latest error is raised. Each retry has a new time limit, plus `wait_s`
+        for a command that waits at the node.
         """
         while resumes is not None and resumes(error, channel.link.nodes):
-            channel.session.restart_window()
+            channel.session.restart_window()  # allow the retry, however old the request is
             deadline = clock() + self._timeout_s
             try:
                 if wait_s > 0:
@@ -279,8 +291,10 @@ class Runner(ClientBase):
     ) -> Any:
         """Send a command through a Router to the shard that owns its names, and return its result.
 
-        A command for several shards is split, and its parts run in parallel. `refusal` is the MOVED
-        that an earlier attempt got, and `was_resumed` says whether that attempt resumed a request.
+        A command for several shards is split, and its parts run in parallel. `stop` can end a
+        command that waits for messages. `refusal` is the MOVED that an earlier attempt got.
+        `was_resumed` says that this attempt was sent in the session of a resumed request, and the
+        command is then not split.
         """
 
         def is_stopped() -> bool:
@@ -296,19 +310,23 @@ class Runner(ClientBase):
         return self._perform(steps, functools.partial(self._send, stop=stop))
 
     def _settle(self, data: bytes = b"", start: int = OPERATION_AT) -> None:
-        """Wait for this thread's unfinished work, which must precede its next request.
+        """Wait for this thread's unfinished streams and acknowledgements, which must be executed
+        before its next request.
 
-        `data[start:]` is that request's command, if it is given. Acknowledgements for another shard
-        than the command's are then not awaited.
+        `data[start:]` is that request's command, if it is given. On a sharded store, the command
+        cannot see the effect of acknowledgements on another shard, so it does not wait for those.
         """
         for settle in list(self._caller.unsettled):
             if self._routes.is_needed and self._is_apart(settle, data[start:]):
-                continue
+                continue  # these acknowledgements go to another shard
             settle()
 
     def _ask(self, question: Question) -> Any:
-        """Run a Question and return its result. It is a pause, a watch, a read from the leader of a
-        shard, or a read from the node at its `address`."""
+        """Run a Question, and return the reply as decoded by its function `read`.
+
+        The question is a pause, a watch, a read from the node at its `address`, or else a read from
+        the leader of a shard.
+        """
         kind, body, reply_kind, read, address, of_leader, wait_s, shard, about, _ = question
         if kind == PAUSE:
             return time.sleep(wait_s)
@@ -325,9 +343,9 @@ class Runner(ClientBase):
         request_id = next(self._request_ids) & _ID_MASK
         exchange: Any = Read(kind, body, reply_kind, request_id, of_leader)
         if shard is not None:
-            exchange.about = about
-        elif self._routes.is_needed and kind == _READ:
-            if self._caller.unsettled:
+            exchange.about = about  # decides the shard of a read that names no queue or key
+        elif self._routes.is_needed and kind == _READ:  # the store is sharded
+            if self._caller.unsettled:  # the thread's streams and acknowledgements go first
                 self._settle(body, READ_AT)
             shard = self._routes.direct(body, READ_AT)
             if shard is None:
@@ -337,20 +355,24 @@ class Runner(ClientBase):
             return read(self._caller, exchange.answer)
         except RefusedError as error:
             if question.nodes is None and self._routes.should_follow(error):  # the name has moved
+                # The argument is negative, and deducts the time that has passed from the limit.
                 router = self._router(deadline - self._timeout_s - clock())
                 return self._perform(router.question(question, error))
             raise
 
     def _ask_by_name(self, name: str, question: Question, deadline: float) -> bytes:
-        """Ask the node with this name, and return the body of its reply. If the name cannot be
-        reached, as behind a mapped port, try the address at which that node has greeted."""
+        """Ask the node that calls itself by the address `name`, and return the body of its reply.
+
+        Behind a mapped port, that address is unreachable. The second attempt then uses another
+        address at which the same node has answered before, if there is one.
+        """
         nodes = self._nodes
         address = nodes.way_to(name)
         endpoint = nodes.endpoint.only(address)
         try:
             return ask_node(endpoint, question.kind, question.body, question.reply_kind, deadline)
         except NoAnswerError as error:
-            nodes.not_reached(address, str(error))
+            nodes.not_reached(address, str(error))  # `way_to` now prefers another address
             if nodes.way_to(name) == address:
                 raise
             endpoint = nodes.endpoint.only(nodes.way_to(name))
@@ -359,10 +381,11 @@ class Runner(ClientBase):
     def _next_change(
         self, watch: bytes, while_value: bytes | None, deadline: float
     ) -> bytes | None:
-        """Watch a key until the deadline at most, and return the body of the event with its next
-        change.
+        """Send the WATCH request `watch`, and return the body of the event with the key's next
+        change. Returns None if no event came before the deadline.
 
-        Returns None if no event came. core/exchange.py explains `while_value`, at NextChange.
+        With `while_value`, the first event has the key's current value. The watch then waits only
+        if that value equals `while_value`, and returns the first event if nothing changes.
         """
         key = decode_watch(watch).name
         pool = self._pool_of(self._routes.owner_of(slot_of(key)))
@@ -372,8 +395,10 @@ class Runner(ClientBase):
         try:
             while exchange.unanswered:
                 link.turn(exchange, deadline)
+                # A turn after the deadline would close the connection. Keep it if the node has
+                # responded since the last send.
                 if link.is_answered and clock() >= deadline:
-                    break  # another turn would close the connection
+                    break
             if link.connection is not None:
                 unwatch = exchange.unwatch(next(self._request_ids) & _ID_MASK)
                 link.connection.send(unwatch, clock() + END_S)
@@ -387,9 +412,10 @@ class Runner(ClientBase):
         return exchange.answer
 
     def _exchange(self, exchange: Any, deadline: float, nodes: Nodes | None = None) -> None:
-        """Run an exchange that needs no session, at that shard or else at the client's home."""
+        """Run an exchange on a pooled connection, without using that channel's session. It goes to
+        the shard `nodes`, or by default to the client's home."""
         if self._caller.unsettled and nodes is None:
-            self._settle()
+            self._settle()  # the thread's streams and acknowledgements go first
         if nodes is None:
             pool = self._pool
         else:
@@ -410,8 +436,9 @@ class Runner(ClientBase):
         """
         link = channel.link
         nodes = self._nodes
-        nodes.awaited = link.awaited
+        nodes.awaited = link.awaited  # lets other threads ask what this call is waiting for
         try:
+            # `channel.used` is when this call took the channel, and serves as the send time.
             reply = link.ask(
                 channel.session, command, deadline + link.timeouts.extra_s, channel.used
             )
@@ -427,7 +454,7 @@ class Runner(ClientBase):
         link = channel.link
         nodes = self._nodes
         timeouts = link.timeouts
-        nodes.awaited = link.awaited
+        nodes.awaited = link.awaited  # lets other threads ask what this call is waiting for
         try:
             while True:
                 link.turn(exchange, deadline + timeouts.extra_s)
@@ -439,12 +466,12 @@ class Runner(ClientBase):
     def _wait(
         self, channel: Channel, session: ClientSession, deadline: float, stop: Stop | None
     ) -> None:
-        """Run a command that may wait at the node, until it is answered or `stop` ends it. A stop
-        closes the session, so the channel then gets a new one."""
+        """Run a command that may wait at the node, until it is answered or `stop` ends it. `stop`
+        ends the wait by closing the session, so the channel then gets a new one."""
         link = channel.link
         nodes = self._nodes
         timeouts = link.timeouts
-        nodes.awaited = link.awaited_message
+        nodes.awaited = link.awaited_message  # lets other threads ask what this call is waiting for
         was_session_closed = False
         try:
             while session.unanswered:
@@ -452,6 +479,8 @@ class Runner(ClientBase):
                     link.turn(session, deadline + timeouts.extra_s)
                 elif stop.turn(link, session, deadline + timeouts.extra_s):
                     was_session_closed = True
+                # A session cannot expire while its request waits at a live node. So the time limit
+                # for retries counts from the node's last sign of life.
                 session.heard(link.liveness.received_until)
         finally:
             nodes.awaited = None

@@ -1,7 +1,8 @@
 """The sockets of both clients, from their creation to the node's first answer.
 
-After a fork, the child closes its copies of them: they stay in use in the parent, and a node must
-notice when the parent ends. If the fork ran no handlers, the child does so at its first dial.
+After a fork, the child closes its copies of the sockets. They stay in use in the parent, and an
+open copy would keep a node from noticing that the parent has ended. Some servers fork without
+running Python's fork handlers. The child then closes the copies when it opens its first socket.
 """
 
 import os
@@ -31,8 +32,9 @@ def _close_inherited() -> None:
 def _close_copy(sock: socket.socket) -> None:
     """Close this process's copy of an inherited socket. The parent's connection stays open."""
     sock.close()
-    # uvloop keeps the descriptor open, and may close it later. So its number must stay in use, and
-    # an unconnected socket takes the place of the connection.
+    # Under uvloop, the descriptor is still open, and uvloop may close it later. If we closed it
+    # now, that could hit another file with the same number. So replace it with an unconnected
+    # socket.
     if sock.fileno() >= 0:
         with socket.socket(sock.family) as unconnected:
             os.dup2(unconnected.fileno(), sock.fileno(), inheritable=False)

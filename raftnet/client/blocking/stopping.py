@@ -1,9 +1,9 @@
 """Stop: interrupts waiting calls, from another thread or from a signal handler.
 
-Rules: `ask` takes no lock, because a handler may interrupt the main thread on any line. A call that
-waits at a node also polls a wake-up socket, so it wakes at once. It then closes its session, which
-ends the wait and makes the node report the outcome. So no message stays leased to nobody until its
-lease ends (protocol.md, Waiting).
+`ask` takes no lock, because a handler may interrupt the main thread on any line. A call that waits
+for messages at a node also polls a wake-up socket, so it wakes at once. It then closes its session.
+That ends the wait, and the node replies with any messages that it has just leased. Otherwise those
+would be stuck until their lease ends (protocol.md, Waiting).
 """
 
 import contextlib
@@ -41,11 +41,11 @@ class Stop:
                 self._wake_writer.send(b"\0")  # never read, so all waiters see it
 
     def turn(self, link: Link, session: ClientSession, deadline: float) -> bool:
-        """Send and receive once for a waiting command, like Link.turn, but wake up at a stop
-        request.
+        """Send and receive once on the connection `link`, for a command that waits at the node. A
+        stop request interrupts the wait.
 
-        After a stop request, this closes the session to end the wait, and reads the answers.
-        Returns whether it has closed the session.
+        After a stop request, this closes the session to end the wait at the node, and reads the
+        answers. Returns whether it has closed the session.
         """
         if not self.asked:
             link.turn(session, deadline, block=False)  # connects if necessary

@@ -1,12 +1,14 @@
 """A stream of messages into one queue, pipelined: many are in flight at once.
 
-A stream has its own *channel*, a connection from the pool (pool.py). Its session moves between
-shards together with its queue's slot (core/slotsessions.py). Each message is a separate command, so
-its sequence does not depend on how commands are packed into requests.
+A stream has its own *channel*, a connection (`link`) from the pool (pool.py). One *turn* sends and
+receives once on it. The stream's *session* gives each message a sequence number, so that a retry
+enqueues it only once. Each message is a separate command, so its number does not depend on how
+commands are packed into requests. The session moves between shards together with its queue's
+*slot*, the group of names that the queue belongs to (core/slotsessions.py).
 
-The stream's thread may call the client between two ids, and so may the iterator of the messages:
-the messages so far are then enqueued first. The lock is held whenever the session is used, never
-while the caller's code runs.
+The program may make other calls during the stream: between two ids, or in the iterator of the
+messages. Such a call first waits until the messages so far are enqueued. The lock is held whenever
+the session is used, never while the caller's code runs.
 """
 
 import threading
@@ -57,6 +59,7 @@ class Stream:
     ):
         self._client = client
         self._slot = slot_of(queue)
+        # The functions that this thread's other calls run before they send anything.
         self._unsettled = client._caller.unsettled
         self._timeout_s = client.timeout_s  # between two answers
         self._encode = encode
@@ -75,7 +78,7 @@ class Stream:
         session = self._pool.slot_sessions.take(self._slot, client._request_ids, SESSION_IDLE_S)
         self._session = session
         self._used = 0.0  # when the session was last used, by `session_clock`
-        self._unsettled.append(self._settle)
+        self._unsettled.append(self._settle)  # the thread's other calls run this first
         try:
             for message in messages:
                 if message is None:
@@ -92,7 +95,7 @@ class Stream:
                 for reply in answers:
                     yield from reply_ids(reply, self._refusals)
             yield from self._drain()
-            if self._channel.link.process == this_process():
+            if self._channel.link.process == this_process():  # not in a forked child
                 self._pool.slot_sessions.give_back(self._slot, session, self._used)
         finally:
             # The requests in flight continue, and the next user of the link ignores their answers.
@@ -113,7 +116,7 @@ class Stream:
         """Return the messages whose outcome is unknown after an error, or None if there are none.
         `resume_stream` can ask for their outcome."""
         session = self._session
-        if session.known:
+        if session.known:  # nothing that is unanswered can have been executed
             return None
         return InFlight(
             session.session,
@@ -148,7 +151,7 @@ class Stream:
     def _await_answer(self) -> None:
         """Wait until one more request is answered, or none is left."""
         session = self._session
-        acknowledged_before = session.acknowledged
+        acknowledged_before = session.acknowledged  # the number of the last answered message
         deadline = clock() + self._timeout_s
         while session.unanswered and session.acknowledged == acknowledged_before:
             self._turn(deadline)
@@ -158,19 +161,25 @@ class Stream:
         self._after_turn()
 
     def _exchange(self, deadline: float, block: bool = True) -> None:
-        """Send and receive once on the link. After MOVED, switch to the queue's new shard, where
-        the next call sends the same frames."""
+        """Send and receive once on the link.
+
+        If the queue has moved to another shard, switch to that shard instead. The next call of this
+        method then sends the unanswered messages there.
+        """
         client = self._client
         link = self._channel.link
         session = self._session
         self._used = session_clock()
-        client._nodes.awaited = link.awaited
+        client._nodes.awaited = link.awaited  # lets other threads ask what the stream waits for
         try:
+            # `extra_s` extends the deadline on a slow network.
             link.turn(session, deadline + link.timeouts.extra_s, block)
         except RaftnetError as error:
-            if not client._routes.should_follow(error):
+            if not client._routes.should_follow(error):  # any error but MOVED
                 raise
             session.connection_lost()
+            # The argument is negative, and deducts the time that has passed from the router's
+            # limit.
             router = client._router(deadline - clock() - self._timeout_s)
             nodes = client._perform(router.follow_session(self._slot, link.nodes, session))
             self._pool.give_back(self._channel)
@@ -182,23 +191,25 @@ class Stream:
 def resume_stream(
     client: Runner, session: bytes, sequence: int, late: bool, commands: list[bytes]
 ) -> list[int | RefusedError]:
-    """Return the id or refusal of each message that another process had in flight.
+    """Ask for the outcome of messages that another process had in flight, and return the id or
+    refusal of each.
 
-    Messages that were not enqueued yet are enqueued now. The two processes may even race. `session`
-    and `sequence` are from that process's InFlight. `late` means that the session may have expired,
-    so that nothing is enqueued unless it still exists.
+    `session` and `sequence` are from that process's InFlight, and `commands` enqueue the messages
+    from that sequence number on. Messages that were not enqueued yet are enqueued now, even if that
+    process is still running. `late` means that the session may have expired. Nothing is then
+    enqueued unless it still exists.
 
-    `commands` are those of the first messages. The result covers the request in which the first one
-    was sent, which may have had more. Raises RefusedError with a code of OUTCOME_LOST if the
-    cluster no longer knows the outcome.
+    The result is the reply to the original request that began with the first message, so it may
+    have more items than `commands`. Raises RefusedError with a code of OUTCOME_LOST if the cluster
+    no longer knows the outcome.
     """
-    request_id = next(client._request_ids) & 0xFFFFFFFF
+    request_id = next(client._request_ids) & 0xFFFFFFFF  # a request id has 32 bits
     request = EarlierRequest(session, sequence, late, commands, request_id)
     deadline = clock() + client.timeout_s
     router = client._router()
-    client._settle()
+    client._settle()  # this thread's streams and acknowledgements go first
     nodes = client._nodes
-    slot = slot_of_session(session)
+    slot = slot_of_session(session)  # None if the session cannot move between shards
     while request.answer is None:
         try:
             client._exchange(request, deadline, nodes)
@@ -214,13 +225,14 @@ def resume_stream(
 def reply_ids(reply: Reply, refusals: bool) -> Iterable[int | RefusedError]:
     """Return the ids in a reply to single enqueues. A refused message has a RefusedError in its
     place if `refusals` is set; otherwise the first such error is raised."""
-    if reply.first_message_id is not None:
+    if reply.first_message_id is not None:  # the short form of a reply: the ids are consecutive
         return range(reply.first_message_id, reply.first_message_id + reply.count)
     return _result_ids(reply.results or [], refusals)
 
 
 def _result_ids(results: list[tuple[int, bytes]], refusals: bool) -> Iterator[int | RefusedError]:
-    """Yield the ids in a list of (status, payload). `refusals` is as for `reply_ids`."""
+    """Yield the message ids in a list of (status, payload). For a refused message, yield its
+    RefusedError if `refusals` is set, or else raise it."""
     for status, payload in results:
         try:
             check_status(status, payload)
@@ -229,7 +241,7 @@ def _result_ids(results: list[tuple[int, bytes]], refusals: bool) -> Iterator[in
                 raise
             yield error
             continue
-        if len(payload) == _PLAIN_ID_BYTES:
+        if len(payload) == _PLAIN_ID_BYTES:  # an ENQUEUE; one with options has a longer result
             yield from read_ids(payload, 1)
         else:
             for message_id, _ in queueresults.decode_enqueue_with_result(payload):

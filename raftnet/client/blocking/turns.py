@@ -16,8 +16,9 @@ CALLS_MAX = 500  # each has a connection, and a process often has only 1,024 fil
 
 
 class Turns:
-    """The calls in flight, and the threads that wait for one of them to end. Every call passes
-    through the pool, so the pool itself checks for room and updates `running`."""
+    """The calls in flight (`running`), and the `line` of threads that wait for their turn. The pool
+    of connections checks for room and updates `running` itself, because every call passes through
+    it."""
 
     def __init__(self) -> None:
         self.limit = CALLS_MAX
