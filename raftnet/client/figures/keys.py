@@ -1,7 +1,9 @@
 """FigureKeys: encodes the figures of one queue as totals and updates (values/figureupdates.py).
 
-*Figures* are the statistics that a pool publishes. The *totals* key has all of them. If that is
-large, it is written only every TOTALS_S, and a small *update* key has the changes since then.
+*Figures* are the statistics that a worker pool publishes, with a Tally of attempts for each task.
+The *totals* key has all of them. If that is large, it is written only every TOTALS_S, and a small
+*update* key has the changes since then. The field `next_s` tells readers the longest time until the
+next write. If that write is overdue, they show the pool as *silent*.
 """
 
 import json
@@ -26,8 +28,12 @@ class KeyIds(NamedTuple):
 
     @classmethod
     def random(cls) -> "KeyIds":
-        """Return new ids. The update sorts first, so that a listing in several pages never finds
-        totals that are older than their update. Counters would then fall."""
+        """Return two random ids, of which the update's sorts first.
+
+        A listing in several pages then reads the update before the totals. In the other order, it
+        could get old totals and a newer update that does not fit them, and the counters would seem
+        to fall.
+        """
         ids = [os.urandom(4).hex().encode() for _ in cls._fields]
         return cls(*sorted(ids))
 
@@ -45,8 +51,9 @@ class FigureKeys:
         self._since_totals: dict[str, Tally] = {}  # by task
 
     def add(self, task: str, outcome: str, durations_s: list[float], now: float) -> None:
-        """Count attempts for the next updates."""
-        if now >= self._totals_due_at:  # the next totals have them
+        """Count one attempt for each of the durations, for the updates that follow the last
+        totals."""
+        if now >= self._totals_due_at:  # the next write is the totals, which include these
             return
         if task not in self._since_totals:
             self._since_totals[task] = Tally(now)
@@ -76,14 +83,20 @@ class FigureKeys:
         if self.totals_bytes <= SMALL_BYTES or is_last:
             return {self._totals_key: totals}
 
-        # A reader that ignores updates must not take the pool for silent until the next totals.
+        # The totals are large, so only updates are written for a while. Old readers ignore updates,
+        # and would show the pool as silent. So announce a long time until the next write.
         totals = _encode(pool_fields | {"next_s": 2 * TOTALS_S}, tasks)
         self._totals_due_at = now + TOTALS_S
-        self._header = header_of(self._totals_key, totals)
+        self._header = header_of(self._totals_key, totals)  # ties the updates to these totals
         return {self._totals_key: totals, self._update_key: self._update(pool_fields, tallies, now)}
 
     def _update(self, pool_fields: dict[str, Any], tallies: dict[str, Tally], now: float) -> bytes:
-        """Return the value of the update key, with the attempts since the last totals."""
+        """Return the value of the update key.
+
+        For each task, it has the counts since the last totals, which a reader adds to those totals.
+        Fields that cannot be added up, such as the failure reasons, come from the task's full tally
+        in `tallies`.
+        """
         totals_at = self._totals_due_at - TOTALS_S
         tasks = {
             task: tally.document(now) | tallies[task].replaced_fields(totals_at, now)

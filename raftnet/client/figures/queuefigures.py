@@ -85,7 +85,8 @@ class QueueFigures:
         return failing(self._tally(task, now).periods(now)) is not None
 
     def is_due(self, second: int) -> bool:
-        """Return whether to write the queue when the pool is `second` seconds old."""
+        """Return whether to write the figures when the pool is `second` seconds old. The interval
+        is shortest if they have changed, and longest if no job is running."""
         if self._has_changed:
             return second % self._changed_interval_s == 0
         if self._running:
@@ -151,7 +152,8 @@ class Write(NamedTuple):
     puts: list[dict[str, Any]]
 
     def note_failure(self) -> None:
-        """Have the queues written again. Meanwhile, readers see that the pool is silent."""
+        """Note that this request has failed, so that its queues are written again. Until then,
+        readers see that the pool's figures are overdue."""
         for queue in self.queues:
             queue.note_failed_write()
 
@@ -160,7 +162,10 @@ def take_write(
     due: list[QueueFigures], pool_fields: dict[str, Any], is_last: bool, now: float
 ) -> Write:
     """Remove as many queues from `due` as fit into one request, and return that request. All queues
-    must be on one shard. The other arguments are those of `QueueFigures.take_values`."""
+    must be on one shard.
+
+    `pool_fields` describes the pool, and `is_last` means that it is exiting.
+    """
     write = Write([], [])
     size = 0
     while due and size < _REQUEST_BYTES and len(write.queues) < _REQUEST_QUEUES:

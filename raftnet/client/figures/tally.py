@@ -1,8 +1,12 @@
-"""Tally: a pool's counts of the attempts of one task (docs/internals/details.md, Figures).
+"""Tally: a worker pool's counts of the attempts of one task (docs/internals/details.md, Figures).
 
-An *outcome* is one of OUTCOMES in values/poolfigures.py, or RETRY_AFTER_ERROR. A *period* holds the
-attempts of a few seconds. A *kind* of reason stands for all variants of one failure's text, such as
-"no user 17" and "no user 42".
+An *outcome* is how an attempt ended, such as "done" or "failed": one of OUTCOMES in
+values/poolfigures.py, or RETRY_AFTER_ERROR. A *period* holds the attempts of a few seconds. A
+*kind* of reason stands for all variants of one failure's text, such as "no user 17" and "no user
+42". Its *weight* is its number of failures, in which older ones count less.
+
+A pool publishes its full counts, the *totals*. Between two writes of large totals, it publishes
+*updates*, whose counts a reader adds to them.
 """
 
 from bisect import bisect_left
@@ -26,8 +30,8 @@ _FAILED_IDS_MAX = 5
 
 
 class Failure(NamedTuple):
-    """A failed attempt. `blocks_ticks` means that the job is a schedule's, and is retried. It then
-    holds up the schedule's later messages, which are in the same group."""
+    """A failed attempt. `blocks_ticks` means that a schedule has enqueued the job, and that it will
+    be retried. The schedule's later messages are in the same group, so they must wait for it."""
 
     message_id: int
     reason: str
@@ -93,8 +97,8 @@ class Tally:
             period.failed += len(durations_s)
 
     def _copy_durations_if_due(self, now: float) -> None:
-        """Keep the last two half-hourly copies of the histogram. `_durations - _older_copy` is then
-        the histogram of the recent attempts."""
+        """Copy the histogram of durations every half hour, and keep the last two copies.
+        Subtracting the older copy from the histogram then leaves only the recent attempts."""
         if now > self._copied_at + _HALF_HOUR_S:
             self._older_copy = self._newer_copy
             self._newer_copy = self._durations.copy()
@@ -123,7 +127,7 @@ class Tally:
         ]
 
     def document(self, now: float) -> dict[str, Any]:
-        """Return the JSON form of a TaskFigures."""
+        """Return the counts as a dict for JSON, which readers decode as a TaskFigures."""
         return {
             "outcomes": self._outcomes,
             "total_s": round(self._total_s, 6),
@@ -135,10 +139,12 @@ class Tally:
         } | self._failed_ids_field()
 
     def replaced_fields(self, since: float, now: float) -> dict[str, Any]:
-        """Return the fields that an update (values/figureupdates.py) replaces instead of adding up.
+        """Return the fields of an update that replace those of the totals, because they cannot be
+        added up.
 
-        A reader cannot compute them from the totals of the time `since` and the later attempts.
-        `recent` is empty unless old attempts have dropped out of it since then.
+        `since` is when the totals were written. `recent` is the histogram of recent durations.
+        Usually it is left empty, and the reader adds the update's durations to its own. It is sent
+        in full only if old attempts have dropped out of it since then.
         """
         recent = []
         if self._copied_at > since:
@@ -160,8 +166,11 @@ class Tally:
         return list((self._durations - self._older_copy).items())
 
     def _commonest_reasons(self, now: float) -> list[tuple[float, int, str]]:
-        """Return (age, count, example) for the kinds of reason with the highest weights. All are
-        weighed at the time of the task's last failure, and have that failure's age."""
+        """Return (age in seconds, count, example text) for the commonest kinds of reason.
+
+        Each count is the kind's weight at the time of the task's last failure. The age is the time
+        since that failure, and so is the same in all rows.
+        """
         if not self._reasons:
             return []
         last_failure = max(reason.last_time for reason in self._reasons.values())

@@ -56,7 +56,8 @@ def new_node_command(
 
 
 def new_cluster_command(servers: list[str]) -> str:
-    """Return the command that founds one cluster of all these servers."""
+    """Return the command that founds one cluster of all these servers. If there are fewer than
+    three, the list is probably incomplete, and the command has placeholders instead."""
     if len(servers) < _FOUNDERS_MIN:
         founders = "ADDRESS-1,ADDRESS-2,ADDRESS-3"
     elif servers == SERVERS_DEFAULT.split(","):

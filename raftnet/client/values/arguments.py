@@ -42,8 +42,11 @@ def several(values: Iterable[Item], name: str) -> Iterable[Item]:
 
 
 def flag(value: object, name: str) -> bool:
-    """Return `value` as a bool. Raises ArgumentTypeError for a string that is neither empty nor a
-    word such as "yes", because a string such as "false" would count as true."""
+    """Return `value` as a bool.
+
+    In Python, the string "false" is true. So a non-empty string raises ArgumentTypeError, unless it
+    is a word that means true, such as "yes".
+    """
     if isinstance(value, str) and value and value.strip().lower() not in _TRUE_WORDS:
         raise wrong_type(name, "True or False", value)
     return bool(value)

@@ -85,8 +85,11 @@ class SoftTimeLimit(Exception):
 
 
 class Ending(NamedTuple):
-    """The way to settle a message. A delay of None is the queue's backoff. The reason of a release
-    is stored only by an older cluster, which gets a nack instead."""
+    """The way to settle a message. A delay of None is the queue's backoff.
+
+    A release stores no reason. But older clusters have no release and get a nack instead, which
+    stores it.
+    """
 
     verb: Verb
     delay_s: float | None = 0.0
@@ -117,16 +120,17 @@ def ending_after(error: BaseException | None, with_place: bool = False) -> Endin
     """
     if error is None:
         return ACK
-    leaf = _only_leaf(error)
+    leaf = _only_leaf(error)  # unwraps an exception group that has only one exception
     if isinstance(leaf, Reject):
         return Ending("reject", 0.0, _text_of(leaf.reason))
     if isinstance(leaf, Retry):
         delay_s = None
         with contextlib.suppress(MalformedError):  # a subclass may have set any value
-            delay_s = Retry(leaf.delay_s).delay_s
+            delay_s = Retry(leaf.delay_s).delay_s  # the constructor validates it
         return Ending("nack", delay_s, _with_cause(leaf, with_place) or "retry requested")
+    # Ctrl-C or a cancellation is no failure, so the message is retried without a backoff.
     if not isinstance(error, Exception) and not with_place:
-        return Ending("nack", 0.0, reason_of(error))  # Ctrl-C or a cancellation is no failure
+        return Ending("nack", 0.0, reason_of(error))
     for cause in _causes(error):
         if isinstance(cause, RefusedError) and cause.code == ErrorCode.FULL:
             return Ending("release", FULL_DELAY_S, reason_of(cause))
@@ -134,9 +138,8 @@ def ending_after(error: BaseException | None, with_place: bool = False) -> Endin
         return Ending("nack", None, reason_of(error))
     if leaf.__traceback__:
         return Ending("nack", None, _reason_with_place(leaf))
-    return Ending(
-        "nack", None, _reason_with_place(error)
-    )  # a group may have a traceback of its own
+    # The exception has no traceback, but a group around it may have one.
+    return Ending("nack", None, _reason_with_place(error))
 
 
 def is_request(error: BaseException | None) -> bool:
@@ -153,7 +156,8 @@ def has_failed(error: BaseException) -> bool:
 
 
 def _with_cause(request: Retry, with_place: bool) -> str:
-    """Return a Retry's own reason, followed by the exception that it was raised from, if any."""
+    """Return a Retry's own reason, followed by the exception that it was raised from, if any. With
+    `with_place`, that exception's file and line are included."""
     own_reason = _text_of(request.reason)
     cause = request.__cause__
     if cause is None:
@@ -215,8 +219,11 @@ def _reason_with_place(error: BaseException, prefix: str = "") -> str:
     """Describe an exception with its place, as in "KeyError: 5 (lib.py:8, from jobs.py:3)".
 
     The first place is the line that raised. If that is in another file than the job, the job's own
-    line follows. The frames of raftnet are left out if raftnet.tasks has called the job. The text
-    begins with `prefix`, and is cut so that the places fit into a reason.
+    line follows. The job is the outermost frame. If raftnet.tasks has called it, the frames of
+    raftnet and of the other TASK_CALLERS are skipped.
+
+    The text begins with `prefix`, and is cut so that it fits into a reason together with the
+    places.
     """
     import traceback  # slow to load; only workers get here, and runner.py has loaded it
 

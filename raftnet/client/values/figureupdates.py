@@ -27,7 +27,8 @@ class StoredValue(NamedTuple):
 
 
 def header_of(key: bytes, totals: bytes) -> bytes:
-    """Return the bytes with which each update of these totals begins."""
+    """Return the bytes with which each update of these totals begins. `key` is the key of the
+    totals. The checksum lets a reader tell which totals an update belongs to."""
     pool_id = key.rpartition(b"/")[2]
     return _HEADER.pack(_MARK, pool_id, zlib.crc32(totals))
 
@@ -71,7 +72,9 @@ def _updated(totals: Record, changes: Record) -> Record:
     for task, changed in changes.tasks.items():
         figures = totals.tasks.setdefault(task, TaskFigures())
         figures.add(changed)
-        if changed.recent:  # the update has it only if old attempts have dropped out
+        # `recent` is the histogram of recent durations. An update has it only if old attempts have
+        # dropped out of it. Otherwise the update's new durations are added.
+        if changed.recent:
             figures.recent = changed.recent
         else:
             figures.recent = figures.recent + changed.durations

@@ -87,11 +87,12 @@ class Batch(NamedTuple):
 
     @classmethod
     def of(cls, name: bytes, version: int, value: bytes) -> "Batch | None":
-        """Return the batch for a key whose last part is `name`, or None if that is no batch's
+        """Return the batch in a key whose last part is `name`, or None if no batch has such a
         name."""
         if not _NAME.fullmatch(name):
             return None
-        return cls(_OFFSET_MAX - int(name, 16), version, value)
+        offset = _OFFSET_MAX - int(name, 16)  # names count down, so that the newest is listed first
+        return cls(offset, version, value)
 
     @property
     def end(self) -> int:
@@ -117,7 +118,8 @@ def key_of(queue: str, offset: int) -> str:
 
 
 def size_of(value: bytes) -> int:
-    """Return the bytes that a batch with this value counts towards the size of its history."""
+    """Return the bytes that a batch with this value counts towards the size of its history: the
+    value, and a node's memory for its key."""
     return len(value) + _KEY_BYTES
 
 
@@ -184,17 +186,18 @@ def _checked_time(seconds: float | None) -> float | None:
 
 
 def _without_results(entries: Entries) -> Entries:
-    """Return a copy with None as each step's result, because large results are slow to excerpt."""
+    """Return a copy of a workflow's stored state without the results of its steps. A history does
+    not show them, and formatting large ones for the timeline is slow."""
     copy = dict(entries)
     for name in copy:
         if name.startswith("step "):
-            copy[name] = [None]
+            copy[name] = [None]  # a step's entry is a list that begins with its result
     return copy
 
 
 def steps_of(entries: Entries, now: float) -> list[Step]:
-    """Return the steps of a workflow that has ended, or an empty list if its entries
-    (storedsteps.py) are damaged."""
+    """Return the steps of a workflow that has ended, from its stored state `entries`. Returns an
+    empty list if that state is damaged."""
     try:
         rows = timeline(_without_results(entries), now).values()
     except UNREADABLE:
@@ -204,7 +207,7 @@ def steps_of(entries: Entries, now: float) -> list[Step]:
         state = row["state"]
         if state == "waiting":
             state = "unfinished"
-        children = row.get("count", 0)
+        children = row.get("count", 0)  # only a gather has child jobs
         steps.append(
             Step(row["kind"], row["name"], state, row["started"], row["seconds"], children)
         )

@@ -1,4 +1,4 @@
-"""The new delay that a promote gives to messages that are already enqueued."""
+"""The new delay that the command `promote` gives to messages that are already enqueued."""
 
 from raftnet.client.values.checks import bounded_milliseconds
 from raftnet.client.values.options import Delay

@@ -18,21 +18,24 @@ else:
 
 
 def fixed_delay(delay: object) -> float | None:
-    """Return a stand-in for a delay that is a datetime, or None for any other delay.
+    """Return a constant stand-in for a delay that is a due time (a datetime), or None for any other
+    delay.
 
-    The stand-in is a positive, valid delay that depends only on the datetime. Resume tokens use it,
-    because the real delay is shorter when the call is repeated.
+    A resume token has a checksum of its request, so a repeated call must encode the same bytes. But
+    the delay until a due time shrinks as time passes. So the checksum is computed with this
+    stand-in, which depends only on the datetime.
     """
     if not isinstance(delay, datetime):
         return None
-    return 1 + delay.timestamp() % 1_000_000
+    return 1 + delay.timestamp() % 1_000_000  # positive, and short enough to be a valid delay
 
 
 def tag_text(tag: Tag, what: str) -> str | bytes:
     """Return a group or a deduplication id as text or bytes. Raises MalformedError unless it is a
     string, an integer or a UUID. `what` names the argument in that error."""
+    # A number of 1,024 bits is too long for a tag anyway, and str() refuses huge numbers.
     if isinstance(tag, int) and not isinstance(tag, bool) and tag.bit_length() < 1024:
-        return str(int(tag))  # a longer number is invalid, and str() may refuse it
+        return str(int(tag))
     if isinstance(tag, (str, bytes)):
         return tag
     # The module uuid is slow to load, and no UUID exists until the program has loaded it.

@@ -27,8 +27,11 @@ def json_data(given: object, value: object) -> bytes:
 
 
 def json_list(given: object, values: object) -> list[bytes]:
-    """Encode each value of a list or tuple as JSON. Raises MalformedError if `values` is anything
-    else, or if plain messages are `given` too."""
+    """Encode each item of `values`, a call's `json=` argument, as JSON.
+
+    `given` is the call's argument for plain messages. Raises MalformedError if that is passed too,
+    or if `values` is not a list or tuple.
+    """
     if not isinstance(values, (list, tuple)):
         values = None  # so that `messages_or_json` refuses it
     return list(messages_or_json(given, values))

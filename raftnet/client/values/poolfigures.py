@@ -41,11 +41,13 @@ class Period(NamedTuple):
 
 
 def failing(periods: list[Period]) -> Period | None:
-    """Return the sum of a task's recent periods if most of their attempts have failed, or else
-    None.
+    """Judge whether a task is failing, from its counts of attempts in recent periods.
 
-    The window grows into the past for a task that runs rarely, or whose jobs wait in a long
-    backoff. The result's `age_s` is that of the oldest period in it.
+    It is if more than half of its recent attempts have failed, and at least FAILURES_MIN. The
+    result is then the sum of those periods, with the age of the oldest. Otherwise it is None.
+
+    "Recent" usually means within WINDOW_S. But a task may run rarely, or its jobs may wait in a
+    long backoff. So older periods count too, until there are enough attempts to judge.
     """
     span_s = 0.0
     attempts = 0
@@ -54,11 +56,11 @@ def failing(periods: list[Period]) -> Period | None:
         succeeded = attempts - failed
         have_all_succeeded = attempts > 0 and failed == 0
         if have_all_succeeded or max(failed, succeeded) >= FAILURES_MIN:
-            window_s = WINDOW_S
+            window_s = WINDOW_S  # enough is known
         elif attempts:
-            window_s = _HISTORY_S
+            window_s = _HISTORY_S  # some failures, but too few attempts: look far back
         else:
-            window_s = _QUIET_S
+            window_s = _QUIET_S  # the newest period may be this old
         if period.age_s > window_s:
             break
         span_s = period.age_s
@@ -70,8 +72,11 @@ def failing(periods: list[Period]) -> Period | None:
 
 
 def kind_of(reason: str) -> bytes:
-    """Return a key that all variants of a failure's reason share: the exception's type and place if
-    the reason names one, or else the reason with each number replaced by 0."""
+    """Return a key that all variants of a failure's reason share.
+
+    If the reason names a file and line, "KeyError: 5 (jobs.py:3)" gives b"KeyError (jobs.py:3)".
+    Otherwise each number is replaced, so that "no user 17" gives b"no user 0".
+    """
     data = reason.encode(errors="replace")
     return failure_in(data) or re.sub(rb"\d+", b"0", data)
 
@@ -107,7 +112,7 @@ class TaskFigures:
         for bucket in sorted(self.recent):
             attempts += self.recent[bucket]
             if attempts >= rank:
-                middle_s = EDGES_S[bucket] / _HALF_BUCKET
+                middle_s = EDGES_S[bucket] / _HALF_BUCKET  # the buckets are on a logarithmic scale
                 return float(f"{middle_s:.3g}")  # three significant digits
         return None
 
@@ -116,7 +121,7 @@ class TaskFigures:
         """An example of the commonest reason among the latest failures, or ""."""
         if not self.reasons:
             return ""
-        newest_first = sorted(self.reasons)
+        newest_first = sorted(self.reasons)  # each is (age_s, count, text)
         newest_age_s, _, _ = newest_first[0]
         counts: Counter[bytes] = Counter()  # by kind of reason
         examples: dict[bytes, str] = {}
@@ -236,8 +241,12 @@ def decode(key: bytes, value: bytes, age_s: float) -> Record | None:
 
 
 def _decode_pool(fields: dict[str, Any], queue: str, pool_id: str, age_s: float) -> PoolInfo:
-    """Return the pool that a JSON object describes. Only a running pool has running jobs."""
-    next_write_s = fields["next_s"]
+    """Return the pool that a JSON object describes, which was written `age_s` ago.
+
+    A pool whose next write is overdue is "silent". Running jobs are listed only if the pool is
+    "running".
+    """
+    next_write_s = fields["next_s"]  # the longest time until the next write; None in the last
     if next_write_s is None:
         state = "exited"
     elif age_s > _number(next_write_s) + _LATE_S:
@@ -320,5 +329,6 @@ def _count(value: float) -> int:
 
 
 def _text(value: str) -> str:
-    """Return the start of a stored text, with escapes for characters that UTF-8 cannot encode."""
+    """Return the first 255 characters of a stored text, with escapes for those that UTF-8 cannot
+    encode."""
     return value[:255].encode(errors="backslashreplace").decode()

@@ -91,7 +91,7 @@ class JobProgress(_Progress):
     @classmethod
     def of(cls, message: Listed, now_ms: int) -> "JobProgress":
         """Return the progress of the job with this message. `now_ms` is the cluster's time."""
-        attempt = message.deliveries
+        attempt = message.deliveries  # the running or last attempt; 0 before the first
         wait_ms = max(message.due_ms - now_ms, 0)
         wait = readable_duration((wait_ms + 999) // 1000 * 1000)  # rounded up to whole seconds
         texts_by_state = {
@@ -102,6 +102,7 @@ class JobProgress(_Progress):
         }
         text = texts_by_state[message.state]
 
+        # The keys of _DEFAULT_REASONS are the kinds of event that are failures.
         failures = [event for event in message.history if event.reason in _DEFAULT_REASONS]
         reason = ""
         if failures:

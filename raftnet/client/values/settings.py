@@ -66,13 +66,13 @@ class Settings(dict):
         current_name = _OLD_NAMES.get(name, name)
         if current_name not in NAMES:
             raise KeyError(name)
-        value = self[NAMES[current_name]]
+        value = self[NAMES[current_name]]  # NAMES has the setting's number, the real key
         if isinstance(value, bytes):
             return value.decode("utf-8", "surrogateescape")
-        if current_name in WORDS:
+        if current_name in WORDS:  # stored as a number, but shown as a word such as "drop"
             return next(word for word, number in WORDS[current_name].items() if number == value)
         if current_name == "rate":
-            return value / DAY_S
+            return value / DAY_S  # from per day to per second
         if current_name == "paused":
             return bool(value)
         if NAMES[current_name] in TIMES:

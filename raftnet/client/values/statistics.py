@@ -23,8 +23,13 @@ def encode_question(
     after: QueueStatistics | None,
     fold_dead: bool = False,
 ) -> bytes:
-    """Return the body of a STATISTICS request for the arguments of Client.statistics, which
-    explains them. Raises MalformedError for invalid arguments."""
+    """Return the body of a STATISTICS request. Raises MalformedError for invalid arguments.
+
+    The node lists up to `queues` queues, sorted by name or by the column `order`. Their names must
+    begin with `prefix` and contain `part`. With `has_ready`, they must have ready messages. `after`
+    is the last queue of the previous page. With `fold_dead`, a dead-letter queue NAME.dead is
+    listed as NAME.
+    """
     if checked_integer(queues, "queues") > COUNT_MAX:
         raise MalformedError(f"queues must be from 0 to {COUNT_MAX}, not {queues!r}")
     if order not in ORDERS:

@@ -1,9 +1,9 @@
 """The format of a workflow's stored steps (docs/internals/workflows.md).
 
-A workflow's state is a dict of *entries*, such as "step NAME" with that step's result. Small states
-are one JSON object in the job's `steps` key, the *head*. A large state is a text with one JSON
-object of changes per line. The start of that text is stored in further keys, the *parts*, and its
-*tail* in the head.
+A workflow's state is a dict of *entries*, such as "step NAME" with that step's result. A small
+state is one JSON object in the job's `steps` key, the *head*. A large state is a log: each line is
+a JSON object with changed entries. The start of that log is stored in further keys, the *parts*,
+and its end, the *tail*, in the head.
 
 A *gather* is a step that starts *child* jobs and collects their results.
 """
@@ -30,7 +30,8 @@ class Head(NamedTuple):
 
     @classmethod
     def decode(cls, value: bytes) -> "Head":
-        """Parse the key's value. Raises ValueError."""
+        """Parse the key's value: either plain JSON, or a line "parts COUNT WRITTEN" followed by the
+        tail. Raises ValueError."""
         if not value.startswith(b"parts "):
             return cls(value)
         first_line, _, tail = value.partition(b"\n")
@@ -38,8 +39,11 @@ class Head(NamedTuple):
         return cls(tail, int(parts), int(written))
 
     def encode(self) -> bytes:
-        """Return the key's value. With parts it is not JSON, so that a worker of 0.1.0 fails
-        instead of repeating the steps."""
+        """Return the key's value.
+
+        If there are parts, it begins with a line that is not JSON. That is deliberate: a worker of
+        version 0.1.0 knows no parts, and must fail instead of repeating the steps that they hold.
+        """
         if not self.parts:
             return self.tail
         return b"parts %d %d\n" % (self.parts, self.written) + self.tail
@@ -89,11 +93,13 @@ def expanded(runs: list[list[Any]]) -> list[Any]:
 
 def children_of(entry: dict[str, Any]) -> list[JobKeys]:
     """Return the keys of the child jobs that a gather's entry lists in `queues` and `ids`."""
+    # `queues` is stored as [queue, count] pairs, and expands to one queue for each id.
     return list(map(JobKeys, expanded(entry["queues"]), entry["ids"]))
 
 
 def unread_children(entries: Entries) -> list[JobKeys]:
-    """Return the children whose results no gather has collected."""
+    """Return the keys of the child jobs that the entries still list. An entry has its children's
+    `ids` until their results are collected and their keys deleted."""
     children = []
     for entry in entries.values():
         if type(entry) is dict and "ids" in entry:
@@ -102,5 +108,5 @@ def unread_children(entries: Entries) -> list[JobKeys]:
 
 
 def unread_results(entries: Entries) -> list[str]:
-    """Return the result keys of the children whose results no gather has collected."""
+    """Return the keys of the results of the child jobs that the entries still list."""
     return [child.result for child in unread_children(entries)]

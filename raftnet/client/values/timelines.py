@@ -1,7 +1,8 @@
 """A workflow's stored steps as a timeline (docs/internals/workflows.md, Entries).
 
-The *entries* are the workflow's stored state. Each step, sleep, receive and gather has an entry
-with the key "KIND NAME", and one with the key "time KIND NAME" for its start and duration.
+The *entries* are the workflow's stored state. A *step* runs a function, a *sleep* waits for a time,
+a *receive* waits for an event, and a *gather* waits for child jobs. Each has an entry with the key
+"KIND NAME", and one with the key "time KIND NAME" for its start and duration.
 
 Any client may have written the entries, so callers must catch UNREADABLE.
 """
@@ -83,10 +84,10 @@ def _row(key: str, entries: Entries, now: float) -> dict[str, Any]:
 def _gather_fields(entry: dict[str, Any]) -> dict[str, Any]:
     """Return the number of a gather's children. If the gather is done, also return that state, the
     numbers of done and failed children, and the first reasons."""
-    count = sum(int(calls) for _task, calls in entry["tasks"])
-    if "results" not in entry:
+    count = sum(int(calls) for _task, calls in entry["tasks"])  # [task, number of calls] pairs
+    if "results" not in entry:  # the gather has not finished
         return {"count": count}
-    # The children's ids are no longer stored.
+    # Each is [state, reason]. A finished gather no longer stores its children's ids.
     failed = list(entry["failed"].values())
     return {
         "count": count,

@@ -43,7 +43,8 @@ def failure_in(reason: bytes) -> bytes:
 
 
 def key_of(queue: bytes, failure: bytes) -> bytes:
-    """Return the key of a failure, or b"" if the queue's name leaves no room for it."""
+    """Return the key that stores the traceback of this failure, or b"" if the queue's name is too
+    long for such a key."""
     key = b"%b%b%08x" % (queue, TRACEBACKS.folder_bytes, crc32(failure))
     if len(key) > KEY_BYTES_MAX:
         return b""
@@ -54,8 +55,9 @@ def candidates(queue: bytes, message: Inspected) -> list[Stored]:
     """Return the keys that may hold the traceback of a message's newest exception, the likeliest
     first. The list is empty if its history names no exception.
 
-    The message is in `queue`. A dead letter has failed in the queue that it came from, its origin,
-    unless a pool serves the dead-letter queue too.
+    A traceback is stored under the queue in which the job failed. The message is now in `queue`. If
+    it is a dead letter, it has usually failed in the queue that it came from, its `origin`. But if
+    it was delivered from the dead-letter queue too, it may have failed there.
     """
     failure = b""
     for event in reversed(message.history):
@@ -88,6 +90,7 @@ def _without_middle(data: bytes, bytes_max: int) -> bytes:
     if len(data) <= bytes_max:
         return data
     half = (bytes_max - len(_GAP)) // 2
+    # Drop the partial line at each side of the cut, if it has at most 200 bytes.
     head = re.sub(rb"\n.{0,200}\Z", b"", data[:half])
     tail = re.sub(rb"\A.{0,200}\n", b"", data[-half:])
     return (head + _GAP + tail).decode("utf-8", "ignore").encode()  # a character may be split
