@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 
 class ClientBase:
-    """The base class of Client and AsyncClient."""
+    """The base class of Client and AsyncClient. Programs do not create it themselves."""
 
     _caller: CallerState  # the state of the current thread or task
     _timeout_s: float
@@ -113,13 +113,17 @@ class ClientBase:
 
     @property
     def resume_token(self) -> str | None:
-        """A text that identifies the latest write of this thread or asyncio task, in the form
-        `session:sequence:number`. It is None if there has been no write that can be repeated
-        safely.
+        """A text that identifies the latest write of this thread or asyncio task, or None if it has
+        sent none. Use it to repeat a write whose outcome is unknown, without executing it twice:
 
-        If the write's outcome is unknown, create a new client with `resume=` set to this text, and
-        repeat the same call within five minutes. The repeated call returns the original result, or
-        executes the write if it was never executed.
+        1. Read `resume_token`, and call `keep_replies()` before you close the client.
+        2. Stop using that client, and create one new client with `resume=` set to the token.
+        3. Repeat the call with the same arguments.
+
+        The repeated call returns the original result, or executes the write if it was never
+        executed. More than five minutes after the original call, it executes nothing, and only
+        reports whether the write was executed. After ten minutes, the outcome is no longer known.
+        The token has the form `session:sequence:number`.
         """
         newest = self._caller.newest
         if newest is None:
@@ -127,8 +131,8 @@ class ClientBase:
         return str(Token(*newest))
 
     def forget_token(self) -> None:
-        """Set `resume_token` to None. Call this before a write to be sure that, afterwards,
-        `resume_token` does not still belong to an earlier write."""
+        """Set `resume_token` to None. Call this before a write: if that write fails before it is
+        sent, `resume_token` would otherwise still belong to an earlier one."""
         self._caller.newest = None
 
     # --- state shared by all calls

@@ -64,8 +64,8 @@ class AsyncClient(AsyncRunner):
     milliseconds, which is not the time of day.
 
     A call that is cancelled, for example by asyncio.timeout, ends at once. A cancelled write may
-    still be executed; use `resume_token` to find out. A cancelled dequeue or lease loses no
-    message, as AsyncQueue explains.
+    still be executed; to repeat it safely, read `resume_token` in the task that made the call.
+    AsyncQueue explains what happens to the message of a cancelled dequeue or lease.
 
     A client belongs to the first event loop that uses it, until that loop is closed. A forked child
     may use the client in an event loop of its own.
@@ -107,9 +107,9 @@ class AsyncClient(AsyncRunner):
         await self._close(client.CLOSE_S)
 
     def keep_replies(self) -> None:
-        """Let the cluster keep the replies to this client's latest writes for 10 minutes, although
-        `close` usually deletes them. Call this before `close` if another client will use
-        `resume_token`."""
+        """Call this before `close` if another client will use `resume_token`. The cluster stores
+        the reply to each client's latest writes, and `close` deletes these replies. After this call
+        they stay until they expire, 10 minutes later."""
         if self._links is not None:
             for link in self._links.by_nodes.values():
                 link.leave_sessions()
@@ -175,7 +175,8 @@ class AsyncClient(AsyncRunner):
         `key`: watch one key. The first event has its current value, if the key exists.
         `prefix`: watch all keys with this prefix.
         `queue`: watch the size of this queue.
-        `from_index`: the `index` of an earlier event. The watch begins with the changes after it.
+        `from_index`: to continue an earlier watch, its `index` or that of its last event. The watch
+            misses no change, but may repeat some. By default, it starts now.
         `local`: the address of a node to watch instead of the leader. Its events may be late.
         `say`: a function that gets a line of text when the watch is interrupted or resumes.
         """

@@ -46,10 +46,11 @@ class AsyncQueue:
     AsyncLeasedMessage, whose methods are awaited too. To *settle* it is to ack, nack or reject it.
     help(AsyncClient) describes the errors and common arguments, and docs/queues.md the settings.
 
-    A dequeue or lease that is cancelled ends at once, and loses no message. The cluster may already
-    have handed it a message. If the same call is repeated within 0.2 s, it gets that message.
-    Otherwise the client puts the message back in the queue. If that fails, it reports the message
-    to the event loop's exception handler, which logs it.
+    A dequeue or lease that is cancelled ends at once, although the cluster may already have handed
+    it a message. If the same call is repeated within 0.2 s, it gets that message. Otherwise the
+    client puts the message back in the queue. If that fails, a leased message is redelivered when
+    its lease expires, and a dequeued one is passed to the event loop's exception handler, which
+    logs it.
 
     A leased message is put back at its old position. A dequeued one is enqueued again at the front,
     with a new id, without its group, and no longer as a job. So use `lease` for groups and jobs.
@@ -146,8 +147,9 @@ class AsyncQueue:
 
         A message is acknowledged when the loop asks for the next one. If `break`, `return`, an
         exception or a cancellation ends the loop, the current message returns to the queue, and no
-        reason is recorded. To record the exception, put `async with message:` inside the loop; that
-        block alone then settles the message. You can also await the message's ack, nack and extend.
+        reason is recorded. To record the exception, put `async with message:` inside the loop. That
+        block acknowledges the message at its end, or nacks it with the exception as the reason. You
+        can also await the message's ack, nack and extend.
 
         If a message took less than 0.1 s, the loop does not wait for the reply to its
         acknowledgement. This task's next call waits for that reply, and so does closing the client.

@@ -81,19 +81,15 @@ class AsyncWatching(Outages):
     """The endless stream of events that AsyncClient.watch returns. Iterate over it with `async
     for`, inside `async with`, or call `close` when you are done.
 
-    Iterating raises NoAnswerError if no node answers within the client's timeout at the start.
-    After that, the watch continues through outages. It raises RefusedError for an error that a
-    retry cannot fix, such as a missing permission.
+    An Event has a `type`: "put", "deleted" or "expired" for a key, and "size" for a queue. `name`
+    is the key or queue, `value` or `text` the key's new value, and `index` a log index.
 
     If the cluster no longer has the changes that a watch has missed, the watch yields an event of
     the type "gone". A *listing* follows: one event, with `listed` set, for each current key.
 
-    `index`: the log index up to which all events have been yielded. To continue later, pass it as
-        `from_index` to a new watch. That watch misses no change, but may repeat some.
-    `is_listing`: True until a listing is complete. A program that rebuilds a copy of the keys has
-        only some of them until then.
-    `place`: (log index, N) if the latest event was the Nth change in that log entry, or None if it
-        came from a listing. It is needed only to skip the repeated changes of a resumed watch.
+    Iterating raises NoAnswerError if no node answers within the client's timeout at the start.
+    After that, the watch continues through outages. It raises RefusedError for an error that a
+    retry cannot fix, such as a missing permission.
     """
 
     _exchange: _Exchange
@@ -123,6 +119,27 @@ class AsyncWatching(Outages):
         self._until = clock() + self._timeout_s  # the deadline for the first answer; then inf
         self._lost_at: float | None = None  # start of the outage; None if there is none
         self._is_closed = False
+
+    # These properties are repeated from the base class for their text in help().
+
+    @property
+    def index(self) -> int:
+        """The log index up to which all events have been yielded. To continue later, pass it as
+        `from_index` to a new watch. That watch misses no change, but may repeat some."""
+        return super().index
+
+    @property
+    def is_listing(self) -> bool:
+        """Whether a listing, which follows a "gone" event, still has events to yield. While this is
+        true, a program that rebuilds a copy of the keys has only some of them."""
+        return super().is_listing
+
+    @property
+    def place(self) -> tuple[int, int] | None:
+        """(log index, N) if the latest event was this watch's Nth change in that log entry, counted
+        from 1. None if it came from a listing. To continue without any repeated change, watch from
+        that index minus 1, and skip the first N events."""
+        return super().place
 
     async def __aenter__(self) -> Self:
         return self
