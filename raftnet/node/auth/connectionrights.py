@@ -1,10 +1,12 @@
 """The rights of each authenticated connection, and the end of revoked and expired tokens.
 
 A *grant* is what a token allows: a role, an expiry and a prefix of names. *Root* is a connection
-that is never checked, such as one that used the cluster's secret file.
+that is never checked, such as one that used the cluster's secret file. The tokens are stored in the
+*machine*, the replicated state machine. It is *lent* while another thread applies entries to it.
 
 A token ends in two steps. At once, all of its connections lose their rights, waits and watches.
-They are closed after the turn's answers have left, a few in each turn, because closing is slow.
+They are closed later, after the pending answers have been sent. Closing is slow, so each turn of
+the event loop closes only a few.
 
 A follower's clock may be wrong. So it refuses an expired token with NOT_LEADER, which sends the
 client to the leader for the final verdict.
@@ -53,7 +55,7 @@ class ConnectionRights:
         # The tokens in use by name and ID, each with its connections in order of arrival.
         self._tokens: dict[tuple[str, int], tuple[Rights, dict[object, None]]] = {}
         self._removals = -1  # the machine's count of removed tokens at the last `follow_removals`
-        self._expiry_ms = _NEVER_MS  # no token in use expires before this Unix time
+        self._next_expiry_ms = _NEVER_MS  # no token in use expires before this Unix time
         # The tokens that have an expiry: name -> (ID, expiry, the node's time of the last use).
         self._expiring: dict[str, tuple[int, int, int]] = {}
 
@@ -62,21 +64,23 @@ class ConnectionRights:
     def check_token(self, name: str, token_id: int, unix_ms: int) -> Grant | tuple[ErrorCode, str]:
         """Return the grant of a genuine token other than root, or the code and text of its refusal.
 
-        A token that the machine lacks is revoked if this node has applied its creation. Otherwise
-        only the leader can tell that it is unknown.
+        The machine may lack the token. If this node has applied the token's creation, it must have
+        been revoked since. Otherwise this node may just be behind, so only the leader can call the
+        token unknown.
         """
         tokens = self._state.machine.executor.tokens
-        # Read this before the row: another thread may be applying the token's creation.
+        # A token's ID contains a serial number, and `tokens.serial` is the highest one issued.
+        # Read it before the row: another thread may be applying the token's creation.
         was_created = serial_of(token_id) <= tokens.serial
         row = tokens.by_name.get(name)
         if row is not None and row.id == token_id:
-            if 0 < row.expires_ms <= unix_ms:
+            if 0 < row.expires_ms <= unix_ms:  # 0 means that the token never expires
                 code, text = self._expiry_refusal()
                 return code, text.format(name)
             return Grant(row.role, row.expires_ms, row.prefix)
         if was_created:
             return ErrorCode.UNAUTHENTICATED, _REVOKED.format(name)
-        if self._state.why_not_serving() is None:
+        if self._state.why_not_serving() is None:  # this node is the leader
             return ErrorCode.UNAUTHENTICATED, _UNKNOWN.format(name)
         return ErrorCode.NOT_LEADER, (
             f"this node does not know the token {name} yet: retry on the leader"
@@ -84,24 +88,24 @@ class ConnectionRights:
 
     def _expiry_refusal(self) -> tuple[ErrorCode, str]:
         """Return the code for an expired token, and a text to be formatted with its name."""
-        if self._state.why_not_serving() is None:
+        if self._state.why_not_serving() is None:  # this node is the leader
             return ErrorCode.UNAUTHENTICATED, _EXPIRED
         return ErrorCode.NOT_LEADER, _EXPIRED_HERE
 
     def admit(
         self, client: object, grant: Grant = ROOT_GRANT, name: str = "", token_id: int = 0
     ) -> None:
-        """Give a new connection its rights."""
+        """Give a new connection the rights of its token, which has this `name` and `token_id`."""
         self.forget(client)
         if grant.role == Role.ROOT:
             self.roots.add(client)
             return
         if (name, token_id) not in self._tokens:
             self._tokens[name, token_id] = Rights(name, token_id, grant), {}
-            self._expiry_ms = min(self._expiry_ms, grant.expires_ms or _NEVER_MS)
+            self._next_expiry_ms = min(self._next_expiry_ms, grant.expires_ms or _NEVER_MS)
         rights, clients = self._tokens[name, token_id]
         self.rights[client] = rights
-        clients[client] = None
+        clients[client] = None  # the dict is an ordered set
         self._note_use(rights)
 
     def forget(self, client: object) -> None:
@@ -128,11 +132,14 @@ class ConnectionRights:
     # --- frames
 
     def refuses(self, client: object, request_id: int, kind: int, body: bytes) -> bool:
-        """Refuse a HELLO or a Raft message that the client may not send. Return True if refused."""
+        """Refuse a HELLO or a Raft message that the client may not send. Return True if refused.
+
+        With a token, a HELLO may introduce the sender only as a client, and not as a node.
+        """
         if not self.is_required or client in self.roots:
             return False
         rights = self.rights_to_send(client, request_id, kind, body)
-        if rights is None:
+        if rights is None:  # the frame has been refused
             return True
         try:
             if kind != Kind.HELLO or decode_hello(body).role == ROLE_CLIENT:
@@ -163,13 +170,14 @@ class ConnectionRights:
         return rights
 
     def checked_request(self, client: object, request_id: int, body: bytes) -> bytes | None:
-        """Return the REQUEST of a client other than root, with its forbidden commands replaced.
+        """Check the REQUEST of a client other than root, and return the body to execute.
 
-        Return None if the whole request is refused. The machine must not be lent to another thread.
+        In that body, each forbidden command is replaced by one that fails with FORBIDDEN. Return
+        None if the whole request is refused. The machine must not be lent.
         """
         state = self._state
         if not REQUEST_HEAD_BYTES <= len(body) <= state.config.wire.request_bytes_max:
-            return body  # the gateway refuses it
+            return body  # the gateway refuses a request of this size
         rights = self.rights[client]
         try:
             body, forbidden = rights.checked_request(body, lease_finder(state.machine))
@@ -214,7 +222,11 @@ class ConnectionRights:
         return [Table(EXPIRING_TOKENS, ("expires_ms", "count"), rows)]
 
     def follow_removals(self, is_new_machine: bool = False) -> None:
-        """End the tokens that the machine no longer has. The machine must not be lent."""
+        """End the connections whose tokens were revoked. The machine must not be lent.
+
+        `is_new_machine` says that the machine was replaced, so that its count of removals cannot
+        be compared with the previous count.
+        """
         tokens = self._state.machine.executor.tokens
         if tokens.removals == self._removals and not is_new_machine:
             return
@@ -231,17 +243,17 @@ class ConnectionRights:
                 del self._expiring[name]
 
     def expire(self, unix_ms: int) -> None:
-        """End the connections whose tokens have expired."""
-        if unix_ms < self._expiry_ms:
+        """End the connections whose tokens have expired, and find the time of the next expiry."""
+        if unix_ms < self._next_expiry_ms:
             return
         expired = []
-        self._expiry_ms = _NEVER_MS
+        self._next_expiry_ms = _NEVER_MS
         for key, (rights, _) in self._tokens.items():
             expires_ms = rights.expires_ms or _NEVER_MS
             if expires_ms <= unix_ms:
                 expired.append(key)
             else:
-                self._expiry_ms = min(self._expiry_ms, expires_ms)
+                self._next_expiry_ms = min(self._next_expiry_ms, expires_ms)
         code, reason = self._expiry_refusal()
         self._end_tokens(expired, code, reason)
 
@@ -257,12 +269,12 @@ class ConnectionRights:
             ending |= dict.fromkeys(clients, refusal)
         if not ending:
             return
-        self._gateway.dismiss(ending)
+        self._gateway.dismiss(ending)  # cancels their waits for messages
         for client in ending:
             del self.rights[client]
             self._watches.client_gone(client)
         self.ending |= ending
-        self._state.due_ms = 0
+        self._state.due_ms = 0  # run the next turn at once
 
     def close_some(self) -> None:
         """Close up to CLOSED_A_TURN connections whose tokens have ended."""
@@ -270,4 +282,4 @@ class ConnectionRights:
             if self.ending.pop(client, None) is not None:  # one closing may cause another
                 self._state.links.disconnect(client, *refusal)
         if self.ending:
-            self._state.due_ms = 0
+            self._state.due_ms = 0  # continue in the next turn

@@ -1,7 +1,9 @@
 """Keeps commands inside a token's prefix (docs/security.md).
 
 A token with a prefix may use only the queues and keys whose names start with it. A *receipt* names
-a lease by its message id and delivery number, and is inside the prefix if the lease's queue is.
+a lease by its message id and delivery number, and is inside the prefix if the lease's queue is. In
+a sharded store, each name belongs to a *slot*, and each slot to one shard. A delivery number
+contains the slot of its queue.
 
 The column `rule` of wire/operations.py says where a command has its names and receipts. They are
 read with the functions that the machine's decoders use, so both read a command in the same way.
@@ -44,7 +46,10 @@ _LENGTH_BYTES = 4  # of the length field before a command
 
 
 def narrowed(asked: bytes, prefix: bytes) -> bytes | None:
-    """Return the prefix of the names that start with both, or None if there are no such names."""
+    """Return the longer of two prefixes, or None if no name can start with both.
+
+    For example, b"mail" and b"mail/eu" give b"mail/eu".
+    """
     if asked.startswith(prefix):
         return asked
     if prefix.startswith(asked):
@@ -57,10 +62,11 @@ def confine(
 ) -> bytes | None:
     """Return the command to execute instead, or None if it names something outside the prefix.
 
-    `fields` is the layout of the command. A listing is narrowed to the prefix, and a receipt from
-    outside the prefix is made stale.
+    `fields` has the types of the command's fields, in order. A command that lists names is changed
+    to list only those inside the prefix. A receipt from outside the prefix is changed so that it
+    matches no lease.
     """
-    offset = 1  # after the operation
+    offset = 1  # the first byte is the operation
     for field in fields:
         if field is _NAME:
             name, offset = take_name(command, offset)
@@ -72,7 +78,7 @@ def confine(
                 for message_id, delivery in queuecommands.take_receipts(command, offset)
             ]
             return command[:offset] + queuecommands.encode_receipts(receipts)
-        elif field is _U64:
+        elif field is _U64:  # this field and the next two kinds name nothing, and are skipped
             offset += 8
         elif field is _TEXT:
             _, offset = take_text(command, offset)
@@ -93,7 +99,7 @@ def confine(
             if listed is None:
                 return None
             command = command[:offset] + encode_text(listed) + command[end:]
-            offset += 1 + len(listed)
+            offset += 1 + len(listed)  # a length byte, and the text
         else:
             return None
     return command
@@ -102,7 +108,10 @@ def confine(
 def confine_condition(
     condition: TransactCondition, prefix: bytes, find_lease: FindLease
 ) -> TransactCondition | None:
-    """Return the condition to test instead, or None if it names something outside the prefix."""
+    """Check one condition of a transaction, and return the condition to test instead.
+
+    Return None if it names a queue or key outside the prefix.
+    """
     if isinstance(condition, LeasedCondition):
         return LeasedCondition(condition.id, _own_delivery(condition.delivery, prefix, find_lease))
     if condition[0].startswith(prefix):  # the other conditions begin with a name
@@ -111,27 +120,30 @@ def confine_condition(
 
 
 def _own_delivery(delivery: int, prefix: bytes, find_lease: FindLease) -> int:
-    """Return the delivery number to put in a receipt: unchanged if its lease is inside the prefix,
-    and otherwise one that makes the receipt STALE, or MOVED if it belongs to another shard.
+    """Return the delivery number to put in a receipt.
 
-    A lease that does not exist counts as outside, because any queue may get that number before the
-    command is executed.
+    The number is unchanged if its lease is inside the prefix. Otherwise it is replaced by one that
+    makes the command fail: with MOVED if the lease belongs to another shard, and else with STALE.
+
+    A number without a lease is replaced too. Before the command is executed, a queue outside the
+    prefix could get a lease with that number.
     """
     lease = find_lease(delivery)
     if isinstance(lease, Lease):
         if lease.queue.startswith(prefix):
             return delivery
         return _NO_DELIVERY
-    if lease:  # only another shard can know
+    if lease:  # True: the lease, if there is one, is in another shard
         return MOVED_DELIVERY
     return _NO_DELIVERY
 
 
 def lease_finder(machine: Machine) -> FindLease:
-    """Return a function that looks up leases in this machine (see FindLease).
+    """Return a function that looks up a lease by its delivery number.
 
-    A receipt whose slot is not in this shard must get MOVED even if the slot arrives before the
-    command is executed, because its queue was not checked.
+    That function returns the Lease, or True if the number's slot is in another shard, or else a
+    false value. After True, the receipt must get MOVED even if the slot arrives here before the
+    command is executed, because the lease's queue was never compared with the prefix.
     """
     find_here = machine.executor.leases.by_delivery.get
     shards = machine.shards
@@ -139,6 +151,7 @@ def lease_finder(machine: Machine) -> FindLease:
         return find_here
 
     def find_in_shard(delivery: int) -> Lease | bool:
+        """Return the lease, or else whether its slot is in another shard."""
         lease = find_here(delivery)
         if lease:
             return lease
@@ -149,11 +162,15 @@ def lease_finder(machine: Machine) -> FindLease:
 
 
 def read_within(machine: Machine, command: bytes, prefix: bytes) -> tuple[int, bytes]:
-    """Execute a checked READ as `Machine.read` does, but list only the queues inside the prefix."""
+    """Execute the checked command of a READ, and return its status and payload.
+
+    If the command lists queues, the result has only those inside the prefix. `command` begins with
+    its length field.
+    """
     if not prefix or command[_LENGTH_BYTES] != Operation.QUEUES:
         return machine.read(command)
     after, limit = commands.decode_queues(command[_LENGTH_BYTES:])
-    after = max(after, _name_before(prefix))
+    after = max(after, _name_before(prefix))  # the listing skips the names before the prefix
     status, payload = machine.read(commands.encode_queues(after, limit))
     if status != Status.OK:
         return status, payload

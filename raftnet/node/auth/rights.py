@@ -1,10 +1,12 @@
 """Rights: which frames and commands a token may send (docs/security.md).
 
 KINDS has the rule for each kind of frame, and wire/operations.py the rule for each operation.
-Anything without a rule is forbidden. Root is never checked.
+Anything without a rule is forbidden. *Root*, the holder of the cluster's secret, is never checked.
 
-A *list* is a command that contains other commands: a transaction. In a sharded store, a session's
-id may begin with its *home*, which says which shard stores the session.
+A token has a role, and may have a *prefix*: it can then use only the queues and keys whose names
+start with that prefix. A REQUEST is a frame with a fixed-size *head* and several commands. Each
+command is preceded by its length, and its first byte is its operation. A *list* is a transaction: a
+command that contains conditions and other commands.
 """
 
 import contextlib
@@ -89,7 +91,7 @@ def _allowed(role: Role, has_prefix: bool) -> tuple[frozenset[int], dict[int, tu
     """
 
     def allows(rule: Rule) -> bool:
-        if has_prefix and rule.fields is None:
+        if has_prefix and rule.fields is None:  # the rule is only for tokens without a prefix
             return False
         return role >= rule.role
 
@@ -108,6 +110,7 @@ def _allowed(role: Role, has_prefix: bool) -> tuple[frozenset[int], dict[int, tu
 def _action_of(command: bytes) -> str:
     """Describe a command for a refusal, with its queue or key if it starts with one."""
     row = Operation(command[0]).row
+    # A variant such as "describe_with" is shown as the operation that it extends, "describe".
     action = f"run `{row.display_name.removesuffix('_with')}`"
     if row.rule.fields and row.rule.fields[0] in (Field.NAME, Field.PREFIX):
         with contextlib.suppress(MalformedError):
@@ -119,7 +122,7 @@ class Rights:
     """The rights of one token other than root."""
 
     __slots__ = (
-        "_fields",
+        "_fields_by_operation",
         "_parts",
         "_session_hash",
         "expires_ms",
@@ -138,27 +141,28 @@ class Rights:
         self.id = token_id
         self.role, self.expires_ms, self.prefix = grant
         # The allowed kinds of frames, and the fields to check in each allowed operation.
-        self.kinds, self._fields = _allowed(grant.role, has_prefix=bool(grant.prefix))
+        self.kinds, self._fields_by_operation = _allowed(grant.role, has_prefix=bool(grant.prefix))
+        # Maps the session ids that a client sends to ids that only this token can reach.
         self._session_hash = hashlib.blake2s(
             key=token_id.to_bytes(8, "big"), digest_size=SESSION_BYTES
         )
 
     def why_not_kind(self, kind: int, body: bytes) -> str:
-        """Return the text that refuses a kind of frame that is not in `kinds`."""
+        """Return the error text for a frame whose kind this token may not send."""
         if kind not in KINDS:
             return (
                 f"this node does not know frame kind {kind}, so no token may send it: upgrade "
                 "the cluster"
             )
         action = _ACTIONS.get(kind, f"send the frame {Kind(kind).name}")
-        if kind == Kind.REQUEST:
+        if kind == Kind.REQUEST:  # name the first command, if it is a write
             command = body[_FIRST_COMMAND]
             if command and command[0] in _WRITES:
                 action = _action_of(command)
         return self._why_not(action, KINDS[kind])
 
     def _why_not(self, action: str, rule: Rule) -> str:
-        """Return the text that refuses an action which `rule` does not allow this token."""
+        """Return the error text for an action that this token may not do, as `rule` says."""
         if rule.role == Role.ROOT:
             return f"the token {self.name} may not {action}: use the secret file (--secret)"
         if rule.role > self.role:
@@ -183,9 +187,9 @@ class Rights:
         return asked._replace(name=name)
 
     def check_survey(self, queue: bytes) -> None:
-        """Raise ForbiddenError if the token may not read this queue in a SURVEY.
+        """Raise ForbiddenError if the token may not ask about this queue's workers or groups.
 
-        b"" stands for all queues, and is allowed: the survey covers only those inside the prefix.
+        b"" stands for all queues. That is allowed, because the answer is limited to the prefix.
         """
         if queue and not queue.startswith(self.prefix):
             raise self._outside_prefix_error(f"read {describe_name(queue)}")
@@ -193,8 +197,8 @@ class Rights:
     def checked_read(self, framed: bytes) -> bytes:
         """Check the command of a READ, and return the command to pass to `prefixes.read_within`.
 
-        Both commands start with their length. This does not use the machine, which may be lent to
-        another thread. Raises ForbiddenError and MalformedError.
+        `framed` and the result each start with a length field. This does not use the state machine,
+        which another thread may be using. Raises ForbiddenError and MalformedError.
         """
         pieces = commands.split_commands(framed, 0)
         if len(pieces) != 1 or not pieces[0]:
@@ -204,11 +208,14 @@ class Rights:
         if operation not in _READS:
             raise ForbiddenError(f"operation {operation} is not allowed in a READ: send a REQUEST")
         if operation == Operation.QUEUES:
-            commands.decode_queues(command)  # `read_within` relies on its layout
+            # `read_within` filters this listing itself, so only check that it is well-formed.
+            commands.decode_queues(command)
             return framed
-        if operation not in self._fields:
+        if operation not in self._fields_by_operation:
             raise ForbiddenError(self._why_not(_action_of(command), _OPERATIONS[operation]))
-        checked = confine(command, self._fields[operation], self.prefix, find_lease=lambda _: None)
+        checked = confine(
+            command, self._fields_by_operation[operation], self.prefix, find_lease=lambda _: None
+        )
         if checked is None:
             raise self._outside_prefix_error(_action_of(command))
         return encode_counted(checked)
@@ -216,15 +223,16 @@ class Rights:
     def checked_request(self, body: bytes, find_lease: FindLease) -> tuple[bytes, int]:
         """Return the REQUEST to execute instead, and the number of its forbidden commands.
 
-        Each of those becomes the operation FORBIDDEN, so that it fails alone. The session is
-        replaced by one that no other token can name, and that has the same home. `body` has at
-        least a whole head. Raises TooManyPartsError.
+        Each forbidden command is replaced by the operation FORBIDDEN, so that only that command
+        fails. The session id is hashed with the token's ID, so that no other token can use the
+        session. `body` must contain at least the whole head. Raises TooManyPartsError.
         """
         session = body[:SESSION_BYTES]
         if session != NO_SESSION and session != INTERNAL_SESSION:
             hashed = self._session_hash.copy()
             hashed.update(session)
             if session.startswith(SESSION_MARK):
+                # The start of this id says which shard stores the session, so keep that part.
                 session = session[:HOME_BYTES] + hashed.digest()[HOME_BYTES:]
             else:
                 session = hashed.digest()
@@ -235,7 +243,9 @@ class Rights:
             pieces = []
         _, _, _, announced_count = requests.REQUEST.unpack(head)
         if len(pieces) != announced_count:
-            return head, 0  # the machine uses up its sequences and answers BAD_REQUEST
+            # Pass on the malformed request without commands. The state machine then uses up its
+            # sequence numbers, and answers BAD_REQUEST.
+            return head, 0
         self._parts = len(pieces)
         if self._parts > PARTS_MAX:
             raise TooManyPartsError
@@ -249,13 +259,13 @@ class Rights:
         """Return the command to execute instead, or None if it is forbidden or unreadable."""
         if not command:
             return None
-        fields = self._fields.get(command[0])
-        if fields is None:
+        fields = self._fields_by_operation.get(command[0])
+        if fields is None:  # the operation is not allowed
             return None
         try:
             if command[0] in LISTS:
                 return self._checked_list(command, find_lease)
-            if not fields:
+            if not fields:  # there are no names to compare with a prefix
                 return command
             return confine(command, fields, self.prefix, find_lease)
         except MalformedError:
@@ -287,6 +297,7 @@ class Rights:
             new_pieces.append(checked)
         if new_pieces == pieces and new_conditions == conditions:
             return command
-        # An EXECUTE has the same result as a TRANSACT without conditions.
+        # Encode the changed list as a TRANSACT. If it came as an EXECUTE, the older operation that
+        # has no conditions, the result is the same.
         framed = transactions.encode_transact(new_conditions, list(map(encode_counted, new_pieces)))
         return commands.split_commands(framed, 0)[0]  # without its length
