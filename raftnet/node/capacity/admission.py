@@ -1,19 +1,26 @@
 """Admission: the leader accepts a request that adds data only if it fits on every voter.
 
+The *gateway* collects clients' requests and proposes them to Raft. It has a *waiter* for each
+request, which holds the client, the session and the request's memory estimate in bytes (`growth`).
+
 A request fits if three amounts together stay below the *line*, a percentage of the memory limit:
 the last measurement, the *pending* bytes (the estimates of all requests that were not applied at
 that measurement), and the request's own estimate (memorygrowth.py). If only pending requests are in
 its way, it waits until they are applied and measured. A new leader has applied all inherited
 entries before it serves, and measures then. Requests that add no data are counted too, but not
-refused: they turn the throttle on before they can fill the memory (allowances.py).
+refused. Before they can fill the memory, they turn on the *throttle*, which limits the deliveries
+of each queue (allowances.py).
 
-If there is plenty of room, Admission grants the gateway some *spare* memory
-(`Gateway.spare_bytes`). While that lasts, the gateway counts a small request by its size alone, as
-the worst request of that size, and does not call Admission.
+If there is plenty of room, Admission grants the gateway some *spare* memory, from which the gateway
+subtracts the estimate of each request. While some is left, the gateway estimates a small request
+from its size alone, assuming the worst, and does not call Admission.
 
-A *parcel* is the data that a PACK collects for a move to another shard. Only a scan of all names
-could tell its size. So a PACK is never refused: the leader lowers the PACK's size limit to what
-fits, and the machine compares the parcel with that limit when it applies the PACK.
+A *link* is a new subscription or queue configuration. Until it is applied, any enqueue may need
+more memory than the current state suggests, so all estimates are higher.
+
+A *parcel* is the data that a PACK command collects for a move to another shard. Only a scan of all
+names could tell its size. So a PACK is never refused: the leader lowers the PACK's size limit to
+what fits, and the state machine compares the parcel with that limit when it applies the PACK.
 
 Time zone data differs between machines, so a schedule's zone is checked here too, and not when the
 command is applied.
@@ -67,8 +74,8 @@ class Admission:
         self._line_percent = config.reserve_end_percent_max - config.reserve_percent
         self._lowest_percent = 0  # the lowest usage in this term, but at least 100; 0: not known
         self._granted_bytes = 0  # what `gateway.spare_bytes` would be if nothing were pending
-        # The requests in flight that add links (see Growth), each with the number that it adds.
-        self._linking: list[tuple[Waiter, int]] = []
+        # The requests in flight that add links, each with the number that it adds.
+        self._link_requests: list[tuple[Waiter, int]] = []
         self._links = 0  # the sum of those numbers
         self._remeasure_bytes = 0  # if more than this is pending, a new measurement is useful
         self._measured_ms: int | None = None  # None: measure before the next request
@@ -95,21 +102,23 @@ class Admission:
         self._gateway.spare_bytes = spare_bytes - pending_bytes
 
     def _forget_measurement(self) -> None:
+        """Take back the gateway's spare memory, so that the next request causes a measurement."""
         self._measured_ms = None
         self._grant(0, self._pending_bytes)
 
     def _measure(self) -> None:
-        """Measure the memory, recount the requests in flight, and renew the gateway's grant."""
+        """Measure the memory, recount the requests in flight, and renew the spare memory."""
         memory = self._memory
         memory.measure()
-        admitted = self._gateway.admitted()
-        if self._linking:
+        admitted = self._gateway.admitted()  # the waiters of the requests that are not applied yet
+        if self._link_requests:  # forget the links that have been applied
             in_flight = set(admitted)
-            self._linking = [
-                (waiter, links) for waiter, links in self._linking if waiter in in_flight
+            self._link_requests = [
+                (waiter, links) for waiter, links in self._link_requests if waiter in in_flight
             ]
-            self._links = sum([links for _, links in self._linking])
+            self._links = sum([links for _, links in self._link_requests])
         self._measured_ms = self._state.now_ms
+        # Growth beyond the limit is counted from the term's lowest usage, but at least from 100 %.
         percent = max(memory.percent, 100)
         self._lowest_percent = min(self._lowest_percent or percent, percent)
 
@@ -117,6 +126,7 @@ class Admission:
             room = 0  # memory is short, so every request must be estimated here
         else:
             room = memory.left_bytes(memory.full_percent)
+        # Measure again once the pending bytes exceed an eighth of the room below the line.
         self._remeasure_bytes = memory.left_bytes(self._line_percent) // (2 * _SPARE_DIVISOR)
         pending_bytes = sum([waiter.growth for waiter in admitted])
         self._grant(room // _SPARE_DIVISOR, pending_bytes)
@@ -137,12 +147,14 @@ class Admission:
     def admits(self, waiter: Waiter, body: bytes) -> int | None:
         """Decide whether to admit the next request of a session.
 
-        If it is admitted, count it and return the memory for its reply and leases, in bytes. Return
-        None if the request was refused, has to wait, or was replaced by a smaller PACK.
+        If it is admitted, set `waiter.growth`, and return the part of that estimate that is for
+        replies, leases and sessions (`Growth.others`). Return None if the request was refused, has
+        to wait, or was replaced by a PACK with a lower limit.
         """
         if self._waiting and self.holds(waiter, body):
             return None
         growth = self._new_estimate()
+        # A large request takes several loop turns to estimate. Resume it where the last turn ended.
         if self._unfinished and _order_key(waiter) in self._unfinished:
             begun_body, begun_growth = self._unfinished.pop(_order_key(waiter))
             if begun_body is body:
@@ -158,7 +170,7 @@ class Admission:
             if text:
                 self._gateway.refuse(waiter.client, waiter.request_id, ErrorCode.BAD_REQUEST, text)
                 return None
-        if growth.parcel_limit:
+        if growth.parcel_limit:  # the request is a PACK
             lowered = self._with_lower_limit(body)
             if lowered != body:
                 self._gateway.request(waiter.client, waiter.request_id, lowered)
@@ -169,7 +181,7 @@ class Admission:
             return None
         if growth.changes_links:
             added_links = max(growth.links - self._links, 1)
-            self._linking.append((waiter, added_links))
+            self._link_requests.append((waiter, added_links))
             self._links += added_links
         return growth.others
 
@@ -209,7 +221,7 @@ class Admission:
         """
         memory = self._memory
         refusal = None
-        if growth.brought:
+        if growth.brought:  # the request adds data
             refusal = self._why_no_data(growth)
         if refusal is None and memory.percent >= 100:
             refusal = self._why_no_session(body)
@@ -219,7 +231,7 @@ class Admission:
             if growth.others > growth.bytes:  # it needs memory mostly for leases and replies
                 needed_bytes = self._pending_bytes + waiter.growth
                 if needed_bytes > memory.left_bytes(memory.full_percent):
-                    self._allowances.start(self._pending_bytes)
+                    self._allowances.start(self._pending_bytes)  # turn the throttle on
             return True
 
         if refusal is _WAIT:
@@ -232,19 +244,20 @@ class Admission:
         return False
 
     def _let_wait(self, waiter: Waiter, body: bytes) -> None:
-        """Make a request the first one of its session that waits.
+        """Start a queue of waiting requests for this request's session, with the request in it.
 
-        The gateway loses its spare memory, so that it passes all later requests to `admits`.
+        The session's later requests must not overtake it. So the gateway loses its spare memory,
+        which makes it pass every request to `admits`.
         """
         self._waiting[_order_key(waiter)] = deque()
         self._grant(0, self._pending_bytes)
-        self._state.due_ms = 0
-        self.holds(waiter, body)
+        self._state.due_ms = 0  # run the next loop turn at once
+        self.holds(waiter, body)  # appends the request to the new queue
 
     def holds(self, waiter: Waiter, body: bytes) -> bool:
-        """Queue a request if an earlier one of its session waits, and return whether one does.
+        """Hold a request back if an earlier one of its session is waiting. Return True if so.
 
-        If too many bytes are waiting, the request is refused instead of queued.
+        The request is queued after the earlier ones, or refused if too many bytes are waiting.
         """
         requests = self._waiting.get(_order_key(waiter))
         if requests is None:
@@ -257,7 +270,7 @@ class Admission:
         return True
 
     def drop(self, clients: Collection[object]) -> None:
-        """Forget the waiting requests of clients that have lost their rights."""
+        """Forget the waiting requests of clients whose tokens were revoked or have expired."""
         for key, requests in self._waiting.items():
             kept: deque[_Request] = deque()
             for client, request_id, body in requests:
@@ -275,10 +288,11 @@ class Admission:
         memory = self._memory
         needed = growth.bytes
         if growth.is_exchange():
+            # It removes about as much data as it adds, so it may even exceed the limit a little.
             needed = growth.net_bytes
             left = memory.left_bytes(self._lowest_percent + self._config.exchange_percent)
         elif memory.refusal:  # memory or a disk is full
-            if memory.reserve.admit(growth):
+            if memory.reserve.admit(growth):  # a small write may use the reserve
                 return None
             left = 0
         else:
@@ -292,18 +306,21 @@ class Admission:
     def _why_no_session(self, body: bytes) -> _Refusal | None:
         """Return the refusal of a request that would make the sessions grow, or None.
 
-        This is called at the memory limit. It refuses another reply for a session that has too many
-        unacknowledged ones, and a new session if sessions already use much of the memory.
+        This is called at the memory limit. A session stores each reply until its client has
+        acknowledged it, so a session with too many stored replies is refused. A new session is
+        refused if sessions already use much of the memory.
         """
         machine = self._state.machine
         sessions = machine.sessions
         session_id, _, acknowledged, _ = REQUEST.unpack_from(body)
         session = sessions.by_id.get(session_id)
         first_operation = body[_OPERATION_AT : _OPERATION_AT + 1]  # empty if there is no command
+        # RELIEVING operations, such as a purge, can end an overload, so they are always allowed.
         if session_id == NO_SESSION or not RELIEVING.isdisjoint(first_operation):
             return None
         if session is not None:
-            # The request is allowed if it frees the oldest stored reply by acknowledging it.
+            # `firsts` has the first sequence number of each stored reply, and a reply is None while
+            # its request waits. A request is allowed if it acknowledges, and so frees, the oldest.
             is_refused = len(session.firsts) >= _UNACKNOWLEDGED_MAX and (
                 acknowledged < session.firsts[0] or session.replies[0] is None
             )
@@ -321,13 +338,13 @@ class Admission:
     # --- for the leader
 
     def admit_tick(self, command: bytes) -> int | None:
-        """Count a TICK and return its estimate in bytes, or None if it does not fit.
+        """Admit a TICK, the command that enqueues a schedule's message.
 
-        `command` begins with its length field.
+        Count it as pending and return its estimate in bytes, or return None if it does not fit.
         """
         growth = self._new_estimate()
-        growth.add(command[_OPERATION_AT - REQUEST_HEAD_BYTES :])
-        if growth.brought:
+        growth.add(command[_OPERATION_AT - REQUEST_HEAD_BYTES :])  # without its length field
+        if growth.brought:  # it adds data
             left_bytes = self._memory.left_bytes(self._line_percent) - self._pending_bytes
             if growth.bytes > left_bytes:
                 return None
@@ -351,11 +368,12 @@ class Admission:
     def tick(self) -> None:
         """Keep the throttle up to date, and try the waiting requests again.
 
-        The node must be serving, and the machine must not be lent to another thread.
+        The node must be serving, and no other thread may be using the state machine.
         """
         if self._allowances.is_due:
             if self._measured_ms is None:
                 self._measure()
+            # How far the usage has grown beyond the limit in this term.
             excess_percent = max(0, self._memory.percent - self._lowest_percent)
             self._allowances.update(self._pending_bytes, excess_percent)
         if self._waiting and self._state.now_ms >= (self._measured_ms or 0) + _MEASURE_MS:
@@ -379,6 +397,7 @@ class Admission:
             client, request_id, body = requests.popleft()
             self._waiting_bytes -= len(body)
             if not self._gateway.request(client, request_id, body):
+                # The gateway did nothing, because it must hear from a quorum first.
                 self._gateway.refuse(client, request_id, *_WAIT)
             if key in self._waiting:  # the request waits again, and the others stay behind it
                 self._waiting[key] += requests
@@ -399,7 +418,7 @@ class Admission:
         self._waiting = {}
         self._waiting_since_ms = {}
         self._unfinished = {}
-        self._linking = []
+        self._link_requests = []
         self._waiting_bytes = 0
         self._lowest_percent = 0
         self._links = 0

@@ -1,8 +1,9 @@
 """The reserve for small writes, which lets workers drain a backlog that has filled the memory.
 
-The reserve is the memory above the usage at which the leader found a voter full. Its remaining part
-is measured, so it grows when anything frees memory. A queue may use the reserve only while the
-queue is smaller than the remaining part. That excludes the queue with the backlog.
+When the leader finds a voter's memory full, it still lets small writes use a few percent more: the
+*reserve*. How much of it is left is measured, so that amount grows when anything frees memory. A
+queue may use the reserve only while the queue is smaller than that amount. This keeps out the queue
+with the backlog.
 """
 
 from raftnet.machine.contents.itemmemory import PLAIN_BYTES
@@ -20,20 +21,22 @@ class Reserve:
         self._spent_bytes = 0  # admitted, and possibly not yet measured
 
     def measured(self) -> None:
-        """Forget half of the recent writes, because a new measurement includes them.
+        """Halve `_spent_bytes` after a new measurement, which includes the writes admitted so far.
 
-        The other half allows for nodes that lag.
+        It is not reset to 0, because nodes that lag have not applied all of those writes yet.
         """
         self._spent_bytes //= 2
 
     def admit(self, growth: Growth) -> bool:
-        """Return whether a request may use the reserve, and if so, count it."""
+        """Return whether the request with this estimate may use the reserve. If so, count it."""
         # Each queue that gets messages must be smaller than the rest of the reserve.
         must_stay_free = 0
         for queue in growth.targets.values():
+            # The bodies of the ready messages and of all others, and the overhead of each message.
             queue_bytes = queue.size_bytes + queue.away_bytes + PLAIN_BYTES * queue.held()
             must_stay_free = max(must_stay_free, queue_bytes + self.keys_only_bytes)
         left_bytes = self.free_bytes - self._spent_bytes
+        # `growth.largest` is the size of the request's largest command that adds data.
         if growth.largest > _SMALL_BYTES or growth.bytes + must_stay_free > left_bytes:
             return False
         self._spent_bytes += growth.bytes
