@@ -6,15 +6,17 @@ the state grow is refused before it is proposed (admission.py). All other reques
 consumers can make room. Growth is accepted again only when clearly less is in use, or the refusal
 would come and go with every message. Meanwhile small writes can use a reserve (memoryreserve.py).
 
-A voter that is behind or unreachable must have memory for the leader's state, so that is compared
-with the limit that the voter last reported. A node that installs a snapshot holds two states for a
-moment, and repeats its previous report. A leader never does, because it goes on admitting requests.
+A voter that is behind or unreachable will need as much memory as the leader once it has caught up.
+So the leader's usage is also compared with the limit that the voter last reported. A follower that
+installs a snapshot holds two states for a moment, so it repeats its previous report meanwhile. A
+leader always measures, because it keeps admitting requests.
 
 A disk counts as full when it has just enough room for the next snapshot of each voter on it
 (snapshots/footprint.py). A voter that is unreachable, or cannot write at all, does not count: the
 cluster continues without it, and its operator must free space in any case.
 
-A *parcel* is the data that a move carries from one shard to another.
+To *judge* a resource (memory or disk) is to set its level from the measurements: ROOM, SHORT or
+FULL. A *move* carries queues and keys from one shard to another, in portions called *parcels*.
 """
 
 from collections.abc import Callable
@@ -103,12 +105,16 @@ class _Gauge:
         self.refusal = ""  # the error text for clients while the resource is full
 
     def judge(self, uses: list[_Use], leads: bool) -> _Use:
-        """Set the level by the use that is nearest to its limit, and return that use."""
+        """Set the level and the reserve from each node's usage, and return the fullest node's.
+
+        `leads` says whether this node is the leader.
+        """
         config = self._config
         worst = max(uses, key=lambda use: use.percent)
         if self.level != _Level.FULL or not leads:
-            # The reserve starts at the usage that this leader found, because a fast producer
-            # overshoots full_percent of a small limit between two measurements.
+            # The reserve is placed just above the current usage, and stays there once a leader has
+            # found the resource full. It cannot simply start at full_percent: with a small limit,
+            # a fast producer overshoots that between two measurements.
             self._reserve_end_percent = min(
                 worst.percent + config.reserve_percent, config.reserve_end_percent_max
             )
@@ -123,7 +129,8 @@ class _Gauge:
     def _level_at(self, percent: int) -> _Level:
         """Return the level for this usage.
 
-        A level that was reached ends only `margin_percent` below the usage at which it begins.
+        The levels have a hysteresis of `margin_percent`: by default, FULL begins at 90 %, and ends
+        only below 80 %.
         """
         config = self._config
         full_from = config.full_percent
@@ -175,7 +182,8 @@ class Memory:
         # Moves stop a little before the warning, because measurements vary and caches still grow.
         self._move_percent = self._config.warn_percent - self._config.reserve_percent
         self._disk_room = UNLIMITED_BYTES  # the largest parcel that keeps all disks below that
-        # The index of the last entry that added slots, and whether this shard holds no parcel.
+        # The log index at which this shard last received data, and whether it has no parcel to
+        # send. The pair changes with each step of a move.
         self._move_progress = 0, True
         self.disk_tables: list[Table] = []  # for STATISTICS, while a disk is nearly full
 
@@ -185,7 +193,7 @@ class Memory:
     def is_new_leader(self) -> bool:
         """Whether this node leads a term in which it has not asked the voters yet.
 
-        `look` is then due at once, because a follower may be full.
+        A follower may be full, so the caller should measure and ask them at once, with `look`.
         """
         return self._state.serving_term not in (0, self._asked_term) and self._is_measured
 
@@ -203,7 +211,7 @@ class Memory:
         look_ms = self._config.look_ms
         if not self._is_measured:
             return look_ms
-        if state.serving_term:
+        if state.serving_term:  # this node is the leader
             self._ask_voters()
         else:
             self._reports.clear()
@@ -213,6 +221,8 @@ class Memory:
         self._measure_own(returns_memory=self._has_freed_much())
         self.reserve.measured()
         self._judge()
+
+        # Measure again before fast growth could fill the memory or the disk.
         if self._measure is not None:
             look_ms = min(look_ms, self._time_to_fill_ms(self._memory.left_bytes))
         if state.disk_free_bytes is not None:
@@ -221,8 +231,10 @@ class Memory:
         return look_ms
 
     def _time_to_fill_ms(self, left_bytes: int) -> int:
-        """Return how soon fast growth could use up `left_bytes`, or the usual interval between two
-        measurements if nothing is left."""
+        """Return how soon fast growth could use up `left_bytes`, as a delay for the next check.
+
+        If nothing is left, return the usual interval between two measurements, `look_ms`.
+        """
         config = self._config
         if left_bytes <= 0:
             return config.look_ms
@@ -231,15 +243,16 @@ class Memory:
     def _has_freed_much(self) -> bool:
         """Return whether free memory should be returned to the system now.
 
-        While a backlog is drained, this is true whenever the state has shrunk by `return_bytes`, so
-        that each step is short. It is true once more after the next compaction of the log. The
-        cache of log entries is emptied then, because they lie scattered over the memory that the
-        messages had.
+        Returning much memory at once blocks the node. So while a backlog is drained, this is true
+        each time the state has shrunk by `return_bytes`.
+
+        It is true once more when the next snapshot has compacted the log. This call then also
+        empties the cache of log entries, which lie scattered over the memory that the messages had.
         """
         state = self._state
         state_bytes = self._snapshots.footprint.state_bytes
         previous_index = self._snapshot_index
-        if self._snapshots.is_idle:
+        if self._snapshots.is_idle:  # no snapshot is in progress
             self._snapshot_index = self._snapshots.index
         self._peak_state_bytes = max(self._peak_state_bytes, state_bytes)
         if self._peak_state_bytes - state_bytes >= self._config.return_bytes:
@@ -261,20 +274,26 @@ class Memory:
 
     def _trim_caches(self) -> None:
         """Shrink the caches that grow with every request, or they would use up the reserve."""
+        # The watches keep the recent changes of keys, and the log keeps its newest entries.
         self._watches.trim(self.smallest_limit // _CHANGES_DIVISOR)
         if self._state.raft is not None:
             self._state.raft.log.trim_memory(self.smallest_limit // _ENTRIES_DIVISOR)
 
     def _measure_own(self, returns_memory: bool = False) -> None:
-        """Measure this node's memory. `returns_memory` first returns free memory to the system."""
+        """Measure this node's memory into `_used`.
+
+        From a certain usage on, the measurement is precise: free memory is first returned to the
+        system. With `returns_memory`, that is done at any usage.
+        """
         if self._measure is None:
             return
         if self._used and self._snapshots.is_busy and not self._state.serving_term:
-            return  # a follower may hold two states now, so it keeps its previous figure
+            return  # a follower that loads a snapshot holds two states, so keep the previous figure
 
         precise_from_bytes = self.smallest_limit * self._config.warn_percent // 100
         shards = self._state.machine.shards
         previous_progress = self._move_progress
+        # This pair changes when a parcel is received, packed or delivered.
         self._move_progress = shards.received_index, shards.parcel is None
         if returns_memory or self._move_progress != previous_progress:
             precise_from_bytes = 0  # each step of a move frees much memory too
@@ -293,7 +312,8 @@ class Memory:
             for node_id in raft.membership.voters
             if node_id != state.node_id
         )
-        # A node that lost its data shares its address with its former, silent self.
+        # Judge by address, not by id. A node that lost its data returns at the same address with a
+        # new id, and its old id stays silent.
         reachable = {
             state.address_of(node_id)
             for node_id, progress in raft.progress.items()
@@ -329,7 +349,7 @@ class Memory:
             return
         self._measure_own()
         disk = None
-        if not state.disk_full:
+        if not state.disk_full:  # a node that cannot write at all does not count
             disk = self._own_disk()
         state.answer(client, request_id, Kind.MEMORY_REPLY, encode_memory_reply(self.use, disk))
 
@@ -346,6 +366,7 @@ class Memory:
         limit = 0
         if self._measure is not None:
             limit = self._config.limit_bytes
+        # Only the leader, which refuses requests, reports that memory is full.
         is_full = bool(self._state.serving_term) and self._memory.level == _Level.FULL
         return MemoryUse(self._used, limit, is_full)
 
@@ -363,9 +384,9 @@ class Memory:
         """Record the report in a voter's MEMORY_REPLY. Raises MalformedError."""
         use = decode_memory_reply(body)
         disk = decode_disk_use(body)
-        if not self._state.serving_term:
+        if not self._state.serving_term:  # only the leader keeps reports
             return
-        if use.limit:
+        if use.limit:  # 0: the voter does not measure its memory
             self._reports[address] = use
             self._own_used_at_report[address] = self._used
         if disk is None:
@@ -406,10 +427,11 @@ class Memory:
         The code is TOO_LARGE, which is final, if the request would not fit into empty nodes either.
         Otherwise it is FULL.
         """
-        if not self._uses:
+        if not self._uses:  # memory is not measured, so a disk is the cause
             return ErrorCode.FULL, self.refusal
         worst = min(self._uses, key=lambda use: use.limit * percent // 100 - use.used)
         limit = self.smallest_limit
+        # What a node uses without any data, but at most three quarters of its limit.
         empty_bytes = min(_EMPTY_BYTES + limit // _EMPTY_DIVISOR, limit * 3 // 4)
         room_if_empty = limit * percent // 100 - empty_bytes
         needed_mb = -(-needed_bytes // _MB)  # rounded up
@@ -429,17 +451,20 @@ class Memory:
     # --- for moves
 
     def parcel_bytes(self, pending_bytes: int = 0) -> int:
-        """Return the size of the largest parcel that the voters can make.
+        """Return the size of the largest parcel that every voter has the memory to pack.
 
-        A full node can use as much as its reserve, because it has that memory back when the parcel
-        is delivered.
+        `pending_bytes` is the estimate for the requests that are not measured yet. Even a full node
+        may use as much as its reserve, because it gets the memory back once the parcel is sent.
         """
         left_bytes = self.left_bytes(self.full_percent) - pending_bytes
         reserve_bytes = self.smallest_limit * self._config.reserve_percent // 100
         return max(left_bytes, reserve_bytes) // _PACK_FACTOR
 
     def room(self) -> Room:
-        """Measure, and return the room that every voter has for moves."""
+        """Measure, and return the room that every voter has for moves, in bytes.
+
+        `parcel` is the largest parcel to send. `memory` and `disk` limit what may be received.
+        """
         self.measure()
         return Room(
             parcel=self.parcel_bytes(),
@@ -470,8 +495,8 @@ class Memory:
         gauge = self._memory
 
         own_use = _Use(self._used, config.limit_bytes, state.address)
-        reported_uses = [own_use]
-        expected_uses = [own_use]
+        reported_uses = [own_use]  # these decide the level
+        expected_uses = [own_use]  # these decide how much room is left for requests
         for address, report in self._reports.items():
             used = max(report.used, self._used)  # a voter that is behind will need as much
             reported_uses.append(_Use(used, report.limit, address))
@@ -483,11 +508,12 @@ class Memory:
         worst = gauge.judge(reported_uses, leads=bool(state.serving_term))
         self.percent = worst.percent
         self._uses = expected_uses
-        again_percent = config.full_percent - config.margin_percent
+        again_percent = config.full_percent - config.margin_percent  # where the refusal ends
         gauge.refusal = (
             f"memory is full ({worst.text}), and usage must fall below {again_percent} %: {_ADVICE}"
         )
-        # Pools stop writing their history at the words "enqueues and puts", here and in disk_note.
+        # Keep the words "enqueues and puts" here and in disk_note. Worker pools look for them, and
+        # then stop writing their history.
         state.memory_note = {
             _Level.ROOM: "",
             _Level.SHORT: f"memory is nearly full ({worst.text}), so enqueues and puts will soon "
@@ -508,13 +534,17 @@ class Memory:
         state = self._state
         gauge = self._disk
         known_disks = self._shared_disks()
-        disks = known_disks or {state.address: (0, 0, 1)}  # if none is known, nothing is needed
-        # The limit is chosen so that full_percent is reached when `needed` equals `free`.
+        # Each disk is (free bytes, bytes needed for snapshots, nodes on it). If no disk is known,
+        # assume one that needs nothing.
+        disks = known_disks or {state.address: (0, 0, 1)}
+        # A disk is full when `needed` equals `free`, that is, at 50 % of their sum. Scale the limit
+        # so that this point is full_percent. The 1 keeps the limit above 0.
         uses = [
             _Use(needed, (needed + free) * 50 // self._config.full_percent + 1, address)
             for address, (free, needed, _) in disks.items()
         ]
 
+        # Find the largest parcel that every disk can receive.
         if state.disk_full:
             self._disk_room = 0
         elif not known_disks:
@@ -567,10 +597,12 @@ class Memory:
             else:  # an unknown disk counts as a separate one
                 first_address = address
             free, needed, nodes = disks.get(first_address, (0, 0, 0))
-            # The highest `free` is that of a node that knows about its running snapshot.
+            # A node that is writing a snapshot counts that file's space as still free, which the
+            # other nodes cannot know. So the highest figure is the right one.
             free = max(free, report.free)
             # A voter that is behind will need as much as the leader.
             needed += max(report.needed, own_needed)
+            # NOT_KNOWN - 1 is the largest number that a statistics table can show.
             disks[first_address] = (free, min(needed, NOT_KNOWN - 1), nodes + 1)
         return disks
 

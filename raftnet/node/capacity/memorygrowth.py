@@ -5,12 +5,15 @@ No node has to agree with another, so a guess suffices, but it must not be too l
 twice, because the log holds them too. A malformed command counts little, because it is refused.
 
 A request that removes as much data as it brings is an *exchange*: an ACK and an ENQUEUE in one
-transaction, a new value for a key, a redrive. Exchanges continue while memory is full, so that
-workers can move messages on and locks are renewed.
+transaction, a new value for a key, or the *redrive* of dead letters to their queue. Exchanges
+continue while memory is full, so that workers can move messages on and locks are renewed.
 
 A *special* message needs more memory than a *plain* one, because it has attributes such as a delay,
-a time to live or a group. A *link* is a subscription or a configuration that is admitted but not
-applied yet, and that can make later enqueues more expensive.
+a time to live or a group. An *event* is an item in a message's history, such as a failed delivery.
+A *receipt* names a lease in a command. The *head* of an enqueue is the fields before its messages.
+
+A *link* is a subscription or a configuration that is admitted but not applied yet, and that can
+make later enqueues more expensive.
 """
 
 from collections.abc import Callable
@@ -66,10 +69,14 @@ _Head = tuple[bytes, int, int, int, bool, int]  # see _decode_head
 
 
 class Growth:
-    """The estimate for some commands.
+    """The estimate for some commands. To *count* a command is to add it to these totals:
 
-    `links` is the number of links in flight. If there are any, the estimate assumes that any queue
-    may get a time to live, and that many more subscribers.
+    - `bytes`: the memory for the new messages, keys and queues.
+    - `others`: the memory for leases, events, replies and sessions.
+    - `brought` and `taken`: the bytes of users' data that the commands add, and that they remove.
+
+    `links` is the number of links in flight. Each could add a subscriber to any queue, and any one
+    could give a queue a time to live. The estimate assumes that they do.
     """
 
     def __init__(self, executor: Executor, links: int = 0) -> None:
@@ -78,9 +85,11 @@ class Growth:
         self._commands_in_turn = 0
         self._counted_once: set[object] = set()  # see _if_new
         # ACKs and puts that are decoded only if `is_exchange` needs to know what they remove.
-        self._acks: list[bytes] = []
-        self._puts: list[bytes] = []
-        self._takes: dict[bytes, int] = {}  # the estimate of each dequeue or lease, by command
+        self._undecoded_acks: list[bytes] = []
+        self._undecoded_puts: list[bytes] = []
+        self._take_estimates: dict[
+            bytes, int
+        ] = {}  # the estimate of each dequeue or lease, by command
         # Messages for topics: (topic, priority, is special) -> (count, size, extra memory).
         self._published: dict[tuple[bytes, int, bool], tuple[int, int, int]] = {}
         self.links = links
@@ -88,7 +97,7 @@ class Growth:
         self.bytes = self._freed = 0  # the memory that the data needs, and that the commands free
         # The memory for the bodies of acknowledged and of new plain messages. Bodies may be paged
         # or shared, so these are kept apart (see net_bytes).
-        self._acknowledged = self._forwarded = 0
+        self._acked_body_bytes = self._plain_body_bytes = 0
         self.others = 0  # the memory for leases, histories, replies and sessions
         self.brought = self.taken = 0  # the bytes of users' data that the commands add, and remove
         self.largest = 0  # the size of the largest command that adds data
@@ -98,12 +107,13 @@ class Growth:
 
     def is_exchange(self) -> bool:
         """Return whether the commands remove about as much data as they bring."""
-        while self._acks:
+        # ACKs and some puts were set aside undecoded, for speed. Count now what they remove.
+        while self._undecoded_acks:
             with suppress(MalformedError):
-                for _, delivery in queuecommands.decode_ack(self._acks.pop()):
+                for _, delivery in queuecommands.decode_ack(self._undecoded_acks.pop()):
                     self._end_lease(delivery)
-        while self._puts:
-            command = self._puts.pop()
+        while self._undecoded_puts:
+            command = self._undecoded_puts.pop()
             with suppress(MalformedError):
                 key, _, _, value = kvcommands.decode_kv_put(command)
                 self._replace(key, value, kvcommands.NO_CONDITION, len(command))
@@ -115,10 +125,10 @@ class Growth:
     def net_bytes(self) -> int:
         """The memory that an exchange needs, minus the memory that it is certain to free.
 
-        An acknowledged body makes room only for a new plain message, because the new body is paged
-        if the acknowledged one was.
+        An acknowledged body may be in a page file on disk, and then frees no memory. But the body
+        of a new plain message would be paged too. So acknowledged bodies offset only such bodies.
         """
-        return self.bytes - self._freed - min(self._acknowledged, self._forwarded)
+        return self.bytes - self._freed - min(self._acked_body_bytes, self._plain_body_bytes)
 
     def add_request(self, body: bytes) -> bool:
         """Count the commands of a REQUEST, and its session. Return whether all were counted.
@@ -131,9 +141,11 @@ class Growth:
             _, first_sequence, acknowledged, count = REQUEST.unpack_from(body)
             if first_sequence == 1:  # a new session
                 self.others += SESSION_BYTES
-            elif acknowledged + 1 < first_sequence:  # the session keeps one more reply
+            elif acknowledged + 1 < first_sequence:
+                # Earlier replies are not acknowledged yet, so the session stores one more.
                 self.others += EVENT_BYTES
             try:
+                # Fast paths for a request whose commands are all of one kind.
                 if count > 1 and (
                     self._add_alike(body)
                     or self._add_puts(body, count)
@@ -151,6 +163,7 @@ class Growth:
             start = offset + _LENGTH_BYTES
             offset = start + _u32(body, offset)[0]
             self.add(body[start:offset])
+        # Messages for topics were only summed up so far. Count the subscribers' copies now.
         for (topic, priority, _), (count, size, extra_bytes) in self._published.items():
             extra_per_message = -(-extra_bytes // max(count, 1))  # rounded up
             self._deliver(topic, count, size, priority, extra_per_message)
@@ -162,13 +175,14 @@ class Growth:
         A transaction counts as its operations. One that is nested in another is never executed.
         """
         data_before = self.brought, self.taken
-        acks_before = len(self._acks)
+        acks_before = len(self._undecoded_acks)
         self._commands_in_turn += 1
         try:
-            if command[0] in LISTS:
+            if command[0] in LISTS:  # a transaction, which decodes to (conditions, operations)
                 operations = transactions.decode_list(command)[1]
             else:
                 operations = [command]
+            # A longer transaction is refused, and needs no memory.
             if len(operations) <= self._executor.config.execute_operations_max:
                 self._commands_in_turn += len(operations) - 1
                 for operation in operations:
@@ -176,11 +190,13 @@ class Growth:
         except (MalformedError, LookupError, error):
             # The command will be refused, so it neither adds nor removes data.
             self.brought, self.taken = data_before
-            del self._acks[acks_before:]
+            del self._undecoded_acks[acks_before:]
 
     def _add_alike(self, body: bytes) -> bool:
-        """Count a request in one step if it has several enqueues that differ only in their
-        messages, as a stream sends them. Return whether it has."""
+        """Count a request in one step if all its commands are enqueues with the same head.
+
+        A stream of messages sends such requests. For any other, count nothing and return False.
+        """
         start = REQUEST_HEAD_BYTES + _LENGTH_BYTES
         if body[start] not in _ENQUEUES:
             return False
@@ -211,13 +227,17 @@ class Growth:
         return True
 
     def _add_puts(self, body: bytes, count: int) -> bool:
-        """Count a request of `count` commands in one step if all are puts. Return whether so."""
+        """Count a request in one step if all of its `count` commands are puts of keys.
+
+        For any other request, or one with very many puts, count nothing and return False.
+        """
         if body[REQUEST_HEAD_BYTES + _LENGTH_BYTES] != _PUT or count > _SLICE_COMMANDS:
             return False
         puts = commands.split_commands(body, REQUEST_HEAD_BYTES)
         if len(puts) != count or set(map(itemgetter(0), puts)) != {_PUT}:
             return False
-        # For speed, the puts are not decoded: put[1] is the length of the key, which follows it.
+        # For speed, the puts are not decoded. put[0] is the operation, put[1] the length of the
+        # key, and the key follows. The byte at _CONDITION_AT is 0 if the put has no condition.
         conditional_keys = {put[2 : 2 + put[1]] for put in puts if put[_CONDITION_AT + put[1]]}
         # If a condition fails, the reply has the key's current value.
         current_items = map(self._executor.kv.by_key.get, conditional_keys)
@@ -227,12 +247,14 @@ class Growth:
         self.brought += size
         self.bytes += 2 * size + KEY_BYTES * count
         self.largest = max(map(len, puts))
-        self._puts = puts[::-1]  # `is_exchange` pops them from the end
+        self._undecoded_puts = puts[::-1]  # `is_exchange` pops them from the end
         return True
 
     def _add_takes(self, body: bytes, count: int) -> bool:
-        """Count a request in one step if it repeats one dequeue or lease `count` times. Return
-        whether it does."""
+        """Count a request in one step if it repeats one dequeue or lease `count` times.
+
+        For any other request, count nothing and return False.
+        """
         start = REQUEST_HEAD_BYTES + _LENGTH_BYTES
         first_with_length = body[REQUEST_HEAD_BYTES : start + _u32(body, REQUEST_HEAD_BYTES)[0]]
         if (
@@ -242,8 +264,8 @@ class Growth:
         ):
             return False
         command = first_with_length[_LENGTH_BYTES:]
-        self._take(command)
-        self.others += (count - 1) * self._takes[command]
+        self._take(command)  # counts it once, and stores that estimate
+        self.others += (count - 1) * self._take_estimates[command]
         return True
 
     def _add_data(self, command: bytes, size: int, memory: int) -> None:
@@ -283,7 +305,7 @@ class Growth:
         """Count `times` enqueues with the same head, which have `size` bytes in all."""
         name, count, priority, extra_per_message, has_dedup_ids, _ = head
         count *= times
-        if count > size // _LENGTH_BYTES:
+        if count > size // _LENGTH_BYTES:  # each message has at least a length field
             raise MalformedError("the count does not fit")
         if times == 1 and self._executor.queues.by_name.get(name, _EMPTY).subscribers:
             # A topic's messages are summed up first, and `add_request` counts the sums. Otherwise
@@ -294,9 +316,9 @@ class Growth:
             self._published[key] = count_sum + count, size_sum + size, extra_sum
         else:
             self._deliver(name, count, size, priority, extra_per_message)
-        if has_dedup_ids:
+        if has_dedup_ids:  # the queue stores each deduplication id, in an index of its own
             self.bytes += count * KEY_BYTES + self._if_new((name, "ids"), INDEX_BYTES)
-        if size > self.largest * times:
+        if size > self.largest * times:  # the average enqueue is the largest command so far
             self.largest = size // times
 
     def _deliver(
@@ -319,8 +341,8 @@ class Growth:
             # Subscribers share a large body, but each has its own copy of a small one.
             bytes_per_queue = min(size, count * SHARED_BYTES_MIN) + count * PLAIN_BYTES
             self.bytes += size
-        elif not extra_per_message:
-            self._forwarded += 2 * size
+        elif not extra_per_message:  # plain messages, which acknowledged ones can make room for
+            self._plain_body_bytes += 2 * size
         self.bytes += size  # the copy in the log
         if links:  # each link may be one more subscriber, with a new queue
             extra_bytes = count * (extra_per_message or SPECIAL_BYTES)
@@ -335,11 +357,13 @@ class Growth:
                 extra = SPECIAL_BYTES  # the queue's time to live makes the messages special
             self.brought += size
             self.bytes += bytes_per_queue + count * extra
-            if extra and queue.by_id is None:
+            if extra and queue.by_id is None:  # its first special message creates that index
                 self.bytes += self._if_new((target, "index"), INDEX_BYTES)
-            if priority and priority not in (queue.levels or ()):
+            if priority and priority not in (queue.levels or ()):  # a new priority in this queue
                 self.bytes += self._if_new((target, priority), INDEX_BYTES)
-            if settings is not None and settings.overflow:  # old messages may become dead letters
+            if settings is not None and settings.overflow:
+                # A full queue makes room by turning old messages into dead letters. The config
+                # limits their number, and so do the messages that are neither leased nor delayed.
                 evicted = count + size // config.overflow_extra_bytes + config.overflow_extra_max
                 evicted = min(evicted, queue.ready() + queue.behind() + count)
                 self.bytes += evicted * (SPECIAL_BYTES + EVENT_BYTES)
@@ -355,25 +379,26 @@ class Growth:
         """Count the message that a schedule enqueues."""
         tick = schedules.decode_tick(command)
         schedule = self._executor.schedules.by_key[tick.queue, tick.name]
-        if tick.next_s:
+        if tick.next_s:  # 0 in a schedule's first TICK, which only plans the next one
             size = 2 * len(schedule.message) + _ITEM_BYTES
             extra_bytes = SPECIAL_BYTES + GROUP_BYTES + len(schedule.group)
             self._deliver(tick.queue, 1, size, schedule.priority, extra_bytes)
 
     def _take(self, command: bytes) -> None:
         """Count a dequeue or lease: the messages in its reply, their leases, and its wait."""
-        earlier_estimate = self._takes.get(command)
+        earlier_estimate = self._take_estimates.get(command)
         if earlier_estimate is not None:
             self.others += earlier_estimate
             return
         others_before = self.others
         name, offset = take_name(command)
         queue = self._executor.queues.by_name.get(name, _EMPTY)
-        row = Operation(command[0]).row
-        held = queue.held()
+        row = Operation(command[0]).row  # says whether the operation leases, and whether it waits
+        held = queue.held()  # the number of messages in any state
         (requested,) = _u32(command, offset)
         count = min(requested, held, self._executor.config.dequeue_count_max)
         if count:
+            # The average body, over ready and all other messages, plus the fields around it.
             bytes_per_message = (queue.size_bytes + queue.away_bytes) // held + 3 * _ITEM_BYTES
             self.others += min(count * bytes_per_message, self._executor.result_bytes_max)
         if row.leases:
@@ -382,31 +407,37 @@ class Growth:
                 self.others += INDEX_BYTES
         if row.waits and not queue.ready():
             self.others += WAIT_BYTES
-        self._takes[command] = self.others - others_before
+        self._take_estimates[command] = self.others - others_before
 
     def _read(self, command: bytes) -> None:
         """Count a read, whose reply may have the maximum size."""
         self.others += self._if_new("reply", self._executor.result_bytes_max)
 
     def _pack(self, command: bytes) -> None:
+        """Count a PACK, which collects data for another shard, and record its size limit."""
         _, _, _, self.parcel_limit = moves.decode_pack(command)
         self._read(command)
 
     def _give_back(self, command: bytes) -> None:
-        """Count an event for each receipt, and a new dead-letter queue."""
+        """Count a command that ends leases without acknowledging them, such as a NACK.
+
+        Each message gets an event, and may become the first letter of a new dead-letter queue.
+        """
         receipts = len(command) // _RECEIPT_BYTES
         self.others += receipts * EVENT_BYTES
         self.others += self._if_new("dead letters", QUEUE_BYTES + 2 * INDEX_BYTES)
 
     def _resume(self, command: bytes) -> None:
-        """Count the same as `_give_back`, and a new lease for each receipt."""
+        """Count a SETTLE. Each receipt may add an event, or resume a lease that has ended."""
         self._give_back(command)
         receipts = len(command) // _RECEIPT_BYTES
         self.others += receipts * LEASE_BYTES + INDEX_BYTES
 
     def _redrive(self, command: bytes) -> None:
-        """Count the messages that a redrive moves. They count as both removed and added, one byte
-        each, so a redrive is an exchange."""
+        """Count the messages that a redrive moves from a dead-letter queue to another queue.
+
+        Each counts as one byte removed and one byte added, which makes a redrive an exchange.
+        """
         name, offset = take_name(command)
         queue = self._executor.queues.by_name.get(name, _EMPTY)
         _, offset = take_text(command, offset)  # skip the name of the other queue
@@ -417,11 +448,13 @@ class Growth:
         self._add_data(b"", size=count, memory=memory)
 
     def _promote(self, command: bytes) -> None:
+        """Count a command that makes delayed messages ready now."""
         message_ids = len(command) // 8  # an id has 8 bytes
         self.others += message_ids * EVENT_BYTES + INDEX_BYTES
 
     def _acknowledge(self, command: bytes) -> None:
-        self._acks.append(command)
+        """Set an ACK aside. It needs no memory, and only `is_exchange` asks what it frees."""
+        self._undecoded_acks.append(command)
 
     def _end_lease(self, delivery: int) -> bool:
         """Count an acknowledged message as freed, with the memory that it had before its lease.
@@ -430,28 +463,31 @@ class Growth:
         unknown or already counted.
         """
         lease = self._executor.leases.by_delivery.get(delivery)
-        if lease is None or not self._if_new(delivery, 1):
+        if lease is None or not self._if_new(delivery, 1):  # 0: it was counted before
             return False
         message = lease.message
         self.taken += len(message.body) + _ITEM_BYTES
-        self._acknowledged += 2 * (len(message.body) + len(lease.queue) + _ITEM_BYTES)
+        # Count the body as its enqueue was counted: twice, and with the name of its queue.
+        self._acked_body_bytes += 2 * (len(message.body) + len(lease.queue) + _ITEM_BYTES)
         self._freed += PLAIN_BYTES
-        if message.tags or message.events:
+        if message.tags or message.events:  # it was special before its lease too
             self._freed += SPECIAL_BYTES
-        return bool(message.keep_ms)
+        return bool(message.keep_ms)  # how long the job's result is stored
 
     def _store(self, command: bytes) -> None:
         """Count an acknowledgement that stores the result of a job."""
         (_, delivery), result, _ = jobs.decode_ack_with(command)
-        if self._end_lease(delivery):
+        if self._end_lease(delivery):  # the lease exists, and its job keeps a result
             self._add_data(command, len(result), 2 * len(result) + EVENT_BYTES)
 
     def _get(self, command: bytes) -> None:
+        """Count the reply to a get, which holds the key's value."""
         item = self._executor.kv.by_key.get(kvcommands.decode_kv_get(command))
         if item is not None:
             self.others += len(item.value)
 
     def _put(self, command: bytes) -> None:
+        """Count a put as a new key, and then count what it frees if the key exists."""
         key, _, condition, value = kvcommands.decode_kv_put(command)
         self._add_data(command, len(command), 2 * len(command) + KEY_BYTES)
         self._replace(key, value, condition, len(command))
@@ -461,7 +497,8 @@ class Growth:
     ) -> None:
         """Count the memory that a put of `size` bytes frees if its key exists.
 
-        The put's whole estimate is taken back, except for the growth of the value.
+        The put was counted as a new key. Replacing a value needs memory only as far as the value
+        grows, so the rest of that estimate counts as freed.
         """
         old_size = self._remove(key, condition)
         if old_size is not None:
@@ -479,7 +516,7 @@ class Growth:
         if item is None or not self._if_new((key, "key"), 1):
             return None
         self.taken += len(key) + len(item.value) + _ITEM_BYTES
-        if condition.kind:  # if the condition fails, the reply has the value
+        if condition.kind:  # there is a condition; if it fails, the reply has the value
             self.others += len(item.value)
         return len(item.value)
 
@@ -489,7 +526,7 @@ class Growth:
         old = self._executor.schedules.by_key.get((new.queue, new.name))
         if new.rule:
             self._add_data(command, len(new.message) + _ITEM_BYTES, 2 * len(command) + RECORD_BYTES)
-            if not new.rule.startswith(b"every "):
+            if not new.rule.startswith(b"every "):  # a cron rule, which needs its time zone
                 self.zones.append(new.zone)
         if old is not None:
             self.taken += len(old.message) + _ITEM_BYTES
@@ -516,6 +553,7 @@ class Growth:
         self.changes_links = True
 
     def _record(self, command: bytes) -> None:
+        """Count a command that stores or returns a few times its own size, such as a new token."""
         self.others += _RECORD_FACTOR * len(command) + RECORD_BYTES
 
 
@@ -531,11 +569,12 @@ def _decode_head(command: bytes) -> _Head:
         return name, _u32(command, offset)[0], 0, 0, False, offset + _LENGTH_BYTES
 
     extra_per_message = 0
-    if command[0] == _SEND:
+    if command[0] == _SEND:  # it has two more fields before its options
         group, offset = take_text(command, offset)
         if group:
             extra_per_message = GROUP_BYTES + 2 * len(group)
-        if any(command[offset : offset + 8]):  # keep_ms is not 0, so each job gets a key
+        # The next 8 bytes say how long a job's result is kept. Unless 0, each job gets a key.
+        if any(command[offset : offset + 8]):
             extra_per_message += KEY_BYTES + len(name)
         offset += 8
     priority, delay_ms, ttl_ms, count = _options(command, offset)
@@ -543,7 +582,8 @@ def _decode_head(command: bytes) -> _Head:
     if extra_per_message or delay_ms or ttl_ms:
         extra_per_message += SPECIAL_BYTES
 
-    # Without deduplication ids, one zero byte per message follows, and counts as part of the head.
+    # A deduplication id for each message follows, and an empty id is a single zero byte. If all are
+    # empty, they count as part of the head.
     has_dedup_ids = command.count(0, offset, offset + count) != count
     if not has_dedup_ids:
         offset += count
