@@ -1,4 +1,8 @@
-"""Damage: what a node knows about its damaged pages and files. repair/ keeps it up to date."""
+"""Damage: what a node knows about its damaged pages and files. repair/ keeps it up to date.
+
+A *page* is a block on disk that holds message bodies. A repair copies the bodies of damaged pages
+from other members, and is *stuck* if none of them has a good copy.
+"""
 
 from dataclasses import dataclass, field
 

@@ -1,9 +1,11 @@
 """The start of a node with damaged pages that is the only member of its cluster.
 
-Nobody can supply the bodies, but the log may show that their messages are gone. So the node replays
-the log with *placeholders* for the damaged bodies. If no placeholder is left in the state, the
-result becomes the snapshot. The log is cut there, because a member that replayed it later would get
-another digest.
+A *page* is a block on disk that holds message bodies. No other node can supply the damaged ones,
+but the log may show that their messages are gone. So the node replays the log with *placeholders*
+for the damaged bodies. If no placeholder is left in the state, the result becomes the snapshot.
+
+The placeholders change the *digest*, the checksum by which members compare their states. A member
+that replayed the same entries later would get another one, so the log is cut at the snapshot.
 """
 
 from collections import deque
@@ -41,6 +43,8 @@ def repair_alone(
     disk = store.disk
     error = next(iter(store.damaged_pages.values()))  # that of the first damaged page
     assert store.cluster_id is not None
+
+    # Replay the whole log. New pages go to new files, so that the old ones stay untouched.
     pages.skip_existing()
     pager = Pager(config.paging, pages, must_write=True)
     losses = Losses(mark)
@@ -50,16 +54,17 @@ def repair_alone(
             disk, config, whole=True, pager=pager, pages=pages, lost=store.damaged_pages
         )
         machine = rebuilt.machine
-        lost = losses.remove(machine)
+        lost = losses.remove(machine)  # the messages and replies that still have placeholders
         if lost:
             raise StorageError(
                 f"{error}; no other node has this data. To give up {lost} and save the rest, start "
                 f"with a new data directory and --restore {disk.directory} --accept-loss"
             )
+        # Wait until the new pages are written, and then until their files have permanent names.
         pages.wait()
         pages.keep()
         pages.wait()
-        extents: list[Extent] = []
+        extents: list[Extent] = []  # `encode_state` adds the pages that the snapshot refers to
         order = SnapshotOrder(
             RECEIVED_NAME, rebuilt.index, rebuilt.term, machine.digest, store.cluster_id
         )

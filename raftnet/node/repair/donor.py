@@ -1,8 +1,11 @@
 """Donor: gives verified message bodies to a member that repairs its pages.
 
+A *page* is a block on disk that holds message bodies, and its *place* is its file and offset.
+
 A *stalled* node cannot apply its log, because it needs a body in a damaged page. But its log may
 hold the only good copy of a body that another member needs. So it can replay the log into a second
-machine, with placeholders for its own damaged pages. That machine is used only to look up bodies.
+state machine, with placeholders for its own damaged bodies. That machine is used only to look up
+bodies.
 """
 
 from collections import deque
@@ -75,13 +78,13 @@ class Donor:
             Kind.BODIES_REPLY,
             encode_bodies_reply(Bodies(tag, state.machine.applied_index, state.is_stalled, bodies)),
         )
-        state.due_ms = 0
+        state.due_ms = 0  # more requests may be waiting, so run the next turn at once
 
     def look_ahead(self, index: int) -> Iterator[int]:
         """Build the second machine: load the snapshot, and replay the log up to entry `index`.
 
-        That entry must be committed and durable. This yields 0 after each slice of work. The
-        snapshot must not be replaced until `forget` is called.
+        That entry must be committed and durable. After each slice of work, this yields 0 to let the
+        event loop run. The snapshot must not be replaced until `forget` is called.
         """
         state = self._state
         snapshot = state.store.snapshot
@@ -94,12 +97,13 @@ class Donor:
         losses = Losses(b"placeholder")
         pager.losses = losses
         loader = StateLoader(state.config.machine, state.config.wire, pager)
-        machine = loader.loaded
+        machine = loader.loaded  # empty until the pieces are fed
         try:
             for piece in snapshot.pieces():
                 loader.feed(piece)
                 yield 0
-            # None marks a damaged page, whose bodies become placeholders.
+            # Read the intact pages where they are. None marks a damaged page, whose bodies become
+            # placeholders.
             loader.adopt(
                 [None if place in damaged else borrowed(place) for place in snapshot.pages]
             )
@@ -110,9 +114,11 @@ class Donor:
                     try:
                         machine.apply(entry)
                     except DamagedError:
-                        return  # another page is damaged; the next round starts again
+                        return  # one more page is damaged; the repair will call this again
                     if losses.packed and machine.shards.parcel is None:
-                        return  # an incomplete parcel came back, so the queues are wrong
+                        # Data for another shard was packed without the lost messages, and the move
+                        # was undone. The queues here lack those messages, so they are wrong.
+                        return
                 yield 0
             self._second_machine = machine
         finally:
@@ -127,7 +133,7 @@ class Donor:
         self._built_for = (0, 0)
 
     def _free(self, machine: Machine) -> None:
-        """Take a machine apart in the background."""
+        """Free a machine's memory in the background, by running all steps of `dismantle`."""
         steps = dismantle(machine, self._state.config.snapshot.slice_messages)
         self._state.background.run(lambda: deque(steps, maxlen=0))
 
@@ -137,6 +143,7 @@ def _look_up(machine: Machine, wanted: list[Wanted], damaged: Container[Place]) 
     messages = find(machine.executor.queues.by_name, ((item.queue, item.id) for item in wanted))
 
     def body_of(item: Wanted) -> Body:
+        """Return the message's body, or b"" unless its id, send time and size all match."""
         message = messages.get((item.queue, item.id))
         if message is None or message.sent_ms != item.sent_ms or len(message.body) != item.size:
             return b""
@@ -150,15 +157,17 @@ def read_intact(bodies: Iterable[Body], damaged: Container[Place]) -> list[bytes
     failed: set[Page] = set()
 
     def read(body: Body) -> bytes:
-        if not isinstance(body, PagedBody):
+        """Return the bytes of one body, or b"" if its page is bad."""
+        if not isinstance(body, PagedBody):  # it is in memory
             return body
         page = body.page
         if page.is_lost or page in failed:
             return b""
+        # A page has an extent, its location on disk, once it has been written.
         if page.extent and page.extent.place in damaged:
             return b""
         try:
-            return bytes(body)
+            return bytes(body)  # reads it from its page, and verifies it
         except DamagedError:
             failed.add(page)
             return b""

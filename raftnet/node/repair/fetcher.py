@@ -1,8 +1,11 @@
 """Fetcher: asks the other members for message bodies or for a snapshot.
 
 It needs no leader. A snapshot is downloaded like a backup, so a member that runs an older release
-can supply one. The methods that wait are generators (`Steps`). They yield the time in ms at which
-they want to continue, and may be resumed earlier. A yielded 0 means the next turn of the loop.
+can supply one: TAKE_SNAPSHOT has the member write it, and READ_SNAPSHOT reads it in parts. BODIES
+asks for single message bodies.
+
+The methods that wait are generators (`Steps`). They yield the time in ms at which they want to
+continue, and may be resumed earlier. A yielded 0 means the next turn of the event loop.
 """
 
 from collections.abc import Callable, Generator, Iterable
@@ -24,7 +27,7 @@ POLL_MS = 20
 # Stands for the answer of a member whose release does not know BODIES.
 OLDER = Bodies(tag=0, applied_index=1 << 64, is_stalled=False, bodies=[])
 # The number of election timeouts after which a request counts as lost.
-_SURVEY_TIMEOUTS = 2  # for a request that asks only for the member's state
+_STATUS_TIMEOUTS = 2  # for a request that asks only for the member's state
 _DATA_TIMEOUTS = 10
 _PART_TRIES = 3
 _DECODERS: dict[int, Callable[[bytes], Any]] = {
@@ -40,7 +43,8 @@ class Fetcher:
 
     def __init__(self, state: NodeState) -> None:
         self._state = state
-        self._tag = state.process  # identifies the last BODIES request in its replies
+        # The number of the last BODIES request, which its replies repeat. It starts at random.
+        self._tag = state.process
         self._request = (0, b"")  # the kind and body of the frame in flight
         self._waiting: list[str] = []  # the addresses that have not answered it yet
         self._arrived: list[tuple[str, Any]] = []  # (address, decoded reply); None for a refusal
@@ -49,8 +53,9 @@ class Fetcher:
     def answered(self, address: str, kind: int, body: bytes) -> bool:
         """Record a frame from a member if it may answer the request in flight.
 
-        Return True if the frame is meant only for the fetcher. A refusal returns False, because it
-        may belong to another request. Raises MalformedError.
+        Return True if the caller need not handle the frame any further. A refusal is recorded as
+        None, but returns False: it may answer a request that another part of the node has sent.
+        Raises MalformedError.
         """
         reply = None
         if kind in _DECODERS:
@@ -60,7 +65,7 @@ class Fetcher:
         else:
             code, _, text = requests.decode_error(body)
             if code == ErrorCode.UNKNOWN_KIND and str(Kind.BODIES.value) in text:
-                reply = OLDER
+                reply = OLDER  # the member's release is too old to know BODIES
             elif code not in _REFUSALS:
                 return False
         if address in self._waiting:
@@ -112,11 +117,12 @@ class Fetcher:
     def bodies(self, addresses: Iterable[str], wanted: list[Wanted]) -> Steps[dict[str, Bodies]]:
         """Ask members for message bodies, and return their replies by address, without refusals.
 
-        If `wanted` is empty, this only asks how far each member has applied, and if it is stalled.
+        If `wanted` is empty, this only asks for each member's applied index, and whether damage has
+        stalled it. A member whose release is too old for this request has the reply OLDER.
         """
         self._tag = (self._tag + 1) % (1 << 64)
         tag = self._tag
-        timeouts = _DATA_TIMEOUTS if wanted else _SURVEY_TIMEOUTS
+        timeouts = _DATA_TIMEOUTS if wanted else _STATUS_TIMEOUTS
         replies = yield from self._ask(
             addresses,
             Kind.BODIES,
@@ -139,24 +145,26 @@ class Fetcher:
             fits=lambda reply: isinstance(reply, snapshots.Taken),
         )
         if not replies and address not in state.gone:
-            self._take_timeouts += _DATA_TIMEOUTS  # a large state takes longer
+            # The member is up, but did not finish in time. Allow more for its large state.
+            self._take_timeouts += _DATA_TIMEOUTS
         taken = replies.get(address)
         if taken is None or taken.index < state.machine.applied_index:
             return
 
-        # Give this node's log some time to commit the snapshot's last entry.
+        # Raft accepts the snapshot only if its last entry is committed here, so wait for that.
         end_ms = state.now_ms + _DATA_TIMEOUTS * raft.election_timeout_ms
         while raft.log.commit_index < taken.index and state.now_ms < end_ms:
             yield state.now_ms + POLL_MS
         snapshot_id = SnapshotId(taken.index, taken.term, taken.size, taken.checksum)
         incoming = install.begin_fetch(raft, snapshot_id)
-        if incoming is None:
+        if incoming is None:  # Raft cannot use it
             return
         state.actions.say(
             "fetch", "copying the snapshot up to entry %d from %s", taken.index, address
         )
         try:
             while raft.incoming is incoming:  # until it is installed, or Raft abandons it
+                # Wait while the previous part is being written, or after the last one.
                 is_writing = bool(incoming.pieces or incoming.writing_job)
                 if is_writing or incoming.next_offset == taken.size:
                     yield state.now_ms + POLL_MS

@@ -1,8 +1,11 @@
-"""FileRepair: follows a running node's damaged log or snapshot until it is replaced from memory.
+"""FileRepair: watches over a running node's damaged log or snapshot until it is rewritten.
 
 The code that finds damage marks the file in the Store. `Snapshots` then takes a snapshot, and
 begins a new log after it. The node keeps its identity and serves meanwhile. It must stop only if a
 damaged entry is neither applied nor in memory, which can happen soon after a start.
+
+The newest entries, from the index `memory_from` on, are in memory. A repair is a generator
+(`Steps`) that yields the time in ms at which it wants to continue; 0 means the next loop turn.
 """
 
 from contextlib import suppress
@@ -45,7 +48,7 @@ class FileRepair:
             self._steps = self._run()
         if self._steps is not None:
             due_ms = next(self._steps, None)
-            if due_ms is None:
+            if due_ms is None:  # the repair has finished
                 self._steps = None
             else:
                 state.due_ms = min(state.due_ms, due_ms)
@@ -56,8 +59,8 @@ class FileRepair:
         Return an empty list if they are damaged. The follower gets the new snapshot then.
         """
         state = self._state
-        last = self._log.stable_index
-        if state.store.is_log_damaged:
+        last = self._log.stable_index  # the last entry that is on disk
+        if state.store.is_log_damaged:  # read only the entries that are not in memory
             last = min(last, self._log.memory_from - 1)
         with suppress(*BAD_FILE_ERRORS):
             return state.store.read_entries(first, state.config.raft.append_bytes_max, last)
@@ -77,15 +80,16 @@ class FileRepair:
             "replaced the damaged files, and nothing was lost; check the disk",
             level=WARNING,
         )
-        self._snapshots.scrub.start()  # damage seldom hits only one file
+        self._snapshots.scrub.start()  # verify the files, because damage seldom hits only one
 
     def _read_unapplied(self) -> Steps[None]:
         """Read the log entries that are neither applied nor in memory, to verify them.
 
-        If one is lost, the error ends the node, which must not lead or vote as if it had the entry.
+        If one is lost, the read raises an error that stops the node. That is intended: the node
+        must not lead or vote as if it had the entry.
         """
         state = self._state
-        index = 0
+        index = 0  # of the last entry that was read
         while True:
             index = max(index, state.machine.applied_index) + 1
             entries = state.store.read_entries(

@@ -1,9 +1,14 @@
 """Repair: replaces the damaged pages of a running node, which keeps its identity, vote and log.
 
-While a queue holds a body in a damaged page, the node is stalled: it applies no entries, but still
-votes, stores entries and replicates them. It copies those bodies from the other members to new
-pages, or takes the snapshot of a member that has moved past them. Then it verifies its other pages,
-and takes a snapshot that no longer refers to the damaged ones.
+A *page* is a block on disk that holds message bodies. It is identified by its *place*
+(`page.extent.place`). A snapshot refers to pages instead of copying them.
+
+While a queue holds a body in a damaged page, the node is *stalled*: it applies no entries, but
+still votes, stores entries and replicates them. It copies those bodies from the other members to
+new pages, or installs the snapshot of a member that has applied at least as much. Then it verifies
+its other pages, and takes a snapshot that no longer refers to the damaged ones.
+
+The *fetcher* sends the requests to other members. The *donor* answers their requests for bodies.
 """
 
 from collections.abc import Iterator
@@ -39,7 +44,11 @@ _Batch = dict[tuple[bytes, int], PagedBody]  # by queue name and message id
 
 
 class Repair:
-    """Repairs the damaged pages of one node. The steps are generators, as in fetcher.py."""
+    """Repairs the damaged pages of one node.
+
+    The methods that wait are generators (`Steps`). They yield the time in ms at which they want to
+    continue; 0 means the next turn of the event loop.
+    """
 
     def __init__(self, state: NodeState, snapshots: Snapshots) -> None:
         self._state = state
@@ -51,7 +60,7 @@ class Repair:
         # Whether this repair has read all pages. A start that found damage has already done so.
         self._is_verified = bool(state.store.damaged_pages)
         self._member_states: dict[str, Bodies] = {}  # the members' last answers, by address
-        self._hand_over_ms = 0  # when a stalled leader next tries to transfer its leadership
+        self._next_hand_over_ms = 0  # when a stalled leader next tries to transfer its leadership
         # Pages that were read again in vain. They are skipped, because a failing disk takes long
         # for each try.
         self._unreadable: set[Place] = set()
@@ -88,7 +97,7 @@ class Repair:
                     self._machine = None
                 else:
                     state.due_ms = min(state.due_ms, due_ms)
-            if state.is_stalled and state.leads and state.now_ms >= self._hand_over_ms:
+            if state.is_stalled and state.leads and state.now_ms >= self._next_hand_over_ms:
                 self._hand_over()
         if self.donor.waiting:
             self.donor.answer()
@@ -106,8 +115,11 @@ class Repair:
                 damage.pages[place] = text
 
     def _run(self) -> Steps[None]:
-        """Run a whole repair: replace the damaged bodies, verify all pages, and wait for a snapshot
-        that refers to no damaged page."""
+        """Run a whole repair.
+
+        Replace the damaged bodies, verify all pages, and wait for a snapshot that refers to no
+        damaged page. Setting `damage.wants_snapshot` makes the node take one.
+        """
         state = self._state
         damage = state.damage
         while True:
@@ -119,7 +131,7 @@ class Repair:
             damage.snapshot = snapshot if is_snapshot_damaged else None
             damage.wants_snapshot = False
 
-            if self._pages.any_alive(damage.pages):
+            if self._pages.any_alive(damage.pages):  # a queue may still need a damaged page
                 yield from self._stall()
             if not self._is_verified:
                 yield from self._verify()
@@ -137,7 +149,7 @@ class Repair:
         """Log the end of the repair, and forget the damage."""
         state = self._state
         damage = state.damage
-        self._pages.clear_suspicion()
+        self._pages.clear_suspicion()  # the next start need not verify all pages
         if damage.pages:
             state.actions.say(
                 "repaired",
@@ -153,13 +165,13 @@ class Repair:
     def _verify(self) -> Steps[None]:
         """Read all pages, and record the damaged ones.
 
-        Damage seldom hits only one page, and the next snapshot cuts the log that protects the
-        newest ones.
+        Damage seldom hits only one page. It must be found before the next snapshot, which cuts the
+        log: until then, the log still has the bodies of the newest pages.
         """
         state = self._state
         places = self._pages.held()
         for first in range(0, len(places), _VERIFY_PAGES):
-            # The page files run these two tasks in order, so the second signals the first's end.
+            # `run` queues background tasks in order, so `done` is filled when `verify` has ended.
             done: list[bool] = []
             self._pages.run(partial(self._pages.verify, places[first : first + _VERIFY_PAGES]))
             self._pages.run(partial(done.append, True))
@@ -175,10 +187,10 @@ class Repair:
         pause_ms = _PAUSE_MS
         state.is_stalled = True
         self._raft.log.is_stalled = True
-        self._hand_over_ms = state.now_ms + self._raft.election_timeout_ms
+        self._next_hand_over_ms = state.now_ms + self._raft.election_timeout_ms
         try:
             yield 0  # `tick` continues only once no other thread uses the machine
-            state.machine.compactor.sweep = None
+            state.machine.compactor.sweep = None  # abandon any running compaction of pages
             while True:
                 missing = yield from self._copy_bodies(address="")  # try this node's disk first
                 if not missing:
@@ -188,6 +200,7 @@ class Repair:
                 if has_found_all:
                     break
                 rounds += 1
+                # The repair is not stuck as long as some member could supply a snapshot.
                 if rounds >= _STUCK_ROUNDS and not self._snapshot_sources():
                     yield from self._report_stuck()
                 end_ms = state.now_ms + pause_ms
@@ -212,7 +225,8 @@ class Repair:
         state = self._state
         damage = state.damage
         if self._has_unsaved_copies or state.store.damaged_files:
-            self.donor.forget()
+            self.donor.forget()  # the donor's second machine depends on the current snapshot
+            # Ask for a new snapshot for one turn, and wait until it is made.
             damage.snapshot = state.store.snapshot
             damage.wants_snapshot = True
             yield 0
@@ -238,15 +252,17 @@ class Repair:
             for member in log.membership.members
             if member.node_id != state.node_id
         )
-        if not addresses or not state.start.heals:
+        if not addresses or not state.start.heals:  # it is alone, or may not copy from others
             raise self._stop_error(missing)
+        # A request for no bodies tells how far each member has applied, and whether it is stalled.
         member_states = yield from self.fetcher.bodies(addresses, wanted=[])
         self._member_states = member_states
 
+        # If many pages are damaged, a whole snapshot is faster than single bodies.
         if len(missing) > max(_MANY_PAGES, len(self._pages.held()) // _MANY_PAGES_DIVISOR):
             yield from self._fetch_snapshot()
         for address, reply in member_states.items():
-            if reply is not OLDER:
+            if reply is not OLDER:  # an older release cannot supply single bodies
                 missing = yield from self._copy_bodies(address)
                 if not missing:
                     return True
@@ -264,24 +280,25 @@ class Repair:
             reply.applied_index for reply in member_states.values() if reply.is_stalled
         ]
         index = min(log.commit_index, log.stable_index, max(stalled_indexes, default=0))
+        # `pinned_index` is set while a received snapshot is about to replace the current one.
         if index > state.machine.applied_index and not self._snapshots.receiver.pinned_index:
             try:
                 yield from self.donor.look_ahead(index)
             except BAD_FILE_ERRORS:
-                self._snapshots.scrub.start()
+                self._snapshots.scrub.start()  # find out which file is damaged
         return False
 
     def _fetch_snapshot(self) -> Steps[None]:
         """Try to install a member's snapshot, unless a snapshot is in progress here.
 
-        This returns only if no member supplies one. Otherwise the snapshot replaces the machine,
-        and `tick` closes this generator and starts again.
+        On success this generator does not finish: the snapshot replaces the state machine, so
+        `tick` closes the generator and restarts the repair.
         """
         if not self._snapshots.is_idle:
             return
         for address in self._snapshot_sources():
             self._state.damage.is_stuck = False
-            self.donor.forget()
+            self.donor.forget()  # the donor's second machine depends on the current snapshot
             yield from self.fetcher.snapshot(address)
 
     def _snapshot_sources(self) -> list[str]:
@@ -297,17 +314,18 @@ class Repair:
         return DamagedError(f"{self._state.damage.pages[min(missing)]}; {RESTART_ADVICE}")
 
     def _copy_bodies(self, address: str) -> Steps[set[Place]]:
-        """Replace the damaged bodies with copies from a member, and return pages that still lack
-        some. The result is empty if all bodies were replaced.
+        """Replace the damaged bodies with copies from the member at `address`.
 
-        If `address` is "", read the bodies on this node again: a page may be cached, or the error
-        may have passed.
+        Return pages whose bodies are still missing, or an empty set if all were replaced. If
+        `address` is "", read the bodies on this node again: a page may be cached, or the error may
+        have passed.
         """
         state = self._state
         executor = state.machine.executor
         missing = set()
         for batch in self._damaged_bodies():
-            # Copies of one message can share a PagedBody, which an earlier batch has replaced.
+            # A key is (queue, message id). Several queues can share one body, so an earlier batch
+            # may have replaced it already.
             batch = {key: body for key, body in batch.items() if self._is_damaged(body)}
             if not batch:
                 yield 0
@@ -327,7 +345,7 @@ class Repair:
                 copies = read_intact(batch.values(), self._unreadable)
 
             for ((queue, _), body), place, copy in zip(batch.items(), places, copies, strict=True):
-                if len(copy) == len(body):
+                if len(copy) == len(body):  # a body that was not found is b""
                     executor.pager.replace(queue, body, copy)
                     self._has_unsaved_copies = True
                 else:
@@ -344,7 +362,8 @@ class Repair:
     def _damaged_bodies(self) -> Iterator[_Batch]:
         """Yield the bodies in damaged pages, in batches that fit into one request.
 
-        An empty batch means that the search has run long enough, and the main loop needs a turn.
+        A batch maps (queue, message id) to the body. An empty one is also yielded now and then, so
+        that the caller can let the event loop run during a long search.
         """
         batch: _Batch = {}
         batch_bytes = 0
@@ -378,5 +397,5 @@ class Repair:
                         "pages are damaged: transferring leadership to %s",
                         state.address_of(node_id),
                     )
-                    self._hand_over_ms = state.now_ms + 4 * raft.election_timeout_ms
+                    self._next_hand_over_ms = state.now_ms + 4 * raft.election_timeout_ms
                     return
