@@ -1,10 +1,11 @@
 """The leader's record of stuck schedules, for its log and for `why`.
 
-A *tick* is one run of a schedule. A schedule's *plan* says when its next tick is due; the time 0
-means that it is not planned yet. A schedule is *stuck* if it cannot tick.
+A schedule enqueues a message periodically, and a *tick* is one such run. A schedule's *plan* is the
+tuple (next_s, version, key). `next_s` is the Unix time of its next tick, or 0 if that is not
+planned yet. A schedule is *stuck* if it cannot tick, and *late* if it is over LATE_S overdue.
 
-The ticker reports the schedules that are due and cannot tick. The others are checked a few at a
-time, so a missing zone or a wrong plan is found before a tick is lost.
+The ticker (ticker.py) reports the schedules that are due and cannot tick. The others are checked a
+few at a time, so a missing time zone or a wrong plan is found before a tick is lost.
 """
 
 from collections import Counter
@@ -45,7 +46,11 @@ def planned(schedules: Schedules, plan: Plan) -> Schedule | None:
 def tick_after(
     schedule: Schedule, calendar: Calendar, after_s: int, after_local_s: int = 0
 ) -> TickTime | Problem:
-    """Return the schedule's first tick after that time, or the reason why it has none."""
+    """Return the schedule's first tick after the Unix time `after_s`, or why it has none.
+
+    `after_local_s` is the local time of the previous tick. It keeps a tick from running twice if
+    the zone's data has changed.
+    """
     parsed = rule_and_zone(schedule, calendar)
     if isinstance(parsed, Problem):
         return parsed
@@ -113,8 +118,9 @@ class ScheduleCheck:
         if schedule.next_s <= now_s:
             return  # the ticker handles it
         plan = schedule.next_s, schedule.version, key
-        # A plan is too far ahead if it skips a whole tick. One that is only somewhat later than
-        # this node would make it may come from a leader with another clock or other zone data.
+        # Compute the next two ticks. A plan that is a little after the first is tolerated, because
+        # an earlier leader may have had another clock or other zone data. A plan that is not before
+        # the second skips a whole tick, so it is too far ahead.
         outcome = tick_after(schedule, calendar, now_s + LATE_S)
         if isinstance(outcome, TickTime) and outcome.unix_s < schedule.next_s:
             outcome = tick_after(schedule, calendar, outcome.unix_s)  # the tick after the next
@@ -127,20 +133,23 @@ class ScheduleCheck:
 
     def _tables(self, now_s: int) -> list[Table]:
         """Return a list with the table of the stuck schedules, or an empty list if none is."""
-        # A late plan is stuck. If no problem is known, the leader is too busy.
+        # A late plan is stuck. If no problem was recorded for it, the leader must be too busy.
         stuck: dict[Plan, Problem] = {}
-        for plan in self._schedules.by_next.after((1,)):  # skip those that are not planned yet
+        # `by_next` is sorted by `next_s`. Start at 1 to skip those that are not planned yet.
+        for plan in self._schedules.by_next.after((1,)):
             next_s, _, _ = plan
             if next_s >= now_s - LATE_S:
                 break
             stuck[plan] = self._problems.get(plan, Problem.BUSY)
-        # A problem that is more than a delay counts even before the plan is late.
+        # DELAYS, such as a full queue, may end by themselves. Any other problem is reported even
+        # before the plan is late.
         for plan, problem in self._problems.items():
             if problem not in DELAYS:
                 stuck[plan] = problem
         if not stuck:
             return []
 
+        # List a few schedules for each problem, with the number of all that have it.
         rows = []
         for problem, count in sorted(Counter(stuck.values()).items()):
             plans = (plan for plan in stuck if stuck[plan] is problem)

@@ -1,5 +1,8 @@
 """The leader's record of the ticks that late schedules have skipped, for its log and for `why`.
 
+A *tick* is one run of a schedule, which the leader proposes as a TICK command. A *plan* is the time
+of a schedule's next tick, with the schedule's version and key.
+
 A late schedule enqueues only its oldest missed tick, and skips the others. This record is not part
 of the replicated state, so it ends with the leader's term.
 """
@@ -44,7 +47,10 @@ class SkippedTicks:
         self._skips: dict[Cursor, _Skips] = {}
 
     def proposed(self, plan: Plan, schedule: Schedule, until_s: int) -> None:
-        """Count the ticks up to `until_s`, which the plan's TICK skips if it is executed."""
+        """Remember how many ticks a proposed TICK will skip, until `applied` is called.
+
+        These are the ticks after the planned one, up to the Unix time `until_s`.
+        """
         parsed = rule_and_zone(schedule, self._state.calendar)
         if not isinstance(parsed, Problem):
             rule, zone = parsed
@@ -52,9 +58,10 @@ class SkippedTicks:
             self._in_flight[plan] = count_ticks(rule, zone, planned_s, until_s)
 
     def applied(self, plan: Plan, schedule: Schedule | None) -> None:
-        """Record and log the skipped ticks of a plan whose TICK was applied, if it was executed.
+        """Record and log the ticks that a plan's TICK has skipped, now that it is applied.
 
-        `schedule` is the state after the TICK, or None if the schedule was removed.
+        `schedule` is the state after the TICK, or None if the schedule was removed. A TICK can be
+        refused, and then skips nothing. If it succeeded, `schedule.last_s` is the planned time.
         """
         ticks, is_estimate = self._in_flight.pop(plan, (0, False))
         planned_s, _, key = plan
@@ -79,6 +86,7 @@ class SkippedTicks:
         if not self._skips:
             return []
         rows = []
+        # _Skips compare by their first field, the number of ticks.
         for key in heapq.nlargest(_NAMED_MAX, self._skips, key=self._skips.__getitem__):
             skips = self._skips[key]
             age_s = (now_ms - skips.at_ms) // 1000

@@ -1,8 +1,8 @@
 """Ticker: the leader proposes a TICK for each schedule that is due by its wall clock.
 
-A *tick* is one run of a schedule. A schedule's *plan* is the time of its next tick, its version and
-its key; the time 0 means that it is not planned yet. A TICK enqueues the message and sets the next
-plan.
+A *tick* is one run of a schedule. A schedule's *plan* is the tuple (next_s, version, key). `next_s`
+is the Unix time of its next tick, or 0 if that is not planned yet. `version` is the index of the
+log entry that set the schedule. A TICK command enqueues the message and sets the next plan.
 
 The machine executes each tick once (machine/operations/schedules.py), so a needless TICK does no
 harm. To avoid them, and to keep stuck schedules out of the way of the others, each schedule's plan
@@ -41,7 +41,9 @@ _CHECK_MS = 1_000
 
 class Ticker:
     """The ticks of one term. It exists only while the node serves and there are schedules.
-    `clock` limits the duration of a turn, as in Replica."""
+
+    `clock` returns seconds, and is used to limit the time spent in one turn of the event loop.
+    """
 
     def __init__(
         self,
@@ -59,24 +61,23 @@ class Ticker:
         self._schedules: Schedules = state.machine.executor.schedules
         self._check = ScheduleCheck(state, clock)
         self._skipped = SkippedTicks(state)
-        self._check_ms = 0
+        self._next_check_ms = 0
         self._waiting: list[Plan] = list(self._schedules.by_next)  # a heap
         self._in_flight: deque[tuple[Waiter, list[Plan]]] = deque()
-        self._retries: deque[tuple[int, Plan]] = (
-            deque()
-        )  # (when to retry by the node's clock, plan)
+        # Each item is (when to retry by the node's clock, plan).
+        self._retries: deque[tuple[int, Plan]] = deque()
         self._seen_index = state.machine.applied_index  # a schedule with a higher version is new
         self.due_ms = 0  # when `tick` must be called again, by the node's clock
 
     def tick(self) -> None:
-        """Propose the ticks that are due. The machine must not be lent."""
+        """Propose the ticks that are due, and set `due_ms`. No other thread may use the machine."""
         state = self._state
         now_s = max(state.calendar.now_s(), 0)
         self._add_new()
-        self._collect()
+        self._requeue_applied()
         self._propose(math.floor(now_s))
-        if state.now_ms >= self._check_ms:
-            self._check_ms = state.now_ms + _CHECK_MS
+        if state.now_ms >= self._next_check_ms:
+            self._next_check_ms = state.now_ms + _CHECK_MS
             state.schedule_tables = self._check.run(math.floor(now_s)) + self._skipped.tables()
             if len(self._waiting) > 2 * len(self._schedules.by_key):
                 # Most of the plans are those of removed schedules. A sorted list is a valid heap.
@@ -84,8 +85,9 @@ class Ticker:
                     plan for plan in self._waiting if planned(self._schedules, plan)
                 )
 
-        # The requests in flight need no deadline: a call follows soon after each applied entry.
-        self.due_ms = self._check_ms
+        # Wake up for the next check, tick or retry. The requests in flight need no deadline,
+        # because this method is called soon after each applied entry anyway.
+        self.due_ms = self._next_check_ms
         if self._waiting and len(self._in_flight) < _REQUESTS_MAX:
             next_s, _, _ = self._waiting[0]
             wait_ms = math.ceil(1000 * max(next_s - now_s, 0))
@@ -95,26 +97,30 @@ class Ticker:
             self.due_ms = min(self.due_ms, max(retry_ms, state.now_ms))
 
     def _add_new(self) -> None:
-        """Add the schedules that were set since the last call. Their version is a log index."""
-        has_received_slots = self._state.machine.shards.received_index > self._seen_index
-        # A new schedule is not planned yet, and sorts first, unless it comes from another shard.
+        """Add the plans of the schedules that were set since the last call to `_waiting`."""
+        # `received_index` is the last log entry that moved data here from another shard.
+        has_received_data = self._state.machine.shards.received_index > self._seen_index
+        # `by_next` has all plans in order. A new schedule has next_s 0 and a version above
+        # `_seen_index`, so start there, and stop at the first one that is planned. But a schedule
+        # from another shard arrives already planned, so after a move, read to the end.
         for plan in self._schedules.by_next.after((0, self._seen_index + 1)):
             next_s, version, _ = plan
-            if next_s and not has_received_slots:
+            if next_s and not has_received_data:
                 break
             if version > self._seen_index:
                 heapq.heappush(self._waiting, plan)
         self._seen_index = self._state.machine.applied_index
 
-    def _collect(self) -> None:
+    def _requeue_applied(self) -> None:
         """Queue the next plan, or a retry, for each schedule whose TICK has been applied."""
+        # Each item is (the request's waiter, the plans in the request), the oldest first.
         while self._in_flight and self._in_flight[0][0].is_applied:
             _, plans = self._in_flight.popleft()
             for plan in plans:
                 next_s, version, key = plan
                 schedule = self._schedules.by_key.get(key)
                 self._skipped.applied(plan, schedule)
-                if schedule is None or schedule.version != version:
+                if schedule is None or schedule.version != version:  # removed or replaced
                     continue
                 if schedule.next_s == next_s:  # the enqueue was refused
                     self._retry_later(plan, Problem.QUEUE_FULL)
@@ -133,7 +139,7 @@ class Ticker:
             if plan is None:
                 break
             schedule = planned(self._schedules, plan)
-            if schedule is None:
+            if schedule is None:  # the plan is outdated
                 continue
             admitted = self._admit(plan, schedule, now_s)
             if admitted is not None:
@@ -144,7 +150,7 @@ class Ticker:
                 break
         if commands:
             waiter = self._gateway.send_urgent(list(commands.values()))
-            waiter.growth = total_growth
+            waiter.growth = total_growth  # the memory that Admission reserves until it is applied
             self._in_flight.append((waiter, list(commands)))
 
     def _admit(self, plan: Plan, schedule: Schedule, now_s: int) -> tuple[bytes, int] | None:
@@ -165,7 +171,7 @@ class Ticker:
         if growth is None:
             self._retry_later(plan, Problem.MEMORY_FULL)
             return None
-        if 0 < planned_s < now_s - LATE_S:
+        if 0 < planned_s < now_s - LATE_S:  # it is so late that it may skip ticks
             self._skipped.proposed(plan, schedule, now_s - LATE_S)
         return command, growth
 
@@ -185,7 +191,8 @@ class Ticker:
     def _tick_of(self, schedule: Schedule, now_s: int) -> Tick | Problem:
         """Return the TICK of a schedule that is due, or the problem that prevents it.
 
-        A schedule's first TICK only makes a plan and enqueues nothing, so it needs no memory.
+        A TICK contains the time of the following tick. A schedule's first TICK only sets that time
+        and enqueues nothing, so it is allowed while memory is full.
         """
         state = self._state
         if state.disk_full:
@@ -201,7 +208,7 @@ class Ticker:
                 schedule,
                 state.calendar,
                 after_s=max(schedule.next_s, now_s - LATE_S),  # a late schedule skips ticks
-                after_local_s=schedule.next_s + schedule.offset_s,
+                after_local_s=schedule.next_s + schedule.offset_s,  # this tick, in local time
             )
         if isinstance(following, Problem):
             return following
@@ -212,5 +219,5 @@ class Ticker:
         self._retries.append((self._state.now_ms + _RETRY_MS, plan))
 
     def _may_retry(self) -> bool:
-        """Return whether a retry is queued, and another request for it may be in flight."""
+        """Return whether a retry is queued and may be sent. Retries get only half the requests."""
         return bool(self._retries) and len(self._in_flight) < _REQUESTS_MAX // 2
