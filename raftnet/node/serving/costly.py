@@ -1,9 +1,13 @@
 """CostlyRequests: admitted requests that let cheaper ones go first, and when they may be proposed.
 
-A request is *costly* if applying it is much work (machine/cost.py), or if it follows such a request
-of its session or client. Costly requests keep their order. They are proposed no faster than they
-can be applied. The cluster is *shared* for a while after another client's entry was proposed. All
-times are by the node's clock.
+A request's *cost* estimates the work of applying it, and OF_A_MS units take a millisecond
+(machine/cost.py). A request is *costly* if its cost is high, or if it follows such a request of its
+session or client.
+
+Costly requests keep their order. They are proposed to Raft in batches, no faster than they can be
+applied, so that cheap requests do not wait long behind them. The cluster is *shared* for a while
+after another client's entry was proposed, and the batches are smaller then. All times are by the
+node's clock.
 """
 
 from collections import deque
@@ -12,7 +16,7 @@ from typing import Generic, TypeVar
 from raftnet.config import GatewayConfig
 from raftnet.machine.cost import OF_A_MS
 
-_LOOK_MS = 5  # the shortest time between two checks whether more requests may be proposed
+_RECHECK_MS = 5  # the shortest time between two checks whether more requests may be proposed
 _ABOUT_TO_BE_PROPOSED = -1
 
 Request = TypeVar("Request")
@@ -37,10 +41,10 @@ class CostlyRequests(Generic[Request]):
         # client of the leader's own requests is None.
         self.sessions: dict[bytes, int] = {}
         self.clients: dict[object, int] = {}
-        # The log index of the requests that were taken last, until it is applied; 0: none. The next
-        # requests may be proposed once it is applied, or at `_from_ms`.
+        # The log index of the last batch. The gateway resets it to 0 once that entry is applied.
+        # The next batch may be proposed then, or at `_from_ms` if that is earlier.
         self.index = 0
-        self._from_ms = 0  # when those requests will have been applied, judging by their cost
+        self._from_ms = 0  # when that batch will have been applied, judging by its cost
         self._shared_until_ms = 0
 
     def put(self, request: Request, cost: int, session: bytes, client: object) -> None:
@@ -59,31 +63,31 @@ class CostlyRequests(Generic[Request]):
 
     def next_look_ms(self, now_ms: int) -> int:
         """Return when to call `take` again."""
-        return max(self._due_ms(now_ms), now_ms + _LOOK_MS)
+        return max(self._due_ms(now_ms), now_ms + _RECHECK_MS)
 
     def _due_ms(self, now_ms: int) -> int:
-        """Return when the next requests may be proposed.
+        """Return when the next batch may be proposed.
 
-        If the cluster is not shared, that is a little before the previous ones are applied, so that
-        no node idles.
+        That is `_from_ms`, the estimated time at which the last batch will have been applied. If
+        the cluster is not shared, it is a little earlier, so that no node idles.
         """
-        if not self.index:
+        if not self.index:  # no batch is in flight
             return 0
         if now_ms < self._shared_until_ms:
             return self._from_ms
         return self._from_ms - self._config.costly_ahead_ms
 
     def take(self, now_ms: int) -> list[Request]:
-        """Remove and return the requests for the next log entry.
+        """Remove and return the next batch, which the caller proposes as one log entry.
 
-        The list is empty while the previous ones are probably still being applied.
+        The list is empty while the previous batch is probably still being applied.
         """
         waiting = self.waiting
         if not waiting or now_ms < self._due_ms(now_ms):
             return []
         taken: list[Request] = []
         total_cost = 0
-        cost_max = self._config.apply_work_max  # more would have to be applied in another thread
+        cost_max = self._config.apply_work_max  # the most that the event loop applies by itself
         if now_ms < self._shared_until_ms:
             cost_max = min(cost_max, self._config.costly_shared_work)
         while waiting:
@@ -97,16 +101,17 @@ class CostlyRequests(Generic[Request]):
             total_cost += cost
 
         begins_ms = now_ms
-        if self.index:  # the previous requests are applied first
+        if self.index:  # the previous batch is in flight, and is applied first
             begins_ms = max(now_ms, self._from_ms)
         self.index = _ABOUT_TO_BE_PROPOSED
-        self._from_ms = begins_ms + total_cost // OF_A_MS
+        self._from_ms = begins_ms + total_cost // OF_A_MS  # when this batch will have been applied
         return taken
 
     def proposed(self, index: int, now_ms: int) -> None:
-        """Note that entry `index` was proposed while requests are waiting or `self.index` is set.
+        """Note that the log entry `index` was proposed while there are costly requests.
 
-        The entry has the requests that were just taken, or else it is from other clients.
+        If `take` has just returned a batch, the entry holds that batch. Otherwise it comes from
+        other clients, so the cluster counts as shared.
         """
         if self.index == _ABOUT_TO_BE_PROPOSED:
             self.index = index

@@ -1,8 +1,9 @@
 """Figures: a node's statistics, and how near the node is to its limits.
 
-Serving a request counts nothing for these, except for a few sums per batch. Every other figure is a
-length or an index that exists anyway. So nothing here takes long. Another thread may be using the
-machine meanwhile (`Machine.is_lent`), which is safe because only sizes and counters are read then.
+The statistics add no work to a request, except for a few sums per batch. Every other figure is a
+length or an index that exists anyway, so nothing here takes long. The state machine may be *lent*:
+another thread is applying entries to it. That is safe, because only sizes and counters are read
+then.
 """
 
 from raftnet import VERSION
@@ -56,7 +57,8 @@ class Figures:
     def look(self) -> None:
         """Update the status warning about nearly reached limits. Called about twice a second."""
         state = self._state
-        near = near_limits(self.limits(), bool(state.serving_term), state.disk_full)
+        is_leader = bool(state.serving_term)
+        near = near_limits(self.limits(), is_leader, state.disk_full)
         state.limits_note = "; ".join(
             [f"{limit_text(limit)}: {limit_advice(limit)}" for limit in near]
         )
@@ -68,7 +70,7 @@ class Figures:
         if self._ask_server is not None:
             server = self._ask_server()
             duration_rows.append((b"disk_sync", server.syncs.numbers()))
-            if server.outdated_callers is not None:
+            if server.outdated_callers is not None:  # those without TLS, or with an old secret
                 queues = [*queues, server.outdated_callers()]
         number_rows = [(name.encode(), (value,)) for name, value in self._numbers(status).items()]
         limit_rows = [(name.encode(), (used, maximum)) for name, used, maximum in self.limits()]
@@ -96,7 +98,7 @@ class Figures:
         state = self._state
         gateway = self._gateway
         executor = state.machine.executor
-        term_and_vote = state.raft or state.store.hard_state
+        term_and_vote = state.raft or state.store.hard_state  # Raft is None outside a cluster
         leader_known_ms = 0
         if status.leader:
             leader_known_ms = state.now_ms - state.leader_known_ms
@@ -154,10 +156,14 @@ class Figures:
         return numbers
 
     def _schedule_late_ms(self) -> int:
-        """Return how long the earliest planned tick is overdue, by this node's wall clock."""
+        """Return how long the most overdue schedule is late, by this node's wall clock, or 0.
+
+        While the machine is lent, its schedules cannot be read, so the last known time is used.
+        """
         machine = self._state.machine
         if not machine.is_lent:
-            # A plan begins with the time of its next tick. Skip 0, which means not planned yet.
+            # `by_next` has a sorted tuple for each schedule, which begins with the Unix time of its
+            # next run. Start at 1, because 0 means that the run is not planned yet.
             earliest_plan = machine.executor.schedules.by_next.first_after((1,))
             self._next_tick_s = 0
             if earliest_plan is not None:
@@ -167,7 +173,7 @@ class Figures:
         return max(0, int(1000 * (self._state.calendar.now_s() - self._next_tick_s)))
 
     def _peer(self, member: MemberStatus, status: NodeStatus) -> list[int]:
-        """Return a member's values for PEER_COLUMNS. Only a leader knows its log indexes."""
+        """Return a member's row of the peers table. Only the leader knows the member's indexes."""
         raft = self._state.raft
         match_index = next_index = entries_behind = NOT_KNOWN
         if raft is not None and member.node_id in raft.progress:

@@ -1,8 +1,11 @@
 """Estimates the memory that keys use, by kind and prefix, for a STATISTICS request.
 
-A large store is sampled at even distances, so the work is bounded. A prefix can be missed only if
-it has fewer keys than that distance. Even with the largest values, those keys use less than a fifth
-of the memory that all keys need without their values.
+A key's *kind* is one of four: a job's result, the mark of a pending job, a workflow's step, or any
+other key.
+
+In a large store only every n-th key is sampled, so the work is bounded. A prefix can be missed only
+if it has fewer than n keys. That error is small: even with the largest values, those keys use less
+than a fifth of the memory that all keys need without their values.
 """
 
 import re
@@ -39,7 +42,7 @@ def _group_of(key: bytes, value: bytes) -> tuple[str, bytes]:
     """Return the kind of a key, and the prefix under which it is counted."""
     match = _JOB_KEY.match(key)
     if match:
-        if not match[1]:
+        if not match[1]:  # the key is in steps/ or events/, not in one of the folders of jobs
             return STEP_KEYS, match[0]
         if value == PENDING:
             return PENDING_KEYS, match[0]
@@ -61,8 +64,12 @@ class LargestKeys:
         self._refreshed_ms = 0
 
     def refresh(self, kv: KeyValue, now_ms: int) -> Iterator[bool]:
-        """Update `tables` if they are outdated. The keys may change whenever this yields."""
-        version = kv.version
+        """Update `tables` if they are outdated.
+
+        This yields after each slice of work, and the keys may change in between. Tables that are
+        only a few seconds old are kept unless more than a tenth of the keys has changed.
+        """
+        version = kv.version  # grows by one with each change of a key
         count = len(kv.by_key)
         changes = max(abs(version - self._version), abs(count - self._count))
         tolerated_changes = 0
@@ -94,7 +101,11 @@ class LargestKeys:
 
 
 def _samples(kv: KeyValue) -> Iterator[tuple[str, bytes, int, int]]:
-    """Yield the kind and prefix of each sample, and the bytes and keys that it represents."""
+    """Yield (kind, prefix, bytes, number of keys) for each sample.
+
+    One sample stands for `step` items, so its numbers are multiplied by that. The store holds the
+    small results of jobs in blocks of many keys (`packed`), and other keys one by one (`plain`).
+    """
     step = kv.plain.size // SAMPLE_MAX + 1
     for key in kv.plain_names.every(step):
         item = kv.plain.get(key)
@@ -104,7 +115,8 @@ def _samples(kv: KeyValue) -> Iterator[tuple[str, bytes, int, int]]:
                 size += _EXPIRY_BYTES
             kind, prefix = _group_of(key, item.value)
             yield kind, prefix, step * size, step
-    # Blocks of packed results differ less in size, so a tenth of the samples suffices.
+    # Blocks differ less in size, so a tenth of the samples suffices. A block's `stem` is the prefix
+    # of all its keys, and `sizes` has one item for each key.
     step = 10 * kv.packed.blocks.size // SAMPLE_MAX + 1
     for _, block in kv.packed.blocks.every(step):
         yield RESULT_KEYS, block.stem, step * block.memory_bytes, step * len(block.sizes)

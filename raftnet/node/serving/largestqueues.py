@@ -33,15 +33,15 @@ _RANKED = 3  # queues are ranked by each of the first three LARGEST_COLUMNS
 
 def _row(name: bytes, queue: Queue) -> tuple[int, int, int, int, bytes]:
     """Return a queue's memory bytes, disk bytes, deduplication ids, messages and name."""
-    messages = queue.held()
-    body_bytes = queue.size_bytes + queue.away_bytes
+    messages = queue.held()  # in any state
+    body_bytes = queue.size_bytes + queue.away_bytes  # of the ready messages, and of all others
     special = ids = 0
-    if queue.by_id is not None:
+    if queue.by_id is not None:  # the index of the messages that have more than an id and a body
         special = queue.by_id.size
     if queue.dedup is not None:
         ids = len(queue.dedup)
     memory = _MEMORY_PLAIN * messages + _MEMORY_SPECIAL * special + _MEMORY_ID * ids
-    if body_bytes < _PAGED_FROM * messages:  # the average body is too small to be paged
+    if body_bytes < _PAGED_FROM * messages:  # the average body is too small to be moved to disk
         memory += body_bytes
     disk = body_bytes + _DISK_PLAIN * messages + _DISK_SPECIAL * special + _DISK_ID * ids
     return memory, disk, ids, messages, name
@@ -64,4 +64,5 @@ class LargestQueues:
 
     def table(self) -> Table:
         """Return the table for the reply, after all queues were added."""
+        # The last field of a row is the queue's name.
         return Table(LARGEST, LARGEST_COLUMNS, [(row[-1], row[:-1]) for row in self._rows])

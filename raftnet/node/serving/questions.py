@@ -1,10 +1,13 @@
 """Questions: clients ask for STATISTICS or a SURVEY, and any node answers from its own state.
 
-Each turn of the loop spends a limited time on answers. A request for the node's numbers alone is
-answered at once. A request for a page of queues needs a scan (queuepages.py). Such scans run in
-steps, for one request after the other, and pause while another thread uses the machine. If more
-than a few requests are waiting, further ones are refused: a program that shows statistics should
-ask again only after the answer.
+STATISTICS returns the node's numbers, and optionally a *page* of the list of queues. A SURVEY asks
+for the worker pools, or for the largest groups of a queue.
+
+Each turn of the event loop spends a limited time on answers. A request for the node's numbers alone
+is answered at once. A page or a survey needs a *scan* of the state machine. Scans run in steps, and
+pause while the machine is *lent*, that is, in use by another thread. If more than a few requests
+are waiting, further ones are refused: a program that shows statistics should ask again only after
+the answer.
 """
 
 from collections import deque
@@ -35,7 +38,7 @@ _SURVEYS_MAX = 32
 class Questions:
     """Answers one node's STATISTICS and SURVEY requests.
 
-    `clock` returns seconds, and limits the duration of a turn, as in Replica.
+    `clock` returns seconds. `until` is a time by that clock at which this turn's work must end.
     """
 
     def __init__(
@@ -92,12 +95,12 @@ class Questions:
                 "waiting: retry later, and wait for each reply before sending the next "
                 "request",
             )
-        elif page.limit:
+        elif page.limit:  # the request asks for queues
             limit = min(page.limit, config.statistics_queues_max)
             self._pages.append((client, request_id, QueuePage(page, limit, state.replicated_ms)))
         else:
             self._without_queues.append((client, request_id))
-        self._gateway.has_more = True
+        self._gateway.has_more = True  # tells the event loop that work is waiting
 
     def survey(self, client: object, request_id: int, body: bytes, rights: Rights | None) -> None:
         """Start the scan for a SURVEY, or refuse it. `rights` is None if everything is allowed."""
@@ -127,7 +130,7 @@ class Questions:
             prefix = rights.prefix if rights else b""
             scan = self._pools.scan(machine, queue, prefix, state.replicated_ms)
         self._surveys.append((client, request_id, machine, scan))
-        self._gateway.has_more = True
+        self._gateway.has_more = True  # tells the event loop that work is waiting
 
     def _continue_survey(self, until: float) -> None:
         """Run the next survey until the clock reaches `until`, and answer it if it finishes.
@@ -136,7 +139,7 @@ class Questions:
         """
         survey = self._surveys.popleft()
         client, request_id, machine, scan = survey
-        if machine is not self._state.machine:
+        if machine is not self._state.machine:  # a snapshot has replaced the scanned machine
             self._state.refuse(
                 client, request_id, ErrorCode.BUSY, "the node has just loaded a snapshot: retry"
             )
@@ -146,9 +149,9 @@ class Questions:
             while self._clock() <= until:
                 next(scan)
             self._surveys.append(survey)
-        except StopIteration as finished:
-            # Of the node's statistics, the reply keeps only whether the node is full, because a
-            # token with a prefix may not see the rest.
+        except StopIteration as finished:  # its value is the scan's tables
+            # Of the node's statistics, the reply keeps only whether the node is full. The client's
+            # token may be limited to some queues, and must not see the rest.
             reply = self._figures.statistics([])
             is_full = reply.numbers["memory_full"] or reply.numbers["disk_nearly_full"]
             reply.tables = [Table(NUMBERS, ("value",), [(b"full", (is_full,))]), *finished.value]
@@ -175,6 +178,7 @@ class Questions:
         while page.go_on(machine):
             if clock() > until:
                 return
+        # The first page of an unfiltered list also reports the largest keys.
         if page.is_whole and not self._scan_keys(page, machine, until):
             return
         self._pages.popleft()
@@ -186,10 +190,12 @@ class Questions:
 
     def _scan_keys(self, page: QueuePage, machine: Machine, until: float) -> bool:
         """Continue estimating the largest keys for this page, and return whether that is done."""
+        # `_key_scan` is (owner, steps). Start again if the page or the machine is another one.
         owner = (page, machine)
         if self._key_scan is None or self._key_scan[0] != owner:
             self._key_scan = owner, self._keys.refresh(machine.executor.kv, self._state.now_ms)
         _, steps = self._key_scan
+        # Run the steps until they end, or until the time is over.
         is_out_of_time = any(self._clock() > until for _ in steps)
         return not is_out_of_time
 
@@ -202,6 +208,7 @@ class Questions:
 
     def forget(self, client: object) -> None:
         """Drop the scans of a client whose connection is closed."""
+        # Each request begins with its client.
         if self._pages:
             self._pages = deque([request for request in self._pages if request[0] != client])
         if self._surveys:

@@ -3,6 +3,12 @@
 A *note* reports one problem of a queue: it is losing messages by expiry, has new dead letters, has
 no consumer, has a job that runs very long, or is paused.
 
+A queue keeps its ready messages in one *level* per priority. The queue object itself is the level
+of priority 0, and `queue.levels` has the others. A level has the ids of its *plain* messages, which
+have only an id and a body, in `ids`. All other messages are *special*, and are in `special` as
+sorted pairs (position, message). A queue is *ordinary* only if all its ready messages are plain and
+have priority 0.
+
 A note depends only on the queue's current state, its record of losses and the cluster time, so
 nothing is stored between scans and nothing is written to the log. The work per queue does not grow
 with its messages.
@@ -45,17 +51,17 @@ def oldest_ready_ms(queue: Queue, now_ms: int) -> int:
     The candidates are, for each priority, the first plain message and the first special one. Return
     0 if no message is ready, and NOT_KNOWN if the oldest one has no recorded time.
     """
-    if queue.ordinary and queue.ids:  # all ready messages are plain, and have priority 0
-        oldest = queue.sent_ms(queue.ids[0], 0)
+    if queue.ordinary and queue.ids:
+        oldest = queue.sent_ms(queue.ids[0], 0)  # the enqueue time of the first id of priority 0
     else:
         ready_times = []
-        # The queue itself is the level of priority 0.
+        # Visit each priority: 0 is the queue itself.
         for priority, level in ((0, queue), *(queue.levels or {}).items()):
             if level.ids:
                 ready_times.append(queue.sent_ms(level.ids[0], priority))
             if level.special is not None:
                 first: Any = level.special.first()
-                message = first[1]
+                message = first[1]  # its `ready_ms` is set if it was delayed or redriven
                 ready_times.append(message.ready_ms or message.sent_ms)
         if not ready_times:
             return 0
@@ -66,7 +72,8 @@ def oldest_ready_ms(queue: Queue, now_ms: int) -> int:
 
 
 def _newest_dead_letter(queue: Queue) -> Message | None:
-    """Return the newest ready message that is not plain, if it is a dead letter."""
+    """Return the queue's newest special ready message if it is a dead letter, and else None."""
+    # The last (position, message) of each priority. The highest position is the newest.
     last_of_each_level: list[Any] = [
         level.special.last()
         for level in (queue, *(queue.levels or {}).values())
@@ -75,13 +82,18 @@ def _newest_dead_letter(queue: Queue) -> Message | None:
     if not last_of_each_level:
         return None
     message: Message | None = max(last_of_each_level)[1]
+    # A dead letter has an origin, the queue that it came from, and a history of its failures.
     if message is not None and message.origin and message.history:
         return message
     return None
 
 
 def _keeps_losing(queue: Queue, losses: ExpirySeries, now_ms: int) -> bool:
-    """Return whether a series of expiries is long enough for a note, and is likely to continue."""
+    """Return whether a series of expiries is long enough for a note, and is likely to continue.
+
+    A queue is *served* if it has a consumer and is not paused. `losses.was_served` says whether it
+    was at the last expiry. If so, the series must last longer, because a job may just be slow.
+    """
     if is_served(queue, now_ms) and not losses.was_served:  # a consumer has just returned
         return False
     duration_ms_min = NO_CONSUMER_MS
@@ -89,12 +101,14 @@ def _keeps_losing(queue: Queue, losses: ExpirySeries, now_ms: int) -> bool:
         duration_ms_min = NO_PROGRESS_MS
     if losses.count < LOSSES_MIN or losses.last_ms - losses.first_ms < duration_ms_min:
         return False
+    # The series has ended if no message has expired for twice its longest gap, within bounds.
     overdue_ms = min(max(2 * losses.longest_gap_ms, LOSSES_END_MS_MIN), LOSSES_END_MS_MAX)
     return now_ms - losses.last_ms <= overdue_ms
 
 
 def _loss_cause(queue: Queue, now_ms: int) -> LossCause:
-    if is_served(queue, now_ms):
+    """Return the likely reason why the queue's messages expire."""
+    if is_served(queue, now_ms):  # it has a consumer, and is not paused
         return LossCause.NO_PROGRESS
     if queue.settings is not None and queue.settings.paused:
         return LossCause.PAUSED
@@ -113,7 +127,10 @@ class _Worst:
         self._kept: list[tuple[int, QueueNote]] = []  # (negated size, note), the worst first
 
     def count(self, name: bytes, size: int) -> bool:
-        """Count a queue, and return whether its note is among the worst so far."""
+        """Count a queue, and return whether its note is among the worst so far.
+
+        If so, the caller builds the note and passes it to `add`.
+        """
         self.names.add(name)
         if len(self._kept) < _KEPT:
             return True
@@ -127,6 +144,7 @@ class _Worst:
 
     def notes(self) -> list[QueueNote]:
         """Return the worst notes, each with the number of queues that have this kind of note."""
+        # A name is removed from `names` if the queue turns out to be a dead-letter queue.
         return [
             note._replace(queues=len(self.names))
             for _, note in self._kept
@@ -166,11 +184,13 @@ class NoteFinder:
         if not ready:
             return
 
-        if not queue.ordinary:
+        if not queue.ordinary:  # it may hold dead letters
             letter = _newest_dead_letter(queue)
             if letter is not None:
                 self._check_dead_letter(name, letter, ready, machine)
                 return
+
+        # The last check is for a missing consumer. Skip the queues that have one or need none.
         if (
             has_consumer(queue, self._now_ms)
             or is_paused
@@ -203,7 +223,7 @@ class NoteFinder:
 
     def _check_losses(self, name: bytes, queue: Queue) -> None:
         """Record a note if the queue's messages keep expiring."""
-        losses = current_losses(queue)
+        losses = current_losses(queue)  # the expiries since the last acknowledgement
         if losses is None or not _keeps_losing(queue, losses, self._now_ms):
             return
         if not is_celery_internal(name) and self._losing.count(name, losses.count):
@@ -222,12 +242,14 @@ class NoteFinder:
         self, name: bytes, letter: Message, ready: int, machine: Machine
     ) -> None:
         """Record a note if `letter`, the newest dead letter in the queue, arrived recently."""
-        # Each failed delivery from the dead-letter queue has added an event after the arrival.
+        # Find the event in the letter's history that brought it here. It was the last one then, and
+        # each delivery from this queue has failed and appended one more.
         arrival = letter.history[max(0, len(letter.history) - 1 - letter.deliveries)]
         age_ms = max(0, self._now_ms - arrival.ended_ms)
         if age_ms <= DEAD_LETTERS_NEW_MS and self._new_dead_letters.count(name, ready):
             executor = machine.executor
             origin_queue = executor.queues.by_name.get(letter.origin, _EMPTY)
+            # Whether this is the dead-letter queue of the queue in which the letter first failed.
             is_direct = name == executor.deliveries.dead_letters_of(letter.origin, origin_queue)
             note = QueueNote(
                 queue=name,

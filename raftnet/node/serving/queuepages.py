@@ -4,15 +4,19 @@ A scan visits each queue once, a few in each step, so that no turn of the loop t
 other client waits for the machine. Queues may come and go meanwhile. At the end the chosen queues
 are counted again, so that their rows describe a single moment.
 
-A queue *vanishes* when it becomes empty: the machine then keeps only its event counts. Queues that
-vanished recently are listed too. Otherwise a queue that is emptied again and again would seldom be
-seen, and its events never. So are queues that have only a schedule or a subscription, although the
-machine stores no Queue for them. In the order `ready`, ties are broken by `_tie_rank`, so that
-vanished queues do not displace existing ones.
+A queue's *counts* are its current sizes, and its *events* say how often rare things happened, such
+as expiries. A queue *vanishes* when it becomes empty: the machine moves it from `queues.by_name` to
+`queues.gone`, and keeps only its counters. Queues that vanished recently are listed too. Otherwise
+a queue that is emptied again and again would seldom be seen, and its events never. Names that have
+only a schedule or a subscription are also listed, although the machine stores no Queue for them.
 
-The dashboard's pages (`fold_dead`) list NAME in place of its dead-letter queue NAME.dead. They omit
-deleted queues, and most of Celery's own (`_hides`). The first page of an unfiltered scan also has
-the results of queuenotes.py and largestqueues.py.
+A queue's *sort key* is (negated value of the sort column, tie rank, name), and the lowest comes
+first. The *tie rank* is 0 unless the list is sorted by `ready`. There it keeps vanished queues from
+displacing existing ones.
+
+The dashboard asks for pages with `fold_dead`. These list NAME in place of its dead-letter queue
+NAME.dead, and omit deleted queues and most of the queues that Celery makes for its own use. The
+first page of an unfiltered scan also has the largest queues, and *notes* on queues with problems.
 """
 
 from collections.abc import Sequence
@@ -62,8 +66,11 @@ _Key = tuple[int, int, bytes]
 
 
 def counts_of(queue: Queue) -> tuple[int, ...]:
-    """Return a queue's counts: the first _SUMMABLE of QUEUE_COLUMNS, then the first three arguments
-    of eventcounts.numbers, and last the messages that wait for their turn in a group."""
+    """Return the numbers of a queue that can be summed over many queues.
+
+    The first six (_SUMMABLE) are columns of the queue's row. `_event_columns` derives the numbers
+    of enqueues and deliveries from the next three. The last is the messages that wait in a group.
+    """
     leased = delayed = behind = waiters = 0
     if queue.leased is not None:
         leased = queue.leased.size
@@ -84,14 +91,17 @@ def counts_of(queue: Queue) -> tuple[int, ...]:
         # The growth of the held and of the leased messages since counting began.
         ready + leased + delayed + behind - queue.held_before,
         leased - queue.leased_before,
-        queue.done,
+        queue.done,  # the messages that were dequeued for good or acknowledged
         behind,
     )
 
 
 def _measure(name: bytes, queue: Queue) -> tuple[tuple[int, ...], list[int] | None]:
-    """Return a queue's `counts_of` and its events. Celery's reply queues report no events, so that
-    a health check leaves nothing in the totals."""
+    """Return a queue's counts and its events. None means that it has no events.
+
+    A Celery health check uses a temporary reply queue, and should leave no trace in the totals. So
+    such a queue reports no events, and zeros for the three counts from which events are derived.
+    """
     counts = counts_of(queue)
     if is_celery_replies(name):
         return (*counts[:_SUMMABLE], *_NO_EVENT_COUNTS, counts[-1]), None
@@ -125,33 +135,36 @@ def _is_active(queue: Queue, now_ms: int) -> bool:
     if queue.leased:
         return True
     consumed_ms = 0
-    if queue.done or queue.events:
+    if queue.done or queue.events:  # something has happened to a message, not only empty dequeues
         consumed_ms = queue.used_ms
-    last_ms = max(queue.sent[-1], consumed_ms)
+    last_ms = max(queue.sent[-1], consumed_ms)  # `sent` ends with the time of the last enqueue
     if last_ms > 0 and now_ms - last_ms <= RECENT_MS:
         return True
-    # `sent` has only the times of plain messages of priority 0, so check the other messages too.
+    # `sent` covers only messages without options such as a priority. A queue that is not `ordinary`
+    # may have others, so check the age of its ready messages too.
     return not queue.ordinary and queue.ready() > 0 and oldest_ready_ms(queue, now_ms) <= RECENT_MS
 
 
 def _stand_in(name: bytes, machine: Machine, hides_deleted: bool) -> Queue | None:
-    """Return an empty queue to list for a name that has event counts, a subscription or a schedule.
+    """Return an empty queue to list for a name that has no queue at present, or None.
 
-    Return None if the name has none of these.
+    A name is listed if its queue has vanished, or if it has a subscription or a schedule. With
+    `hides_deleted`, a queue that vanished by being deleted does not count.
     """
     executor = machine.executor
     gone = executor.queues.gone.get(name)
     if gone is not None and not (hides_deleted and name in executor.queues.deleted):
         return gone
     for pairs in (executor.topics.by_queue, executor.schedules.keys):
-        pair = pairs.first_after((name,))  # each pair begins with the name of a queue
+        # The pairs are sorted, and begin with the name of a queue. Find this name's first one.
+        pair = pairs.first_after((name,))
         if pair is not None and pair[0] == name:
             return _EMPTY
     return None
 
 
 def _sort_value(number: int) -> int:
-    """Return the value by which a number is sorted. An unknown number comes last."""
+    """Return the number to sort by. NOT_KNOWN counts as 0, which is listed last."""
     if number == NOT_KNOWN:
         return 0
     return number
@@ -205,7 +218,8 @@ class QueuePage:
         self._next_position += QUEUES_A_STEP
         names = self._matching(self._names[start : self._next_position])
         if self._page.fold_dead:
-            # NAME.dead matches whenever NAME does, so the first filter has lost no row.
+            # Replace each NAME.dead by NAME, and filter again. Filtering before this step is safe,
+            # because NAME.dead passes the filters whenever NAME does.
             owners: dict[bytes, None] = {}  # an ordered set
             for name in names:
                 if name.endswith(DEAD_LETTER_ENDING):
@@ -234,10 +248,10 @@ class QueuePage:
         queues = executor.queues
         if page.after:
             self._after = self._previous_page_end(machine)
-        if page.has_ready:
+        if page.has_ready:  # only queues with ready messages are wanted, and these must exist
             return list(queues.by_name)
         if not (page.prefix or page.part):
-            # The totals include the events of queues that vanished long ago.
+            # The totals include queues that vanished long ago. `forgotten` has their summed counts.
             self._add_to_sums([counts_of(queues.forgotten)], [queues.forgotten.events])
         subscribed_or_scheduled = {
             name for name, _ in chain(executor.topics.by_queue, executor.schedules.keys)
@@ -248,7 +262,7 @@ class QueuePage:
     def _previous_page_end(self, machine: Machine) -> _Key:
         """Return the sort key of the queue `page.after`, which ended the previous page."""
         page = self._page
-        number = page.after_number if page.order else 0
+        number = page.after_number if page.order else 0  # its value in the sort column back then
         queue = machine.executor.queues.by_name.get(page.after)
         if page.order == OLDEST_READY_MS and queue is not None:
             # All messages have become older since the previous page, so use the current age.
@@ -273,9 +287,11 @@ class QueuePage:
     def _tie_rank(self, name: bytes, queue: Queue, machine: Machine) -> int:
         """Return a queue's rank among queues with equally many ready messages. 0 comes first.
 
-        The dashboard lists active, then idle, then vanished queues: first those with dead letters,
-        and then those without. Other pages list existing queues, Celery's own, vanished queues that
-        are active, and then the other vanished ones.
+        On the dashboard, queues with dead letters have the ranks 0 (active), 1 (idle) and 2 (idle
+        and vanished). Queues without dead letters follow in the same order, as 3 to 5.
+
+        On other pages, the ranks are 0 (existing), 1 (existing, and Celery's own), 2 (vanished but
+        recently active) and 3 (vanished and idle).
         """
         if not self._breaks_ties:
             return 0
@@ -298,17 +314,26 @@ class QueuePage:
         return 3
 
     def _hides(self, name: bytes, queue: Queue, machine: Machine) -> bool:
-        """Return whether to leave this queue, which is one of Celery's own, out of the list."""
+        """Return whether to leave this queue, which is one of Celery's own, out of the list.
+
+        The dashboard shows it only if it has a backlog or dead letters. Other pages hide it only
+        after it has vanished.
+        """
         if self._page.fold_dead:
             has_backlog = oldest_ready_ms(queue, self._now_ms) >= BACKLOG_MS
             return not has_backlog and not dead_letters_of(name, queue, machine)
         if name not in machine.executor.queues.gone:
             return False
-        # A queue of commands or events also vanishes for a moment between two messages.
+        # A reply queue is used only briefly. But a queue for Celery's commands or events vanishes
+        # between any two messages, so it stays listed while it is active.
         return is_celery_replies(name) or not _is_active(queue, self._now_ms)
 
     def _visit(self, names: list[bytes], machine: Machine) -> None:
-        """Add these queues to the totals and the notes, and keep those that may be on the page."""
+        """Add these queues to the totals and the notes, and keep those that may be on the page.
+
+        A queue is a candidate if its sort key is after `_after`, the end of the previous page, and
+        before `_worst`, the last key that is known to fit on this page.
+        """
         queues = machine.executor.queues
         column = self._column
         only_ready = self._page.has_ready
@@ -352,7 +377,7 @@ class QueuePage:
                 number = counts[column]
             else:
                 number = _sort_value(self._row(name, queue, machine)[column])
-            # The tie rank is slow to compute, so first check that the best rank would suffice.
+            # The tie rank is slow to compute. Skip it if even rank 0 would not get onto the page.
             key = -number, 0, name
             if breaks_ties and (self._worst is None or key < self._worst):
                 key = -number, self._tie_rank(name, queue, machine), name
@@ -392,8 +417,10 @@ class QueuePage:
         )
 
     def _other_dead_ready(self, machine: Machine) -> int:
-        """Return the number of ready messages in the dead-letter queues that DEAD_READY leaves out,
-        which are those not named NAME.dead after their queue."""
+        """Return the number of ready messages in the dead-letter queues with custom names.
+
+        Those with the default name, NAME.dead, are counted in `_dead_ready` instead.
+        """
         by_name = machine.executor.queues.by_name
         return sum(
             by_name[name].ready()
@@ -445,7 +472,8 @@ def _event_columns(
     counts: Sequence[int], events: Sequence[int], machine: Machine
 ) -> tuple[int, ...]:
     """Return the values of EVENT_COLUMNS. `counts` is a result of `counts_of`, or a sum of them."""
-    if not machine.executor.queues.is_counting:
+    if not machine.executor.queues.is_counting:  # the counts mean nothing yet
         return (0,) * len(EVENT_COLUMNS)
+    # By how much the held and the leased messages have grown, and how many were completed.
     held, leased, done = counts[_SUMMABLE:-1]
     return numbers(held, leased, done, events)

@@ -1,7 +1,8 @@
 """The scans behind SURVEY: the keys of worker pools, and a queue's largest groups.
 
-A *survey* is a question that a node can answer only by scanning its state. Worker pools publish
-their statistics in keys whose names begin with the name of a queue.
+A *survey* is a question that a node can answer only by scanning its state. A *pool* is a set of
+worker processes. It publishes its statistics in a key whose name begins with the name of its queue.
+`kv.plain` has all keys except the packed results of jobs, and `kv.plain_names` their sorted names.
 
 Each scan is a generator that yields after a little work, and returns its tables. The machine may
 change whenever it yields. Nothing is indexed, so these questions add no cost to any write.
@@ -47,6 +48,7 @@ class PoolFinder:
         Only queues whose names start with `prefix` count.
         """
         kv = machine.executor.kv
+        # Finding all pools takes a scan of all keys. With many keys, reuse its result for a while.
         if not queue and now_ms >= self._fresh_until_ms:
             self._queues = yield from _queues_with_pools(kv)
             if kv.plain.size > _FEW_KEYS:
@@ -62,7 +64,7 @@ class PoolFinder:
                         # A pool's key expires POOL_KEPT_MS after it was written.
                         age_ms = max(0, now_ms + POOL_KEPT_MS - item.expires_ms)
                         rows.append((key, (age_ms, item.version)))
-            if len(rows) > ROWS_MAX:  # keep the youngest
+            if len(rows) > ROWS_MAX:  # keep the youngest: a row is (key, (age, version))
                 rows = sorted(rows, key=lambda row: row[1])[:ROWS_MAX]
             yield
         consumer_tables = yield from _consumers(machine, queue, prefix)
@@ -78,7 +80,7 @@ def _queues_with_pools(kv: KeyValue) -> Generator[None, None, list[bytes]]:
             for key in keys:
                 match = _POOL_KEY.fullmatch(key)
                 if match:
-                    queue_names[match[1]] = None
+                    queue_names[match[1]] = None  # group 1 is the name of the queue
         last_key = keys[-1]
         yield
     return list(queue_names)
@@ -94,7 +96,8 @@ def _consumers(machine: Machine, wanted: bytes, prefix: bytes) -> Scan:
     consumers: set[bytes] = set()
     for name in names:
         queue = executor.queues.by_name.get(name)
-        # Flower and health checks wait in Celery's own queues, and have no figures to publish.
+        # Skip Celery's own queues. Their consumers are monitors (Flower, health checks), which are
+        # not expected to publish statistics.
         if queue is not None and name.startswith(prefix) and not is_celery_internal(name):
             if queue.leased:
                 consumers.update(
@@ -137,7 +140,7 @@ def largest_groups(machine: Machine, name: bytes) -> Scan:
 
 def _groups(queue: Queue | None) -> Iterator[list[bytes]]:
     """Yield the group of each message that has one, in one list per slice of the queue."""
-    if queue is None or not queue.by_id:
+    if queue is None or not queue.by_id:  # this index has every message that is in a group
         return
     for entries in queue.by_id.slices(_SLICE):
         yield [message.group for message in map(message_of, entries) if message.group]
