@@ -1,8 +1,10 @@
 """The page files of one node, compared with its snapshot.
 
 *Pages* hold the message bodies of a backlog on disk, and a snapshot refers to them instead of
-copying them. A node that starts writes all pages again that its snapshot does not refer to, so many
-such pages are a reason to take a new snapshot. A start does not read the other pages, so these are
+copying them. Pages that are newer than the snapshot must be written again when the node restarts.
+So if there are many of them, it is time for a new snapshot.
+
+A restart does not read the snapshot's own pages, and would not notice damage in them. So they are
 verified slowly in the background, to find damage while the other members still have the data.
 """
 
@@ -25,11 +27,15 @@ class Backlog:
         self._saved_bytes = 0  # the size of the live pages when the last snapshot was ordered
         self._seen_index = 0  # the applied index at the last update
         self._next_page = 0  # the index of the snapshot's next page to verify
-        self._verify_ms = 0  # when the next pages may be verified
+        self._next_verify_ms = 0  # when the next pages may be verified
         self.wants_snapshot = False
 
     def may_refer(self) -> bool:
-        """Return whether a snapshot that is ordered now may refer to the page files."""
+        """Return whether a snapshot that starts now may refer to pages, instead of copying them.
+
+        The cluster's state version must support that, and all page files must have their permanent
+        names. `keep` tells whether they do, and starts renaming them if not.
+        """
         state = self._state
         return (
             state.pages is not None
@@ -39,7 +45,7 @@ class Backlog:
 
     @property
     def paged_bytes(self) -> int:
-        """The bytes that the next snapshot need not write."""
+        """The bytes that the next snapshot need not write, because it can refer to their pages."""
         pages = self._state.pages
         if pages is not None and self.may_refer():
             return pages.live_bytes
@@ -53,17 +59,19 @@ class Backlog:
     def update(self, snapshot: SnapshotFile | None, cost_bytes: int) -> None:
         """Update `wants_snapshot`, and verify some pages of the current snapshot.
 
-        `cost_bytes` is the work of taking a snapshot. The new pages must be worth that work, so
-        that the cost of snapshots stays proportional to the load.
+        `cost_bytes` is the work of taking a snapshot, as a number of bytes. The pages written since
+        the last one must exceed half of that, so that the cost of snapshots stays proportional to
+        the load. A node with little load takes the snapshot earlier.
         """
         state = self._state
+        # `bytes_behind` is the size of the log after that entry: its growth since the last update.
         is_quiet = state.store.bytes_behind(self._seen_index) < _QUIET_BYTES
         self._seen_index = state.machine.applied_index
         unsaved_bytes_max = max(self._config.log_bytes_min, cost_bytes // 2)
         if is_quiet:
             unsaved_bytes_max //= _QUIET_DIVISOR
         self.wants_snapshot = self.paged_bytes - self._saved_bytes > unsaved_bytes_max
-        if snapshot is not None and snapshot.pages and self._state.now_ms >= self._verify_ms:
+        if snapshot is not None and snapshot.pages and self._state.now_ms >= self._next_verify_ms:
             self._verify_some(snapshot)
 
     def _verify_some(self, snapshot: SnapshotFile) -> None:
@@ -71,13 +79,13 @@ class Backlog:
         state = self._state
         config = self._config
         assert state.pages is not None
-        self._verify_ms = state.now_ms + config.verify_step_ms
+        self._next_verify_ms = state.now_ms + config.verify_step_ms
         left_bytes = config.verify_step_bytes
         while left_bytes > 0 and self._next_page < len(snapshot.pages):
-            place = snapshot.pages[self._next_page]
+            place = snapshot.pages[self._next_page]  # the page's file, offset and size
             state.pages.run(partial(state.pages.verify, [place]))
             self._next_page += 1
             left_bytes -= place.size
         if self._next_page >= len(snapshot.pages):
             self._next_page = 0
-            self._verify_ms = state.now_ms + config.verify_pause_ms
+            self._next_verify_ms = state.now_ms + config.verify_pause_ms

@@ -1,4 +1,8 @@
-"""Capture: a snapshot of the running machine, which a forked copy of the node writes."""
+"""Capture: a snapshot of the running machine, which a forked copy of the node writes.
+
+*Pages* are blocks in separate files that hold message bodies. A snapshot refers to them instead of
+copying them, so they must be durable too.
+"""
 
 from collections.abc import Iterable
 from contextlib import closing
@@ -27,8 +31,10 @@ class Capture:
     pages: Iterable[Place]
 
     def write(self, disk: Disk) -> None:
-        """Write and verify the file, and make it and its pages durable. Raises StorageError, or
-        DamagedError if the node must stop."""
+        """Write and verify the snapshot's file, and make it and its pages durable.
+
+        Raises StorageError if the node may try again, and DamagedError if it must stop.
+        """
         order = self.order
         write_snapshot(
             disk,
@@ -54,8 +60,9 @@ class Capture:
 def sync_pages(disk: Disk, numbers: set[int]) -> None:
     """Sync the page files with these numbers, and their directory.
 
-    A failed sync raises DamagedError, so that the node stops and replays its log: the system may
-    have dropped the pages, although a second sync would succeed.
+    After a failed sync, the system may have dropped the data, and yet report success for a second
+    sync. So a failure raises DamagedError: the node stops, and writes the pages again from its log
+    when it restarts.
     """
     handles = []
     try:

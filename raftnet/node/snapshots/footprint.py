@@ -7,7 +7,12 @@ Besides the regular snapshot after enough log, there are two reasons to take one
 - The obsolete part of the files is large compared with the free space.
 
 Each of these snapshots frees at least half as many bytes as it writes, so the bytes written stay
-proportional to the work. If the estimate of the state was too low, the real size corrects it.
+proportional to the work.
+
+The state's size is an estimate (statesize.py). If a snapshot turns out larger, its real size
+corrects later estimates. A snapshot is first *ordered* from another process, and later *made*. Then
+a *compaction* cuts the log, and keeps only its *tail* for slow followers. `store.bytes_behind(i)`
+is the size of the log after entry i.
 """
 
 from raftnet.node.snapshots.statesize import StateSize
@@ -26,15 +31,15 @@ class Footprint:
         self._state = state
         self._config = state.config.snapshot
         self._size = StateSize()
-        self._ordered_bytes = 0  # the estimated state size when the last snapshot was ordered
-        self._was_wanted = False  # whether this class asked for that snapshot
-        self._held_bytes = 0  # the same estimate, once the snapshot is made
+        self._ordered_state_bytes = 0  # the estimated state size when the last snapshot was ordered
+        self._was_to_free_space = False  # whether `wants_snapshot` was the reason for that snapshot
+        self._snapshot_state_bytes = 0  # the same estimate, once the snapshot is made
         self._correction = 0, 0  # an estimate, and the real size that belonged to it
         # While the files are too large for the state: the state's lowest size, and since when.
         self._lowest: tuple[int, int] | None = None
         # Free bytes, state bytes and index when the running snapshot was ordered.
         self._at_order: tuple[int, int, int] | None = None
-        self._busy_ms = 0  # when a snapshot was last seen running
+        self._last_busy_ms = 0  # when a snapshot was last seen running
         self.state_bytes = 0
         self.free_bytes: int | None = None  # including the space that a snapshot has borrowed
         self.wants_snapshot = False
@@ -43,24 +48,26 @@ class Footprint:
     def needed_bytes(self) -> int:
         """The free disk space that a snapshot needs: twice the state's size, and a margin.
 
-        The leader's snapshot arrives as one file, whose bodies may be copied to page files, and the
-        log grows meanwhile. A small state needs no free space, so it can use a disk to the end.
+        A snapshot from the leader arrives as one file, and its bodies may then be copied to page
+        files: that is twice the size. The margin is for the log, which grows meanwhile. A small
+        state counts as 0, so that it can use a disk to the end.
         """
         size = max(0, self.state_bytes - self._config.small_state_bytes)
         return 2 * size + min(size, self._config.disk_margin_bytes_max)
 
     @property
     def messages(self) -> int:
-        """About how many messages the state holds, or 0 if none was paged."""
+        """About how many messages the state holds. It is 0 until some bodies are moved to disk."""
         return self._size.messages
 
     def limit_tail(self, tail_bytes: int) -> int:
         """Return how many bytes of the log's tail a compaction may keep, at most `tail_bytes`.
 
-        The tail is copied, so it must fit the free space. After the state has shrunk, a slow
-        follower is better served by the snapshot than by a longer tail.
+        A compaction copies the tail, so the tail must fit well into the free space. If the snapshot
+        was taken to free space, the tail is also limited to the size of the state: a follower that
+        is further behind catches up faster with the snapshot.
         """
-        if self._was_wanted:
+        if self._was_to_free_space:
             tail_bytes = min(tail_bytes, max(self.state_bytes, self._config.small_state_bytes))
         free = self._state.disk_free_bytes
         if free is None:
@@ -68,28 +75,33 @@ class Footprint:
         return min(tail_bytes, free // _TAIL_DIVISOR)
 
     def ordered(self, index: int) -> None:
-        """Note that a snapshot up to that entry is about to be made."""
-        self._ordered_bytes = self._size.bytes
-        self._was_wanted = self.wants_snapshot
+        """Record the current sizes, because a snapshot up to entry `index` is about to be made."""
+        self._ordered_state_bytes = self._size.bytes
+        self._was_to_free_space = self.wants_snapshot
         self.wants_snapshot = False
         self._lowest = None
-        self._busy_ms = self._state.now_ms
+        self._last_busy_ms = self._state.now_ms
         if self.free_bytes is not None:
             self._at_order = self.free_bytes, self.state_bytes, index
 
     def made(self, size: int) -> None:
-        """Note the real size of the snapshot that was ordered."""
-        self._held_bytes = self._ordered_bytes
-        if self._was_wanted:
-            self._correction = self._ordered_bytes, size
-        else:  # the estimate may have been old, so it says nothing about its error
+        """Record the real size of the finished snapshot, to correct later estimates.
+
+        `_correction` is a pair of an estimate and the real size that belonged to it.
+        """
+        self._snapshot_state_bytes = self._ordered_state_bytes
+        if self._was_to_free_space:
+            self._correction = self._ordered_state_bytes, size
+        else:
+            # This snapshot had another reason, so its estimate may have been outdated. Keep the old
+            # pair, and only lower its real size.
             estimated, real = self._correction
             self._correction = estimated, min(real, size)
 
     def installed(self) -> None:
         """Start again, because the leader's snapshot has replaced the state."""
         self._size = StateSize()
-        self._held_bytes = 0
+        self._snapshot_state_bytes = 0
         self._correction = 0, 0
         self.wants_snapshot = False
         self._lowest = None
@@ -101,10 +113,11 @@ class Footprint:
         is in page files, which the next snapshot need not write.
         """
         state = self._state
-        if not state.machine.is_lent:
+        if not state.machine.is_lent:  # no other thread is using it
             self._size.update(state.machine)
-        # A snapshot may have been larger than estimated. Assume that the difference shrinks with
-        # the rest of the state.
+        # An earlier snapshot may have been larger than estimated. So scale its real size by how
+        # much the estimate has shrunk since then. Adding `base` to both estimates keeps that ratio
+        # stable when they are tiny.
         estimate = self._size.bytes
         old_estimate, old_real = self._correction
         base = self._config.obsolete_bytes_min
@@ -121,14 +134,15 @@ class Footprint:
     def _measure_free(self, is_idle: bool) -> None:
         """Refresh `free_bytes`.
 
-        A running snapshot uses the space that was kept for it, which is no new shortage. So only
-        the growth of the log and of the state counts meanwhile.
+        A running snapshot uses disk space that was kept free for it, which must not look like a new
+        shortage. So until shortly after it ends, the free space is taken from when it was ordered,
+        minus what the log and the state have grown since.
         """
         state = self._state
         self.free_bytes = state.disk_free_bytes
         if not is_idle:
-            self._busy_ms = state.now_ms
-        elif state.now_ms > self._busy_ms + _FREEING_MS:
+            self._last_busy_ms = state.now_ms
+        elif state.now_ms > self._last_busy_ms + _FREEING_MS:
             self._at_order = None
         if self._at_order is not None and self.free_bytes is not None:
             old_free_bytes, old_state_bytes, index = self._at_order
@@ -136,7 +150,10 @@ class Footprint:
             self.free_bytes = max(self.free_bytes, old_free_bytes - grown)
 
     def _is_worthwhile(self, paged_bytes: int) -> bool:
-        """Return whether to take a snapshot now, for one of the two reasons at the top."""
+        """Return whether to take a snapshot now, for a reason in the module's docstring.
+
+        `paged_bytes` is the part of the state that is in page files, and need not be written.
+        """
         state = self._state
         store = state.store
         config = self._config
@@ -150,7 +167,7 @@ class Footprint:
         # Is the obsolete part of the files large, compared with the free space?
         if self.free_bytes is not None:
             bytes_to_write = self.state_bytes - paged_bytes
-            if self.free_bytes < bytes_to_write:
+            if self.free_bytes < bytes_to_write:  # the snapshot would not fit
                 return False
             obsolete_bytes = snapshot_bytes + store.log_bytes - unapplied_bytes - self.state_bytes
             tolerated_bytes = max(
@@ -161,7 +178,8 @@ class Footprint:
 
         # Has the state become much smaller than it was at the snapshot, or than the files are?
         # A snapshot stores equal bodies once, so its state may have been larger than its file.
-        old_state_bytes = max(snapshot_bytes, self._held_bytes) - config.small_state_bytes
+        # Sizes that are normal even for a small state are subtracted first.
+        old_state_bytes = max(snapshot_bytes, self._snapshot_state_bytes) - config.small_state_bytes
         applied_log_bytes = store.bytes_behind(snapshot_index) - unapplied_bytes
         usual_file_bytes = max(config.log_bytes_min, config.small_state_bytes)
         file_bytes = snapshot_bytes + applied_log_bytes - usual_file_bytes
@@ -171,7 +189,10 @@ class Footprint:
         return self._has_stopped_shrinking()
 
     def _has_stopped_shrinking(self) -> bool:
-        """Track the state's lowest size, and return whether it has held for `shrink_wait_ms`."""
+        """Return whether the state has not shrunk noticeably for `shrink_wait_ms`.
+
+        `_lowest` has the size after the last noticeable fall, and the time of that fall.
+        """
         now_ms = self._state.now_ms
         if self._lowest is None:
             self._lowest = self.state_bytes, now_ms

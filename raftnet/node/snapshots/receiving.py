@@ -1,9 +1,12 @@
 """Receiver: loads the leader's snapshot into a second machine, which then replaces the first.
 
-The work is done in slices, which are counted in bytes: there is no clock here. The messages
-between leader and follower are in raft/install.py.
+A *machine* is the replicated state in memory. Loading and freeing one are done in slices, so that
+the event loop keeps running. Slices are measured in bytes or messages, because there is no clock
+here. The messages between leader and follower are in raft/install.py.
 
-If most of the received file is pages, it becomes a page file, so that they are not written again.
+*Pages* are blocks of message bodies that a node keeps on disk, and a page's *place* is its file and
+offset. A received snapshot has its pages at the end. If they are most of the file, the file itself
+becomes a page file, so that they are not written again.
 """
 
 from collections import deque
@@ -31,13 +34,13 @@ class Receiver:
         self._building: Iterator[int] | None = None  # the steps of the running load
         # A loaded snapshot that is not installed yet: its metadata, its machine, and its pages.
         self._built: tuple[SnapshotMeta, Machine, list[Place]] | None = None
-        self._replaced: Iterator[None] | None = None  # the steps that free the replaced machine
+        self._freeing: Iterator[None] | None = None  # the steps that free the replaced machine
         self.pinned_index = 0  # of the snapshot whose pages must stay until it is installed
 
     @property
     def is_busy(self) -> bool:
         """Whether work is left, so that the next turn should follow at once."""
-        return self._building is not None or self._replaced is not None
+        return self._building is not None or self._freeing is not None
 
     def received(self, identity: SnapshotId) -> None:
         """Start loading a snapshot whose last bytes have arrived. `go_on` does the work."""
@@ -45,14 +48,17 @@ class Receiver:
 
     def go_on(self) -> None:
         """Do one slice of freeing the replaced machine, and one of loading the new one."""
-        if self._replaced is not None:
-            is_freed = next(self._replaced, True)  # each step yields None
+        if self._freeing is not None:
+            is_freed = next(self._freeing, True)  # each step yields None, so True is the end
             if is_freed:
-                self._replaced = None
+                self._freeing = None
         self._building = self._run_slice(self._building)
 
     def _run_slice(self, work: Iterator[int] | None) -> Iterator[int] | None:
-        """Advance `work` by about `slice_bytes`. Return it, or None if it has finished."""
+        """Advance `work`, which yields the bytes of each step, by about `slice_bytes`.
+
+        Return `work` if more is left to do, and None if it has finished.
+        """
         if work is None:
             return None
         left_bytes = self._config.slice_bytes
@@ -69,6 +75,7 @@ class Receiver:
         try:
             yield from self._load(loader, identity)
         finally:  # also if the next snapshot replaces this generator
+            # After a success, `_built` is (metadata, the loader's machine, pages).
             if self._built is None or self._built[1] is not loader.loaded:
                 self._discard(loader.loaded)
 
@@ -88,14 +95,15 @@ class Receiver:
             if meta.identity != identity or file.cluster_id != state.cluster_id:
                 raise MalformedError("it is not the snapshot that the leader announced")
             state.check_state_version(meta.membership)
-            if state.stop_reason:
+            if state.stop_reason:  # that check has found this release too old for the snapshot
                 return
             places: list[Place] = []
             pages = state.pages
             for offset, head, piece in file.blocks():
                 if not raft.wants_snapshot(identity):
                     return
-                # If the rest of the file is pages, and a large share of it, they stay in the file.
+                # Once only pages are left, and they are a large share of the file, leave them all
+                # in the file and only record their places.
                 if places or (
                     loader.awaits_pages
                     and pages is not None
@@ -105,9 +113,10 @@ class Receiver:
                 else:
                     loader.feed(piece)
                 yield len(piece)
-            if not raft.wants_snapshot(identity):  # the next one may be arriving in its file
+            if not raft.wants_snapshot(identity):  # a newer snapshot may be overwriting the file
                 return
             if places and pages is not None:
+                # Turn the received file into a page file, and give its pages to the machine.
                 extents = pages.take_over(RECEIVED_NAME, meta.index, places)
                 places = [extent.place for extent in extents]
                 loader.adopt(extents)
@@ -123,14 +132,15 @@ class Receiver:
         if raft.snapshot_received(meta):
             self._forget_built()
             self._built = meta, machine, places
-            self.pinned_index = meta.index
+            self.pinned_index = meta.index  # keep its pages until it is installed
 
     def forget_up_to(self, index: int) -> None:
         """Drop the received snapshot if the current one, which ends at `index`, is not older."""
-        if index >= self.pinned_index:
+        if index >= self.pinned_index:  # the received snapshot ends at `pinned_index`
             self._forget_built()
 
     def _forget_built(self) -> None:
+        """Free the snapshot that is loaded but not installed, if there is one."""
         if self._built is not None:
             _, machine, _ = self._built
             self._discard(machine)
@@ -138,7 +148,10 @@ class Receiver:
         self.pinned_index = 0
 
     def _discard(self, machine: Machine) -> None:
-        """Free a machine that was not installed. It has cycles, and nodes run no collector."""
+        """Free a machine that was not installed.
+
+        It has reference cycles, and nodes run without the cyclic collector, so it is taken apart.
+        """
         deque(dismantle(machine, self._config.slice_messages), maxlen=0)  # run all steps
 
     def take_machine(self, meta: SnapshotMeta) -> tuple[Machine, list[Place]]:
@@ -151,8 +164,8 @@ class Receiver:
         self._built = None
         old_machine = self._state.machine
         steps = dismantle(old_machine, self._config.slice_messages)
-        if old_machine.is_lent:  # the background still uses it, so free it there afterwards
+        if old_machine.is_lent:  # the background thread still uses it, so free it there afterwards
             self._state.background.run(lambda: deque(steps, maxlen=0))
         else:
-            self._replaced = steps
+            self._freeing = steps  # `go_on` runs them
         return machine, places

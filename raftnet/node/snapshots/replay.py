@@ -1,5 +1,8 @@
 """Keeps the replay of the log at a node's next start short, and checks that it would succeed.
 
+A node that starts loads its snapshot, and *replays* the commands in the log after it. If there are
+very many, a new snapshot is wanted.
+
 A snapshot is written from memory, so making one does not show that it can be loaded. A separate
 process checks that now and then. If the check fails, the node still has the state: it takes a new
 snapshot, and checks that one soon.
@@ -21,9 +24,11 @@ class Replay:
     def __init__(self, state: NodeState, index: int) -> None:
         self._state = state
         self._config = state.config.snapshot
-        self._commands = self._count_commands()  # the count when the last snapshot was ordered
+        self._commands_at_snapshot = (
+            self._count_commands()
+        )  # the count when the last snapshot was ordered
         self._checked_index = index  # of the last snapshot that is known to load
-        self._check_ms = state.now_ms + self._config.check_ms // _SOON_DIVISOR
+        self._next_check_ms = state.now_ms + self._config.check_ms // _SOON_DIVISOR
         self.failure = ""  # why the last check failed, as a text for people
         self.wants_snapshot = False
 
@@ -34,31 +39,32 @@ class Replay:
 
     def ordered(self) -> None:
         """Note that a snapshot of the present state is about to be made."""
-        self._commands = self._count_commands()
+        self._commands_at_snapshot = self._count_commands()
         self.wants_snapshot = False
 
     def update(self, index: int, cost_bytes: int) -> None:
         """Set `wants_snapshot` if many commands follow the current snapshot, which ends at `index`.
 
-        `cost_bytes` is the work of taking a snapshot. The log of those commands must be worth that
-        work, so that the cost of snapshots stays proportional to the load.
+        `cost_bytes` is the work of taking a snapshot, as a number of bytes. The log after `index`
+        must also be a multiple of that, so that snapshots cost only a share of the load.
         """
+        # An operator who allows a large log (--snapshot-after) also allows more commands.
         commands_max = max(self._config.commands_max, self._config.log_bytes_min // _COMMAND_BYTES)
         if (
-            self._count_commands() - self._commands > commands_max
+            self._count_commands() - self._commands_at_snapshot > commands_max
             and self._state.store.bytes_behind(index) > self._config.log_per_snapshot * cost_bytes
         ):
             self.wants_snapshot = True
 
     def needs_check(self, index: int) -> bool:
         """Return whether the snapshot at `index` should be checked now."""
-        return index > self._checked_index and self._state.now_ms >= self._check_ms
+        return index > self._checked_index and self._state.now_ms >= self._next_check_ms
 
     def checked(self, index: int, reason: str) -> None:
         """Note the result of checking the snapshot at `index`. `reason` is "" if it passed."""
         state = self._state
         if reason:
-            self._check_ms = state.now_ms + self._config.check_ms // _SOON_DIVISOR
+            self._next_check_ms = state.now_ms + self._config.check_ms // _SOON_DIVISOR
             self.wants_snapshot = True
             self.failure = (
                 f"could not reload this node's state from its files ({reason}): a new "
@@ -67,7 +73,7 @@ class Replay:
             )
             state.actions.say("snapshot check", "%s", self.failure, level=ERROR)
         else:
-            self._check_ms = state.now_ms + self._config.check_ms
+            self._next_check_ms = state.now_ms + self._config.check_ms
             self._checked_index = index
             self.failure = ""
             state.actions.say(

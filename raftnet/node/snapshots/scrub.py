@@ -24,10 +24,10 @@ class Scrub:
 
     def start(self) -> None:
         """Read the files now, unless that is happening already."""
-        self._due_ms = self._state.due_ms = 0
+        self._due_ms = self._state.due_ms = 0  # the scrub and the node's next turn are due at once
 
     def doubted(self, identity: SnapshotId) -> None:
-        """Handle a follower's report that it received a damaged snapshot."""
+        """Start a scrub if a follower has rejected this node's current snapshot as damaged."""
         current = self._state.store.snapshot
         if self._steps is None and current is not None and current.meta.identity == identity:
             self._state.actions.say(
@@ -43,7 +43,7 @@ class Scrub:
         state = self._state
         if state.now_ms >= self._due_ms:
             self._read_slice()
-        if self._steps is not None:
+        if self._steps is not None:  # a scrub is running, so wake the node for its next slice
             state.due_ms = min(state.due_ms, self._due_ms)
 
     def _read_slice(self) -> None:

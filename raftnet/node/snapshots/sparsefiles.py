@@ -1,11 +1,14 @@
 """SparseFiles: empties page files that a few remaining messages keep alive.
 
-Holes take no space on Linux, but they do on other systems and in most copies of the directory. So
-the last bodies of such a file are moved to a new one, and a snapshot then releases the file. A file
-whose messages are still being consumed is left alone.
+A *page* is a block of message bodies in a page file. It is *live* while it is in use. A *dead* page
+leaves a hole in its file.
 
-A *live* page is still in use, and a *dead* one is not. A *sweep* is the pass over all queues that
-moves the bodies (machine/compaction.py).
+Holes take no space on Linux, but they do on other systems and in most copies of the directory. So
+the last bodies of such a file are moved to a new one. The file is deleted after the next snapshot,
+which no longer refers to it. A file whose messages are still being consumed is left alone.
+
+A *sweep* is the pass over all queues that moves the bodies. The machine's *compactor* runs it in
+steps (machine/compaction.py).
 """
 
 from collections import Counter
@@ -34,8 +37,13 @@ class SparseFiles:
         self.due_ms = 0
 
     def tick(self) -> bool:
-        """Check the files, or move some bodies. Return whether a snapshot is needed now."""
+        """Start a sweep if one is useful, or continue the running one.
+
+        Return True when a sweep has just emptied some files, so that a snapshot should release
+        them. `_chosen` has the numbers of those files, and is None while no sweep runs.
+        """
         state = self._state
+        # Do nothing while another thread uses the machine, or damaged pages are being repaired.
         if state.pages is None or state.machine.is_lent or state.is_stalled:
             return False
         compactor = state.machine.compactor
@@ -58,11 +66,12 @@ class SparseFiles:
         state = self._state
         previous_usage = self._usage
         self._usage = pages.usage()
+        # Of the files that earlier sweeps emptied, remember those that still exist unchanged.
         self._emptied &= {
             (number, file.size) for number, file in self._usage.items() if not file.live
         }
 
-        quiet_files = {}
+        quiet_files = {}  # the files in which few pages have died since the last check
         for number, file in self._usage.items():
             if number not in previous_usage or (number, file.size) in self._emptied:
                 continue
@@ -80,8 +89,8 @@ class SparseFiles:
         queued_bytes = sum(queue.size_bytes + queue.away_bytes for queue in queues)
         bytes_to_move = min(live_bytes, queued_bytes)
         has_space = state.disk_free_bytes is None or state.disk_free_bytes > 2 * bytes_to_move
-        if excess_bytes > 2 * bytes_to_move and has_space:
-            self._chosen = set()
+        if excess_bytes > 2 * bytes_to_move and has_space:  # it frees more than it writes
+            self._chosen = set()  # the sweep fills this by calling `_choose`
             state.machine.compactor.empty_files(partial(_choose, pages, quiet_files, self._chosen))
 
 

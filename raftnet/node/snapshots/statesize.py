@@ -1,7 +1,10 @@
 """An estimate of the bytes that the replicated state would take in a snapshot.
 
-Requests do not update the estimate. Instead, queues and keys are summed a slice at a time, and only
-after they may have changed. With very many of them, the estimate therefore lags behind.
+Requests do not update the estimate. Instead, queues and keys are summed in *passes*, and only after
+they may have changed. A pass goes through the names in order, one *slice* of names at a time. With
+very many of them, the estimate therefore lags behind.
+
+A *plain* message has only an id and a body. Any other is *special*, and takes more space.
 """
 
 from collections.abc import Callable
@@ -36,16 +39,17 @@ class _Sum:
     def update(self, machine: Machine, version: object) -> int:
         """Add the next slice, and return the total.
 
-        A new pass begins only if `version`, which changes with the items, differs from the last.
+        `version` is any value that changes when the items do. A new pass begins only if it has
+        changed. During a pass, the total is that of the last pass until the new sum exceeds it.
         """
-        if not self._after:
+        if not self._after:  # no pass is running
             if version == self._version:
                 return self._complete
             self._version = version
             self._partial = 0
         size, self._after = self._sum_slice(machine, self._after)
         self._partial += size
-        if not self._after:
+        if not self._after:  # that was the last slice
             self._complete = self._partial
             self.is_known = True
         return max(self._complete, self._partial)
@@ -70,6 +74,7 @@ class StateSize:
         executor = machine.executor
         sessions = machine.sessions
         small_items = len(executor.kv.by_key) + len(sessions.by_id) + len(sessions.closed)
+        # Deduplication ids, queues with settings, and leases.
         special_items = (
             executor.dedup_count + executor.configured + len(executor.leases.by_delivery)
         )
@@ -77,42 +82,50 @@ class StateSize:
         for parcel in (machine.shards.parcel, *machine.shards.incoming.values()):
             if parcel:
                 parcel_bytes += sum(map(len, parcel.chunks))
-        if executor.pager.has_pages:
+        if executor.pager.has_pages:  # some message bodies have been moved to disk
             self.messages = self._messages.update(machine, machine.applied_index)
         self.bytes = (
             self._queues.update(machine, machine.applied_index)
             + self._keys.update(machine, (executor.kv.version, len(executor.kv.by_key)))
-            + executor.kv.packed.data_bytes
+            + executor.kv.packed.data_bytes  # the results of jobs that `_sum_keys` leaves out
             + parcel_bytes
-            + sessions.kept_bytes
+            + sessions.kept_bytes  # the stored replies
             + _SMALL_BYTES * small_items
             + _SPECIAL_BYTES * special_items
         )
 
 
 def _sum_queues(machine: Machine, after: bytes) -> tuple[int, bytes]:
+    """Return the bytes of the next slice of queues, and the name after which to continue."""
     return _sum_over_queues(machine, after, _queue_bytes)
 
 
 def _sum_messages(machine: Machine, after: bytes) -> tuple[int, bytes]:
+    """Count the messages in the next slice of queues. Also return where to continue."""
     return _sum_over_queues(machine, after, lambda _, queue: queue.held())
 
 
 def _queue_bytes(name: bytes, queue: Queue) -> int:
     """Return about how many bytes a queue takes in a snapshot."""
     overhead = _SPECIAL_BYTES
-    if queue.ordinary and queue.delayed is None:
+    if queue.ordinary and queue.delayed is None:  # ready messages are plain, and none is delayed
         overhead = _PLAIN_BYTES
+    # `size_bytes` has the bodies of the ready messages, and `away_bytes` those of all others.
     return len(name) + queue.size_bytes + queue.away_bytes + overhead * queue.held()
 
 
 def _sum_over_queues(
     machine: Machine, after: bytes, measure: Callable[[bytes, Queue], int]
 ) -> tuple[int, bytes]:
-    """Sum `measure(name, queue)` over one slice of the queues. The result is that of a _Slice."""
+    """Sum `measure(name, queue)` over the next slice of queues, whose names follow `after`.
+
+    Return the sum, and the `after` for the next call, which is b"" if no queues are left.
+    """
     queues = machine.executor.queues
     if not queues.by_name:
         return 0, b""
+    # The listing stops after `limit` queues. It skips empty ones, and also stops, with `is_cut`,
+    # once it has skipped `passes` of them.
     listed, is_cut, _ = queues.listing(
         after, limit=SLICE_ITEMS, room=_ANY_BYTES, passes=SLICE_ITEMS
     )
@@ -124,7 +137,11 @@ def _sum_over_queues(
 
 
 def _sum_keys(machine: Machine, after: bytes) -> tuple[int, bytes]:
-    """Sum the names and values of one slice of the keys. The result is that of a _Slice."""
+    """Sum the bytes of the names and values of the next slice of keys, which follow `after`.
+
+    Return the sum, and the `after` for the next call, which is b"" if no keys are left. `kv.plain`
+    has all keys except the packed results of jobs, which the caller counts separately.
+    """
     kv = machine.executor.kv
     keys = list(islice(kv.plain_names.after(after), SLICE_ITEMS))
     size = sum([len(key) + len(kv.plain[key].value) for key in keys])
