@@ -1,8 +1,8 @@
 """A node's *ports*: the interfaces through which it does I/O, in the order that safety requires.
 
 server/ implements them with sockets, files and a thread, and tools/simulation with simulated ones.
-A call may close connections, and the node is told of that during the call. It is told of anything
-else only after the call has returned.
+A call may close connections, and then calls back into the node before it returns. All other
+callbacks come after the call has returned. A *turn* is one iteration of the node's event loop.
 """
 
 from collections.abc import Callable
@@ -43,18 +43,18 @@ class Links(Protocol):
         """Send all waiting frames now."""
 
     def dial(self) -> None:
-        """Update the connections: `NodeState.dial_targets()` or the accepted peers may differ."""
+        """Open and close connections to other nodes, because the set of peers may have changed."""
 
 
 class Disk(Protocol):
     """The data directory, and the process that makes snapshots of it."""
 
     def write(self, jobs: list[Job]) -> int:
-        """Write these jobs, after all earlier ones.
+        """Do these numbered disk jobs, such as appending log entries, after all earlier ones.
 
         Return the number of the last job if they are already durable, or 0 if `Replica.durable`
-        will report that later. Return LOST if another thread has taken over the loop meanwhile;
-        that thread finishes the turn.
+        will report that later. If the write takes long, another thread may take over the event loop
+        and finish the current turn. The result is then LOST.
         """
 
     def make_snapshot(self, order: SnapshotOrder, capture: Capture | None) -> None:

@@ -1,6 +1,7 @@
 """Log lines about a node's progress: executed entries, acknowledgements and heartbeats.
 
-These texts are for the action log, and are built only if a line is written.
+These texts are for the *action log*, the log that a node writes for its operator. They are built
+only if a line is written. A BATCH is a Raft entry that holds clients' commands.
 """
 
 import re
@@ -38,23 +39,23 @@ def executed_text(state: NodeState, entry: Entry) -> str:
     if not summary:
         return ""
     text = f"executed entry {entry.index}: {summary}"
-    if not state.leads:
+    if not state.leads:  # a follower logs only clients' commands
         if entry.kind == EntryKind.BATCH:
             return text
         return ""
 
     raft = _raft(state)
     voters = raft.membership.voters
-    holders = []
+    acknowledged_by = []
     for node_id in voters:
         if node_id == state.node_id:
-            if raft.log.stable_index >= entry.index:
-                holders.append(state.address)
+            if raft.log.stable_index >= entry.index:  # the entry is on this node's disk
+                acknowledged_by.append(state.address)
         elif raft.progress[node_id].match_index >= entry.index:
-            holders.append(state.address_of(node_id))
+            acknowledged_by.append(state.address_of(node_id))
     return (
-        f"{text}; acknowledged by {len(holders)} of {len(voters)} "
-        f"({', '.join(_shorten_addresses(holders))}), {raft.membership.quorum} needed"
+        f"{text}; acknowledged by {len(acknowledged_by)} of {len(voters)} "
+        f"({', '.join(_shorten_addresses(acknowledged_by))}), {raft.membership.quorum} needed"
     )
 
 
@@ -74,7 +75,7 @@ def _summary(entry: Entry) -> str:
     text = commands[0]
     if len(text) > _TEXT_MAX:
         text = text[:_TEXT_MAX] + "..."
-    text = _DEQUEUE_ONE.sub(r"\1", text)
+    text = _DEQUEUE_ONE.sub(r"\1", text)  # drop " count 1" from a dequeue
     more = len(commands) - 1
     if more:
         text += f" and {more} more command"
@@ -110,7 +111,10 @@ def count_answering(state: NodeState, timeouts: int = 1) -> int:
 
 
 def reachable_text(state: NodeState, timeouts: int = _ELECTIONS) -> str:
-    """Return `count_answering` in words, such as "1 of 3 nodes is reachable"."""
+    """Return a text such as "1 of 3 nodes is reachable".
+
+    A voter is reachable if it was heard within `timeouts` election timeouts.
+    """
     membership = _raft(state).membership
     count = count_answering(state, timeouts)
     noun = "nodes"
@@ -130,7 +134,7 @@ def count_nodes(count: int) -> str:
 def _silent_ms(state: NodeState, node_id: int) -> int:
     """Return the time since a node was last heard, or _NEVER_MS if it never was or is down."""
     silent_ms = state.known.silent_ms(node_id, state.now_ms)
-    if silent_ms is None or state.address_of(node_id) in state.gone:
+    if silent_ms is None or state.address_of(node_id) in state.gone:  # nobody listens there
         return _NEVER_MS
     return silent_ms
 
@@ -142,9 +146,12 @@ def _unanswered_ms(state: NodeState, node_id: int) -> int:
 
 
 def heartbeat_text(state: NodeState) -> str:
-    """Describe the current state of heartbeats."""
+    """Return a status line about the heartbeats that this node sends or receives.
+
+    If there can be none, the line says why.
+    """
     raft = state.raft
-    if raft is None:
+    if raft is None:  # this node is not in a cluster yet
         refusal = state.why_not_serving()
         if refusal is None:
             return ""
@@ -175,6 +182,7 @@ def heartbeat_text(state: NodeState) -> str:
 
 
 def _rate(interval_ms: int) -> str:
+    """Return a text such as "10 per second" or "every 2 s"."""
     if interval_ms <= 1_000:
         return f"{1_000 / interval_ms:.0f} per second"
     return f"every {interval_ms / 1_000:g} s"
@@ -214,8 +222,9 @@ def log_silence(state: NodeState, told: frozenset[int]) -> frozenset[int]:
 def log_paging(state: NodeState, before: str) -> str:
     """Log when a backlog is first moved to page files, and when these cannot be written.
 
-    Return the text for the current state, or "" if nothing is paged. `before` is the result of the
-    previous call; a text is logged only if it differs from that.
+    Page files hold message bodies on disk instead of in memory. Return the text for the current
+    state, or "" if no body is in such a file. `before` is the result of the previous call; a text
+    is logged only if it differs from that.
     """
     pager = state.machine.executor.pager
     if pager.store is None or not pager.has_pages:

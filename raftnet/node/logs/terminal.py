@@ -41,7 +41,7 @@ class TerminalHandler(logging.StreamHandler):
         self._colours = not os.environ.get("NO_COLOR")
 
     def emit(self, record: logging.LogRecord) -> None:
-        """Write one line."""
+        """Replace the live line, or write a permanent line and redraw the live line below it."""
         try:
             text = self.format(record)
             if getattr(record, "live", False):
@@ -61,7 +61,7 @@ class TerminalHandler(logging.StreamHandler):
             return _COLUMNS
 
     def _coloured(self, text: str, level: int) -> str:
-        """Colour a line's role, and its message too if the level is a warning or an error."""
+        """Colour the Raft role in a log line, and also the message of a warning or an error."""
         match = _ROLE.fullmatch(text)
         if match is None or not self._colours:
             return text
