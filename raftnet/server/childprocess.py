@@ -4,8 +4,9 @@ import os
 import sys
 
 _ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
-# Only the package itself is looked up in _ROOT. First on sys.path, that folder could shadow the
-# standard library with backports in site-packages; last, it could lose to another raftnet.
+# The child imports only the package itself from _ROOT, and then restores sys.path. _ROOT may be
+# site-packages. At the front of sys.path, its backports could shadow the standard library. At the
+# end, another copy of raftnet could be found first.
 _LAUNCHER = (
     "import runpy, sys; path, sys.path = sys.path, [sys.argv.pop(1)]; import raftnet; "
     "sys.path = path; "
@@ -14,8 +15,11 @@ _LAUNCHER = (
 
 
 def python_command(module: str, *arguments: str) -> list[str]:
-    """Return the equivalent of `python -m module`, which imports nothing from the current folder
-    and uses the same raftnet as this process."""
+    """Return a command line that runs `module` as `python -m` would.
+
+    Unlike `python -m`, it imports nothing from the current folder, and is sure to use the same copy
+    of raftnet as this process.
+    """
     flags = ["-P"]  # keeps the current folder out of sys.path
     if sys.flags.ignore_environment:
         flags.append("-E")
@@ -24,8 +28,9 @@ def python_command(module: str, *arguments: str) -> list[str]:
 
 def module_command(module: str, *arguments: str) -> tuple[list[str], dict[str, str]]:
     """Return the command and the environment for a helper process of a node."""
-    # PYTHONPATH could shadow a standard module that only the helper imports, such as asyncio.
-    # Use one malloc arena, because `ulimit -v` counts the one that each thread would reserve.
+    # Clear PYTHONPATH, which could shadow a standard module that only the helper imports, such as
+    # asyncio. Allow only one malloc arena: otherwise each thread reserves the address space for its
+    # own, and that counts against `ulimit -v`.
     return (
         python_command(module, *arguments),
         dict(os.environ, PYTHONPATH="", MALLOC_ARENA_MAX="1"),

@@ -36,16 +36,16 @@ class MoverProcess:
         self._address = address
         self._credentials = credentials
         self._child: Any = None
-        self._start_ms = 0  # no start before this, by the node's clock
+        self._next_start_ms = 0  # no start before this, by the node's clock
         self._error = ""
 
     def follow(self, state: NodeState) -> None:
-        """Start or stop the child, and give the node its last error."""
+        """Start or stop the child as the node needs it, and show its last error in the status."""
         if not state.needs_mover:
             self._error = ""
             self.close()
-        elif self._child is None and state.now_ms >= self._start_ms:
-            self._start_ms = state.now_ms + _RESTART_MS
+        elif self._child is None and state.now_ms >= self._next_start_ms:
+            self._next_start_ms = state.now_ms + _RESTART_MS
             self._start()
         if self._error:
             state.mover_note = f"mover: {self._error}"

@@ -1,4 +1,7 @@
-"""The two ports of a Replica (node/ports.py), on sockets, files and processes."""
+"""The real implementations of two *ports*, the interfaces through which a node does I/O.
+
+node/ports.py documents their methods.
+"""
 
 from raftnet.server.network.connection import Connection
 from raftnet.server.network.peers import Peers
@@ -20,9 +23,11 @@ class ServerLinks:
         self.answer = Connection.answer
 
     def tell(self, client: Connection, request_id: int, kind: int, body: bytes) -> None:
+        """Send a client a frame that is not a reply, such as the event of a watch."""
         client.send_bytes(encode_frame(kind, request_id, body))
 
     def backlog(self, client: Connection) -> int:
+        """Return how many bytes are waiting to be sent to the client."""
         return client.out_bytes
 
 

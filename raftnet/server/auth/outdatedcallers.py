@@ -1,4 +1,8 @@
-"""The callers that still connect without TLS or with an old secret, for STATISTICS and `why`."""
+"""The callers that still connect without TLS or with an old secret, for STATISTICS and `why`.
+
+A *caller* is a client or another node, and is *plain* if it has no TLS. A connection from a node
+has a `greeting`, which contains that node's address.
+"""
 
 from collections import Counter
 
@@ -19,7 +23,7 @@ class OutdatedCallers:
         self._ended_ms: dict[_Caller, int] = {}  # oldest first
 
     def opened(self, connection: Connection, token_name: str, is_plain: bool) -> None:
-        """Record a connection. `token_name` is "" for root."""
+        """Record such a connection. `token_name` is "" if it did not use a named token."""
         host, _, _ = connection.name.rpartition(":")
         name = host
         if token_name:
@@ -27,7 +31,10 @@ class OutdatedCallers:
         self._open[connection] = (name, is_plain)
 
     def closed(self, connection: Connection, now_ms: int) -> None:
-        """Record the end of any connection. A node always reconnects, so it is not remembered."""
+        """Record the end of a connection, if its caller is outdated.
+
+        Only clients are remembered afterwards. A node always reconnects, and is listed again then.
+        """
         caller = self._open.pop(connection, None)
         if caller is not None and connection.greeting is None:  # only a node has a greeting
             self._ended_ms.pop(caller, None)  # so that it moves to the end

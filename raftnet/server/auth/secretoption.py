@@ -38,7 +38,7 @@ def load_security(paths: list[str], is_insecure: bool, directory: str) -> "Secur
     from raftnet.security.secret import read_secret
     from raftnet.server.network.security import Security
 
-    # A secret that is given twice counts once.
+    # The pin is a secret's fingerprint, so a secret that is given twice counts once.
     secrets = {secret.pin: secret for secret in map(read_secret, paths)}
     return Security(list(secrets.values()), is_insecure)
 
@@ -46,5 +46,5 @@ def load_security(paths: list[str], is_insecure: bool, directory: str) -> "Secur
 def mark_secured(disk: Disk) -> None:
     """Record durably that this directory runs with a secret. Raises StorageError."""
     if not disk.exists(SECURED_NAME):
-        disk.close(disk.open(SECURED_NAME))
+        disk.close(disk.open(SECURED_NAME))  # creates the empty file
         disk.sync_directory()

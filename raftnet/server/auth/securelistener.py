@@ -1,7 +1,9 @@
 """SecureListener: the Listener of a node with a secret.
 
 An accepted connection is a *stranger* (unauthenticated.py) until it is authenticated. Only then
-does it become a Connection, take a client's slot, or go to the process for a foreign protocol.
+does it become a Connection, and count towards the limit on clients. A *plain* connection has no
+TLS, and is accepted only if the node allows that. It may speak a protocol other than raftnet's, and
+is then *handed over* to a separate process (network/foreignprotocol.py).
 """
 
 import socket
@@ -55,7 +57,10 @@ class SecureListener(Listener):
         self._outdated = OutdatedCallers()
 
     def _client_of(self, callback: Callable[[int], None]) -> Any:
-        """Return the client that a callback of the loop belongs to. A stranger counts as one."""
+        """Return the client or stranger whose bound method this is, or None if it is neither's.
+
+        The event loop asks this, so that it can share its time fairly among clients.
+        """
         owner = getattr(callback, "__self__", None)
         if owner in self._strangers.waiting:
             return owner
@@ -94,7 +99,7 @@ class SecureListener(Listener):
         super().tick(now_ms)
 
     def _accept_at(self, listener: socket.socket) -> bool:
-        """Accept as a Listener does, but pause and return False while there is no room."""
+        """Accept as a Listener does. If there is no room yet, pause accepting and return False."""
         next_ms = self._next_accept_ms()
         if next_ms > self._server.now_ms():
             self._pause(next_ms)
@@ -108,6 +113,7 @@ class SecureListener(Listener):
         return max(listener_ms, strangers_ms)
 
     def _accepted(self, sock: socket.socket, name: str) -> None:
+        """Treat a newly accepted socket as a stranger. `name` is its remote address."""
         send_promptly(sock)
         self._strangers.add(sock, name)
 
@@ -118,9 +124,10 @@ class SecureListener(Listener):
         if caller.tls is not None:
             secure = SecureConnection(caller.tls, *arguments)
         connection = secure or Connection(*arguments)
+        # The grant is what the caller's token allows.
         self._access.admit(connection, caller.grant, caller.token_name, caller.token_id)
-        self._take_in(connection)
-        if secure is None or caller.has_old_secret:
+        self._take_in(connection)  # from here on, the Listener serves it
+        if secure is None or caller.has_old_secret:  # list it in the statistics as outdated
             token_name = caller.token_name
             if caller.token_id == ROOT_ID:
                 token_name = ""
@@ -129,9 +136,9 @@ class SecureListener(Listener):
             secure.send_bytes(
                 encode_frame(Kind.AUTH_REPLY, caller.request_id, encode_auth_reply(caller.grant))
             )
-            secure.take_early(caller.early)
+            secure.take_early(caller.early)  # the bytes that arrived together with AUTH
         elif self._handover is not None:
-            self._handover.watch(connection)
+            self._handover.watch(connection)  # its first byte will show its protocol
 
     def _closed(self, connection: Connection, reason: str) -> None:
         self._access.forget(connection)

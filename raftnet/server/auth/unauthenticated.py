@@ -1,10 +1,12 @@
 """Strangers: the connections to a node with a secret, from `accept` until they are authenticated.
 
-They have slots of their own, so they never displace a client or a member. Their time and their
-bytes are limited, and they receive only the handshake and at most one ERROR.
+Only a limited number are read at a time, and each of those has a *slot*. These slots are separate
+from those of clients and members, so a stranger never displaces them. A stranger's time and bytes
+are limited, and it receives only the handshake and at most one ERROR.
 
 A stranger completes a TLS handshake, and then sends a token in an AUTH frame. TLS carries its data
-in *records*. A *plain* connection has no TLS, and counts as root if the node allows that.
+in *records*. A *plain* connection has no TLS. If the node allows that, it counts as *root*: it has
+all rights, like the holder of the secret. A *grant* is what a token allows.
 """
 
 import contextlib
@@ -58,7 +60,11 @@ class Caller(NamedTuple):
 
 
 class Stranger:
-    """One connection. To the loop it is a busy client, so connected clients are heard first."""
+    """One unauthenticated connection.
+
+    The event loop treats it as a client. `is_free` is False, which marks a busy client, so that the
+    loop reads from other clients first.
+    """
 
     __slots__ = (
         "_read",
@@ -87,16 +93,20 @@ class Stranger:
         self.is_refused = False  # its input is discarded, because closing could lose the ERROR
 
     def hear(self, events: int, bytes_max: int = 0) -> None:
-        """Read from the socket once."""
+        """Read from the socket once. The event loop calls this; the arguments are not needed."""
         self._read(self)
 
 
 class Strangers:
-    """All strangers of a node, on at most `sockets_max` sockets. `admit` receives the authenticated
-    ones.
+    """All strangers of a node, at most `sockets_max`. `admit` is called for each authenticated one.
 
-    If all slots are taken, new sockets are queued unread, and the newest gets the next slot. In the
-    kernel's backlog a client would wait behind all idle connections, longer than its time limit."""
+    `waiting` has the strangers with a slot. If all slots are taken, new sockets are kept unread in
+    `queued`, and the newest gets the next slot. They are not left in the kernel's backlog, where a
+    real client would wait behind all idle connections, and time out.
+
+    A stranger may be evicted for a newer one after `stranger_ms_min`, and is closed in any case
+    after `stranger_ms_max`.
+    """
 
     def __init__(
         self,
@@ -134,14 +144,15 @@ class Strangers:
         self.queued.append(Stranger(sock, name, now_ms, self._read))
         if now_ms >= self._next_slot_ms():
             self._give_slot(now_ms)
-        self._loop.stirred = True  # for the new deadline
+        self._loop.stirred = True  # makes the server look at its deadlines again
 
     def _give_slot(self, now_ms: int) -> None:
         """Start reading the newest queued connection, in place of the oldest one if necessary."""
         if len(self.waiting) >= self._slots:
             oldest = next(iter(self.waiting))
             self._close(oldest, "a newer connection needs its slot")
-            # After a pause, the pacing may catch up by at most ENDS_A_TURN evictions.
+            # Evictions are paced at one per millisecond, so each moves this time on by 1. It may
+            # lag behind the clock by ENDS_A_TURN ms at most, which limits the size of a burst.
             self._eviction_ms = max(self._eviction_ms, now_ms - ENDS_A_TURN) + 1
         stranger = self.queued.pop()
         stranger.since_ms = now_ms
@@ -158,7 +169,7 @@ class Strangers:
     def tick(self, now_ms: int) -> None:
         """Close the strangers whose time is over, and give slots to queued ones."""
         too_old_ms = now_ms - self._config.stranger_ms_max
-        for _ in range(ENDS_A_TURN):
+        for _ in range(ENDS_A_TURN):  # limits the work in one turn of the loop
             oldest = next(iter(self.waiting), None)
             if oldest is not None and oldest.since_ms <= too_old_ms:
                 self._close(oldest, "it did not authenticate in time")
@@ -194,7 +205,7 @@ class Strangers:
     def _close(self, stranger: Stranger, reason: str) -> None:
         self._remove(stranger)
         stranger.sock.close()
-        if not stranger.is_refused:
+        if not stranger.is_refused:  # a refusal has been logged already
             self._host.actions.say(
                 "accept", "unauthenticated connection from %s ended: %s", stranger.name, reason
             )
@@ -203,7 +214,7 @@ class Strangers:
 
     def _read(self, stranger: Stranger) -> None:
         """Read once. Admit the stranger if it is authenticated, or close it after an error."""
-        self._loop.heard += HEARD_END
+        self._loop.heard += HEARD_END  # charge this read to the loop's budget of work per turn
         try:
             caller = self._advance(stranger)
         except BlockingIOError:
@@ -239,16 +250,17 @@ class Strangers:
         stranger.received_bytes += len(data)
         if stranger.received_bytes > bytes_max:
             raise FrameError(f"it sent {stranger.received_bytes} bytes without authenticating")
-        if stranger.is_refused:
+        if stranger.is_refused:  # discard its input
             return None
         if in_handshake:
             if not self._handshake(stranger, data):
                 return None
-            data = b""  # the handshake has fed it to TLS, and `decrypt` returns what followed
+            data = b""  # TLS already has it, and `decrypt` returns what follows the handshake
         if stranger.tls is not None:
             data = stranger.tls.decrypt(data)
         stranger.data += data
 
+        # Parse all data so far, to see whether the first frame is complete.
         reader = FrameReader(_FIRST_FRAME_BYTES_MAX)
         frames = reader.feed(stranger.data[:_FIRST_FRAME_BYTES_MAX])
         if frames:
@@ -263,6 +275,7 @@ class Strangers:
         if stranger.tls is None:  # wait until the first record is complete
             stranger.data += data
             data = stranger.data
+            # Bytes 3 and 4 of a record's header hold the length of the rest.
             record_bytes = _RECORD_HEAD_BYTES + int.from_bytes(data[3:_RECORD_HEAD_BYTES])
             if len(data) < record_bytes:
                 return False
@@ -270,7 +283,7 @@ class Strangers:
             stranger.data = b""
         answer = stranger.tls.handshake(data)
         if answer:
-            self._loop.heard += _HEARD_HANDSHAKE
+            self._loop.heard += _HEARD_HANDSHAKE  # charge it to the loop's budget of work per turn
             _send(stranger.sock, answer)
         return stranger.tls.is_established
 
@@ -281,6 +294,7 @@ class Strangers:
         if stranger.tls is None or kind != Kind.AUTH:
             self._refuse(stranger, request_id, ErrorCode.UNAUTHENTICATED, _NO_TOKEN)
             return None
+        # While secrets are rotated, a node has several. The handshake has selected one of them.
         secret = self._security.certificates.secret_of(stranger.tls)
         token = None
         with contextlib.suppress(MalformedError):
@@ -306,16 +320,16 @@ class Strangers:
             grant,
             token_name,
             token_id,
-            has_old_secret=secret.pin != newest_secret.pin,
+            has_old_secret=secret.pin != newest_secret.pin,  # a pin is a secret's fingerprint
             request_id=request_id,
-            early=stranger.data[HEADER_BYTES + len(body) :],
+            early=stranger.data[HEADER_BYTES + len(body) :],  # the bytes after the AUTH frame
         )
 
     def _refuse(self, stranger: Stranger, request_id: int, code: ErrorCode, text: str) -> None:
         """Send an ERROR, and shut down the sending side. The socket is closed later."""
         self._count_refusal(stranger, code, text)
         stranger.data = b""
-        # Only the holder of a genuine token gets NOT_LEADER, and with it an address.
+        # It is safe to reveal the leader's address, because only a genuine token gets NOT_LEADER.
         leader = ""
         if code == ErrorCode.NOT_LEADER:
             leader = self._host.replica.state.leader_address

@@ -19,7 +19,8 @@ from raftnet.wire.requests import encode_error
 Client = TypeVar("Client")
 _SMALL_BYTES = 4 * 1024  # enough for a greeting, a status request or a short message
 _LARGE_BYTES = 512 * 1024  # a full request of raftnet's own client is half as large
-_NEEDLESS_BYTES = WireConfig().request_bytes_max + HEADER_BYTES  # no client needs a larger frame
+# No client needs a larger frame.
+_REQUEST_FRAME_BYTES_MAX = WireConfig().request_bytes_max + HEADER_BYTES
 
 
 class Pool(Generic[Client]):
@@ -59,19 +60,26 @@ class Buffers(Generic[Client]):
         )
 
     def admit(self, size: int) -> bool:
-        """Return whether a frame of `size` bytes may be held. If not, record it in `wanted`."""
+        """Return whether a frame of `size` bytes may be held.
+
+        If not, record its size in `wanted`, so that IdleCheck can close stalled clients for it.
+        """
         if self.has_room(size):
             return True
         self.wanted = max(self.wanted, size)
         return False
 
     def has_room(self, size: int) -> bool:
-        """Return whether a frame of `size` bytes fits. A larger one may fill less of the pool."""
+        """Return whether an incoming frame of `size` bytes fits.
+
+        A small frame always does. A medium one may fill the pool, a large one half of it, and one
+        that is larger than any valid request only a quarter.
+        """
         if size <= _SMALL_BYTES:
             return True
         if size <= _LARGE_BYTES:
             limit = self.frames.bytes_max
-        elif size <= _NEEDLESS_BYTES:
+        elif size <= _REQUEST_FRAME_BYTES_MAX:
             limit = self.frames.bytes_max // 2
         else:
             limit = self.frames.bytes_max // 4

@@ -1,8 +1,8 @@
 """A check that this data directory is not also in use at its node's previous address.
 
-A cloned machine includes the directory. The copy would be the same node at another address, and the
-members would follow it. So a node that has moved checks its old address before it contacts any
-member.
+Cloning a machine also copies the data directory, and with it the node's id. The members would take
+the copy for the same node at a new address, and switch to it. So a node whose address has changed
+checks its old address before it contacts any member.
 """
 
 import socket
@@ -29,6 +29,7 @@ def runs_at(address: str, node_id: int, limit_s: float, security: "Security | No
         with socket.create_connection(parse_address(address), limit_s) as sock:
             return _ask_node_id(sock, address, security) == node_id
     except PinError as error:
+        # `is_plain` means that the other side answered without TLS.
         if error.is_plain and security is not None and security.allows_plain:
             return runs_at(address, node_id, limit_s)  # try again without TLS
         raise
@@ -54,7 +55,7 @@ def _ask_node_id(sock: socket.socket, address: str, security: "Security | None")
             data = tls.decrypt(data)
         for frame in reader.feed(data):
             kind, _, _ = frame
-            if kind != Kind.AUTH_REPLY:
+            if kind != Kind.AUTH_REPLY:  # with TLS, that reply precedes the one to the greeting
                 return greeting.read_reply(address, frame).node_id
     raise reader.error
 

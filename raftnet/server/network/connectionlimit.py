@@ -20,12 +20,16 @@ _RESERVED_DIVISOR = 4  # with few slots, members and guests each get a quarter
 
 
 class ConnectionLimit:
-    """The count of connections. The Listener opens and closes them. Of the descriptors, up to
-    `strangers_max` are set aside for connections that are not authenticated yet."""
+    """Divides the file descriptors into slots, and keeps track of the guests.
+
+    The Listener opens and closes the connections. Up to `strangers_max` descriptors are set aside
+    for connections that are not authenticated yet.
+    """
 
     def __init__(self, config: NetConfig, strangers_max: int = 0):
         self._config = config
         wanted = config.connections_max + config.member_connections + config.guests_max
+        # The system may allow fewer descriptors. Each reserved group then gets at most a quarter.
         allowed = allow_descriptors(wanted + strangers_max + _OWN_DESCRIPTORS) - _OWN_DESCRIPTORS
         self.strangers_max = min(strangers_max, max(1, allowed // _RESERVED_DIVISOR))
         self.total = min(wanted, allowed - self.strangers_max)
@@ -36,8 +40,10 @@ class ConnectionLimit:
         self._guests: dict[Connection, int] = {}
 
     def has_place(self, others: int) -> bool:
-        """Return whether a client slot is free. `others` is the number of open connections, without
-        members and the one that asks."""
+        """Return whether a client slot is free for a connection.
+
+        `others` is the number of other open connections, not counting those of members.
+        """
         return self.taken(others) < self.clients_max
 
     def taken(self, others: int) -> int:
@@ -56,8 +62,11 @@ class ConnectionLimit:
         self._guests.pop(connection, None)
 
     def next_guest_ms(self, open_count: int) -> int:
-        """Return when another guest can be admitted: 0 for now, or else when the longest silent
-        guest has had its time to identify itself. `open_count` counts all connections."""
+        """Return when another guest can be admitted; 0 means now.
+
+        If there is no room, the guest that has been silent longest must make way. But it first gets
+        `guest_ms` to identify itself. `open_count` is the number of all open connections.
+        """
         has_room = len(self._guests) < self.guests_max and open_count < self.total
         if has_room or not self._guests:
             return 0

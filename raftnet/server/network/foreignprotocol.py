@@ -62,7 +62,7 @@ class ForeignProtocol:
         self._loop.watch(connection.sock, READ, lambda events: self._peek(connection))
 
     def _peek(self, connection: Connection) -> None:
-        """Hand a connection over if its first byte is foreign, or else let it read by itself."""
+        """Hand a connection over if its first byte is foreign, or else let the node serve it."""
         try:
             first = connection.sock.recv(1, socket.MSG_PEEK)
         except BlockingIOError:
@@ -76,11 +76,15 @@ class ForeignProtocol:
             connection.watch_itself()
 
     def _hand_over(self, sock: socket.socket) -> str:
-        """Pass the socket on, and return the outcome for the log. The process's copy stays open."""
+        """Pass a copy of the socket to the process, which is started if necessary.
+
+        The caller then closes its own copy, whether or not this succeeded. Return the reason to log
+        for that.
+        """
         name = self._foreign.name
         try:
             if self._process is None:
-                if self._now_ms() < self._not_before_ms:
+                if self._now_ms() < self._not_before_ms:  # too soon after the previous start
                     return (
                         f"it uses the {name} protocol, and the process for that protocol has "
                         "just exited"
@@ -119,7 +123,11 @@ class ForeignProtocol:
         return _Process(child, ours)
 
     def _ended(self) -> None:
-        """Handle the process's exit. It never writes, so a readable pair means that it closed."""
+        """Log the exit of the process, and reap it in the background.
+
+        This is called when the socket pair is readable. The process never writes to the pair, so it
+        must have closed its end.
+        """
         child = self._detach()
         if child is not None:
             self._actions.say(

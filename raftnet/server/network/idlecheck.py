@@ -6,6 +6,10 @@ most and have stalled longest. It also tracks idle clients, whose slots others m
 
 A *scan* checks all connections once. With thousands of connections, one turn of the loop checks
 only some and closes few, and the next turn continues the scan.
+
+A connection with an `identity` is from a *peer*, another node. A connection is *free* if all its
+requests are answered and sent. `reader.held` is the bytes that have arrived of an unfinished frame,
+and `out_bytes` the bytes of replies that wait to be sent.
 """
 
 import heapq
@@ -55,9 +59,9 @@ class IdleCheck:
 
     def tick(self, now_ms: int) -> None:
         """Check some connections if a scan is due, and free memory if necessary."""
-        if self._buffers.is_over or self._buffers.wanted:
+        if self._buffers.is_over or self._buffers.wanted:  # `wanted`: a frame has found no room
             self._make_room(now_ms)
-        if not self._unchecked:
+        if not self._unchecked:  # no scan is running
             if now_ms < self._scan_ms:
                 return
             self._scan_ms = now_ms + _SCAN_MS
@@ -76,7 +80,7 @@ class IdleCheck:
     def _check(self, connection: Connection, now_ms: int) -> None:
         """Close a connection that has vanished or stalled, or remember a client that is idle."""
         if self._has_vanished(connection):
-            # Messages that it waits for must go to other clients.
+            # Close it, so that the messages that it waits for go to other clients.
             connection.close("the remote machine is unreachable")
             return
         if connection.identity:  # peers detect stalls themselves
@@ -104,18 +108,19 @@ class IdleCheck:
     def _stalled_ms(self, connection: Connection, now_ms: int) -> int:
         """Record a connection's progress, and return how long the scans have seen none.
 
-        Progress is a byte received of an unfinished frame, or else a byte taken of waiting replies,
-        or else any byte in either direction.
+        While a frame is unfinished, only received bytes count as progress. Otherwise, while replies
+        are waiting, only bytes that the other side has acknowledged count. In any other case, a
+        byte in either direction counts.
         """
         reader = connection.reader
-        received = reader.offset + reader.held
+        received = reader.offset + reader.held  # all bytes received so far
         if reader.held and not connection.is_paused:
             progress = ("in", received)
         elif connection.out_bytes:
             progress = ("out", connection.sent_bytes - bytes_under_way(connection.sock))
         else:
             progress = ("", received + connection.sent_bytes)
-        if progress != connection.moved:
+        if progress != connection.moved:  # `moved` is the progress at the previous check
             connection.moved = progress
             connection.moved_ms = now_ms
         return now_ms - connection.moved_ms
@@ -123,19 +128,23 @@ class IdleCheck:
     def _has_vanished(self, connection: Connection) -> bool:
         """Return whether the remote machine neither acknowledges data nor sends anything."""
         if connection.arrived_bytes == connection.sent_bytes:
-            return False  # TCP keepalive covers this case
+            return False  # all data is known to have arrived, so TCP keepalive would notice
         silent_ms = unanswered_ms(connection.sock)
         if silent_ms is None:  # no data is known to be unacknowledged
             connection.arrived_bytes = connection.sent_bytes
             return False
         limit_ms = self._config.vanished_ms
-        if connection.identity:  # a peer
+        if connection.identity:  # a peer gets more time if the cluster's elections are slow
             limit_ms = max(limit_ms, unacknowledged_ms(self.election_timeout_ms))
         return silent_ms >= limit_ms
 
     def _make_room(self, now_ms: int) -> None:
-        """Close the worst connections: any of them while too much memory is held, and only stalled
-        ones if a frame merely found no room."""
+        """Close the worst connections to free buffer memory.
+
+        There are two pools of buffers, for incoming frames and for waiting replies. While a pool is
+        over its limit, any connection may be closed. If only a frame of `buffers.wanted` bytes has
+        found no room, only stalled connections are closed for it.
+        """
         buffers = self._buffers
         for pool in (buffers.frames, buffers.answers):
             sizes = pool.sizes
@@ -143,7 +152,8 @@ class IdleCheck:
                 connection: self._stalled_ms(connection, now_ms)
                 for connection in heapq.nlargest(_RANKED, sizes, key=sizes.__getitem__)
             }
-            # The worst connection has the largest product of its bytes and its stalled time.
+            # The worst connection has the largest product of its bytes and its stalled time. Adding
+            # _SCAN_MS keeps the bytes relevant for connections that have not stalled.
             worst_first = sorted(
                 stalled_ms, key=lambda holder: -sizes[holder] * (_SCAN_MS + stalled_ms[holder])
             )

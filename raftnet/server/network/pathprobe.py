@@ -22,7 +22,7 @@ class PathProbe:
     def __init__(self, loop: Loop, place: Place, port: int, on_open: Callable[[], None]) -> None:
         self._loop = loop
         self._sock: socket.socket | None = None
-        family, socket_address = place
+        family, socket_address = place  # a resolved address, as from getaddrinfo, without a port
         host, _, *ipv6_fields = socket_address
         try:
             self._sock = dialling_socket(family)
@@ -37,6 +37,7 @@ class PathProbe:
     def _finish(self, on_open: Callable[[], None]) -> None:
         """Close the socket once the handshake has ended, and call `on_open` if it succeeded."""
         sock = self._sock
+        # On its own host, a socket can connect to itself by chance. That is no success.
         is_open = sock is not None and not (
             sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR) or is_connected_to_itself(sock)
         )

@@ -1,7 +1,9 @@
 """SecureConnection: a Connection whose bytes go through TLS.
 
-Frames wait unencrypted, so urgent ones can still overtake. Only the record that is about to leave
-is encrypted; if the kernel takes a part of it, the rest is sent before anything else.
+TLS sends data in *records*, which must leave in the order of their encryption. So frames wait
+unencrypted in `_out`, where urgent ones can still overtake, and only the record that is about to
+leave is encrypted. If the kernel takes a part of it, the rest (`unsent`) is sent before anything
+else.
 """
 
 import socket
@@ -34,7 +36,7 @@ class _EncryptingSocket:
         `unsent`.
         """
         taken = 0
-        while not self.unsent or self._send_unsent():
+        while not self.unsent or self._send_unsent():  # until the kernel takes no more
             if taken == len(data):
                 break
             piece = data[taken : taken + RECORD_BYTES]
@@ -92,9 +94,9 @@ class SecureConnection(Connection):
         self.reader.may_hold = may_hold
 
     def take_early(self, data: bytes) -> None:
-        """Process decrypted bytes that arrived together with AUTH."""
+        """Process the bytes that followed the AUTH frame, which are already decrypted."""
         frames = FrameReader.feed(self.reader, data)  # the base class does not decrypt
-        self._owed += len(frames)
+        self._owed += len(frames)  # each frame is owed an answer
         if frames or self.reader.error is not None:
             self._on_frames(self, frames)
         if self._tls.has_ended:
@@ -117,6 +119,7 @@ class SecureConnection(Connection):
         return bool(self._out or self._encrypting.unsent)
 
     def _on_events(self, events: int) -> None:
+        """Handle the socket's events, and then check whether the other side has ended TLS."""
         Connection._on_events(self, events)
         if self._tls.has_ended:
             self._on_close_notify()

@@ -12,8 +12,11 @@ from raftnet.wire.frames import Kind, encode_frame
 
 
 class Security:
-    """A node's secrets, newest first. With `allows_plain`, connections without TLS count as root,
-    and the node dials without TLS if the other node has no secret."""
+    """A node's secrets, newest first, and the TLS certificates and credentials made from them.
+
+    With `allows_plain`, connections without TLS are accepted and have all rights, and the node
+    connects without TLS to a node that has no secret.
+    """
 
     def __init__(self, secrets: Sequence[Secret], allows_plain: bool) -> None:
         self.secrets = list(secrets)
@@ -22,10 +25,10 @@ class Security:
         self.credentials = [secret.credential() for secret in secrets]
 
     def dial(self) -> Tls:
-        """Return the client's end of a new connection to another node."""
+        """Return the TLS state for a new outgoing connection to another node."""
         return Tls.client(self.credentials)
 
     def auth_frame(self, tls: Tls) -> bytes:
-        """Return the first frame of a connection that `dial` began."""
+        """Return the AUTH frame that an outgoing connection sends after its TLS handshake."""
         assert tls.credential is not None
         return encode_frame(Kind.AUTH, 0, encode_auth(tls.credential.token))

@@ -26,7 +26,7 @@ class ServerInterface(Protocol):
         """Send the waiting output of all connections."""
 
     def dial(self) -> None:
-        """Keep the connections that the replica wants now, and greet peers again if necessary."""
+        """Open and close connections to peers as the node needs, and greet again if necessary."""
 
     def disconnect(self, client: Connection, code: ErrorCode, text: str) -> None:
         """Send a last ERROR, and close the connection at once."""

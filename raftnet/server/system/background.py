@@ -13,9 +13,9 @@ from raftnet.node.ports import Task
 
 
 class BackgroundThread:
-    """The port Background. Its thread starts with the first task.
+    """Implements `Background` of node/ports.py. Its thread starts with the first task.
 
-    `wake` is called after each task, because a turn of the loop must follow.
+    `wake` is called after each task, so that the event loop notices that the task is done.
     """
 
     def __init__(self, wake: Callable[[], None]) -> None:

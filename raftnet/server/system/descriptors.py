@@ -13,8 +13,8 @@ def allow_descriptors(wanted: int) -> int:
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if soft == resource.RLIM_INFINITY:
         return wanted
-    # Even without a hard limit, macOS refuses a value above a system-wide one. So a smaller value
-    # is tried next.
+    # Even without a hard limit, macOS refuses a value above its system-wide limit. So if `wanted`
+    # fails, try a value that the system's default allows.
     for candidate in (wanted, min(wanted, _DESCRIPTORS_SURE)):
         limit = candidate
         if hard != resource.RLIM_INFINITY:

@@ -6,8 +6,10 @@ import zlib
 
 
 def disk_id(directory: str) -> int:
-    """Return a number that is equal for the nodes on one file system of one machine, also in
-    different containers, or 0 if the directory cannot be examined."""
+    """Return a number that identifies the directory's file system and this machine.
+
+    It is the same in different containers. Return 0 if the directory cannot be examined.
+    """
     try:
         device = os.stat(directory).st_dev
     except OSError:

@@ -48,9 +48,12 @@ class ProcessMemory:
     def in_use(self, near_bytes: int) -> int:
         """Return the bytes that this process uses.
 
-        Below `near_bytes`, this is just the resident memory. From there on, and while draining,
-        free memory is first returned to the system, and freed small objects are subtracted. A
-        caller that has freed much passes 0.
+        If the resident memory is below `near_bytes`, return it as it is. Otherwise measure
+        precisely: *trim* (return free memory to the system), and subtract the freed small objects.
+        A caller that has freed much passes 0 to force this.
+
+        After a trim that returned much, the process is *draining*: more is likely to follow, so the
+        next call measures precisely too.
         """
         resident = self._resident()
         if resident < near_bytes and not self._is_draining:
@@ -58,6 +61,7 @@ class ProcessMemory:
             return resident
 
         began_s = time.monotonic()
+        # A trim blocks the node, so a long pause follows each one. It ends at `_return_s`.
         if began_s >= self._return_s:
             _call_c("malloc_trim", 0)
             ended_s = time.monotonic()
@@ -68,6 +72,7 @@ class ProcessMemory:
         elif not near_bytes:
             self._is_draining = True  # the caller has freed much: return it after the pause
 
+        # Estimate the freed small objects by how far their number is below its peak.
         blocks = sys.getallocatedblocks()
         self._peak_blocks = max(self._peak_blocks, blocks)
         free_bytes = (self._peak_blocks - blocks) * _BLOCK_BYTES
@@ -127,7 +132,8 @@ def limit_memory(config: Config, wanted_bytes: int | None) -> None:
 
     address_space_limit, _ = resource.getrlimit(resource.RLIMIT_AS)
     if address_space_limit != resource.RLIM_INFINITY:
-        # Each thread would reserve 64 MiB of addresses, and most of it is never used.
+        # Allow only one malloc arena. Otherwise each thread would reserve 64 MiB of the limited
+        # address space for its own, and never use most of it.
         _call_c("mallopt", _M_ARENA_MAX, 1)
 
 
@@ -163,7 +169,8 @@ def _container_limits(root: str) -> Iterator[int]:
             names = ["memory.max", "memory.high"]
         else:
             continue
-        # A container may see its own group as the topmost one, whatever the path says.
+        # Try each directory from the top down to `path`. Some may not exist, because a container
+        # may see its own group as the topmost one, whatever the path says.
         parts = [part for part in path.split("/") if part]
         for depth in range(len(parts) + 1):
             for name in names:

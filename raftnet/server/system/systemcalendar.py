@@ -20,6 +20,10 @@ class SystemCalendar:
         return time.time()
 
     def zone(self, name: str) -> tzinfo | None:
+        """Return the time zone with this name, or None if this machine lacks it.
+
+        A missing zone is cached for only a few seconds, because its file may be installed later.
+        """
         if time.monotonic() >= self._missing_until:
             self._missing.clear()
             self._missing_until = time.monotonic() + _MISSING_S
