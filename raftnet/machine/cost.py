@@ -5,8 +5,12 @@ leader limits its batches by work (node/serving/gateway.py), and a node applies 
 its main loop (node/applier.py).
 
 The unit of *work* is the time that one byte of plain enqueues takes; by measurement, 25 units take
-a microsecond. A *plain* message has only an id and a body, and an *ordinary* queue has only such
-messages ready and needs no special handling (contents/queue.py).
+a microsecond. Constants whose names end in `_WORK` are the work for one command, message or row of
+that kind.
+
+A *plain* message has only an id and a body. An *ordinary* queue has only such messages ready, and
+no waiting consumers, subscribers or limits. A message's *tags* are its group and the time for which
+its result is kept; handling them takes extra work.
 
 An estimate is enough, because nodes need not agree on it. But no command may take many times as
 long as its estimate. Counting changes no state, and stops once the caller's limit is exceeded. A
@@ -26,45 +30,45 @@ from raftnet.wire.requests import REQUEST, REQUEST_HEAD_BYTES
 OF_A_MS = 25_000  # the work that takes one millisecond
 
 # The work for one of each of these things:
-_COMMAND = 250  # any command
-_RUN = 60  # instead of _COMMAND: a run of consecutive plain ENQUEUEs to one queue
-_ORDINARY_DEQUEUE = 80  # instead of _COMMAND: a DEQUEUE from an ordinary queue
-_PLAIN = 5  # a plain message that is added to an ordinary queue
-_SPECIAL = 75  # a message that is not plain, or whose queue is not ordinary
-_DEDUPLICATED = 125  # a message that may have a deduplication id
+_COMMAND_WORK = 250  # any command
+_ENQUEUE_RUN_WORK = 60  # instead of _COMMAND_WORK: consecutive plain ENQUEUEs to one queue
+_ORDINARY_DEQUEUE_WORK = 80  # instead of _COMMAND_WORK: a DEQUEUE from an ordinary queue
+_PLAIN_WORK = 5  # a plain message that is added to an ordinary queue
+_NON_PLAIN_WORK = 75  # a message that is not plain, or whose queue is not ordinary
+_DEDUPLICATED_WORK = 125  # a message that may have a deduplication id
 SERVED = 250  # a waiting consumer that is served
-_MOVED = 150  # a message that is moved elsewhere
-_TAGGED = 250  # in addition: a message with a group or a keep time that enters or leaves a queue
-_COPY = 60  # a subscriber that gets the messages of a command
-_LISTED = 35  # a row of a listing
-_CONDITION = 50  # a condition of a TRANSACT
-_PASSED = 10  # a message that REDRIVE_WITH examines
-_EXAMINED = 40  # a message, an event or a KiB that a page of a listing examines
+_MOVED_WORK = 150  # a message that is moved elsewhere
+_TAGS_WORK = 250  # in addition: a message with tags that enters or leaves a queue
+_COPY_WORK = 60  # a subscriber that gets the messages of a command
+_ROW_WORK = 35  # a row of a listing
+_CONDITION_WORK = 50  # a condition of a TRANSACT
+_SKIPPED_WORK = 10  # a message that REDRIVE_WITH examines
+_EXAMINED_WORK = 40  # a message, an event or a KiB that a page of a listing examines
 
 # This many bytes of a reply are one unit of work, which also bounds the memory of an entry's
 # replies.
 REPLY_BYTES = 20
-_PLAIN_PASSED = 10  # skipping this many plain messages is one unit of work
-_PASSED_PER_MOVED = 10  # REDRIVE examines this many dead letters for each one that it may move
-_GUESSED_MAX = 1 << 20  # this much work fills any batch, so counting can stop there
+_PLAIN_SKIPS_PER_WORK = 10  # skipping this many plain messages is one unit of work
+_EXAMINED_PER_MOVED = 10  # REDRIVE examines this many dead letters for each that it may move
+_FULL_BATCH_WORK = 1 << 20  # this much work fills any batch, so counting can stop there
 _REPEATED_BYTES_MIN = 200  # a shorter request is counted quickly, without a search for repeats
 
 _LENGTH_BYTES = 4  # the length before each command
 _RECEIPT_BYTES = 16
 _ID_BYTES = 8
-_WITH_BYTES = 17  # the fields of an ENQUEUE_WITH between the name and the count
-_SEND_BYTES = 26  # the fields of a SEND between the name and the count, without the group's text
+_ENQUEUE_WITH_OPTION_BYTES = 17  # between an ENQUEUE_WITH's name and count
+_SEND_OPTION_BYTES = 26  # between a SEND's name and count, without the group's text
 _ENQUEUE, _ENQUEUE_WITH = int(Operation.ENQUEUE), int(Operation.ENQUEUE_WITH)
 _DEQUEUE, _TRANSACT = int(Operation.DEQUEUE), int(Operation.TRANSACT)
 _SEND, _ACK = int(Operation.SEND), int(Operation.ACK)
 # The size of a request with one ACK of one receipt. The 5 bytes are the operation and the count.
 _ONE_ACK_BYTES = REQUEST_HEAD_BYTES + _LENGTH_BYTES + 5 + _RECEIPT_BYTES
-_ONE_ACK_WORK = _COMMAND + Operation.ACK.row.cost.weight
+_ONE_ACK_WORK = _COMMAND_WORK + Operation.ACK.row.cost.weight
 # The operations that never take more work than their size suggests.
 SIMPLE = select(lambda row: row.cost.per is Per.BYTE)
 # The operations whose work follows from their length, and those that ask for a number of messages.
-_BY_LENGTH = SIMPLE | select(lambda row: row.cost.per is Per.RECEIPT)
-_BY_COUNT = select(lambda row: row.cost.per in (Per.READY, Per.RECEIVED, Per.HELD))
+_WORK_BY_LENGTH = SIMPLE | select(lambda row: row.cost.per is Per.RECEIPT)
+_WORK_BY_COUNT = select(lambda row: row.cost.per in (Per.READY, Per.RECEIVED, Per.HELD))
 _READY = Per.READY  # looking a member up in an enum class is slow
 _u32 = Struct(">I").unpack_from
 
@@ -86,9 +90,9 @@ def guess(body: bytes, executor: Executor) -> int:
     # The fourth field of the head is the number of commands that the client claims to send.
     command_count = min(REQUEST.unpack_from(body)[3], size // _LENGTH_BYTES)
     first_command_end = min(size, start + _LENGTH_BYTES + _u32(body, start)[0])
-    counter = _Counter(executor, _GUESSED_MAX)
+    counter = _Counter(executor, _FULL_BATCH_WORK)
     counter.add(body, start, first_command_end)
-    if counter.is_plain:
+    if counter.is_plain:  # plain enqueues cost one unit for each byte
         return size
     return size + command_count * counter.work
 
@@ -98,7 +102,7 @@ def of_request(body: bytes, executor: Executor, enough: int) -> int:
     `enough`."""
     counter = _Counter(executor, enough)
     size = len(body) - REQUEST_HEAD_BYTES
-    repeats = 1
+    repeats = 1  # if all commands cost the same, count only the first, and multiply
     if size >= _REPEATED_BYTES_MIN:
         repeats = _repeat_count(body)
     counter.add(body, REQUEST_HEAD_BYTES, REQUEST_HEAD_BYTES + size // repeats)
@@ -114,13 +118,15 @@ def _repeat_count(body: bytes) -> int:
     size = len(body) - REQUEST_HEAD_BYTES
     command_bytes = _LENGTH_BYTES + _u32(body, start)[0]
     if size % command_bytes or command_bytes == _LENGTH_BYTES:
-        return 1
+        return 1  # the commands differ in length, or the first one is empty
     count = size // command_bytes
     operation = body[start + _LENGTH_BYTES]
-    if operation in _BY_COUNT:  # the commands must be identical
+    if operation in _WORK_BY_COUNT:  # such as DEQUEUE: the commands must be identical
         all_alike = body.endswith(body[start : start + command_bytes] * count)
-    else:  # only their first bytes, the length and the operation, must be equal
-        all_alike = operation in _BY_LENGTH and all(
+    else:
+        # For commands such as ACK, only the length and the operation must be equal. Compare each of
+        # those five bytes across all commands.
+        all_alike = operation in _WORK_BY_LENGTH and all(
             body[offset::command_bytes].count(body[offset]) == count
             for offset in range(start, start + _LENGTH_BYTES + 1)
         )
@@ -131,38 +137,54 @@ def _repeat_count(body: bytes) -> int:
 
 def of_read(command: bytes, executor: Executor) -> int:
     """Return the work of the single command of a READ."""
-    counter = _Counter(executor, _GUESSED_MAX)
+    counter = _Counter(executor, _FULL_BATCH_WORK)
     counter.add(command, 0, len(command))
     return counter.work
 
 
 def of_runs(runs: Runs, executor: Executor) -> int | None:
-    """Return the work of a request that consists only of these runs of ENQUEUEs.
+    """Return the work of a request that consists only of ENQUEUEs. Each run is (queue name,
+    messages) for consecutive ENQUEUEs to one queue.
 
-    Returns None if one of their queues is not ordinary; the caller must then use `of_request`.
+    Returns None if one of the queues is not ordinary; the caller must then use `of_request`.
     """
     by_name = executor.queues.by_name
-    work = _RUN * len(runs)
+    work = _ENQUEUE_RUN_WORK * len(runs)
     for name, messages in runs:
         queue = by_name.get(name)
         if queue is not None and not queue.ordinary:
             return None
-        work += _PLAIN * len(messages)
+        work += _PLAIN_WORK * len(messages)
     return work
 
 
 class _Counter:
-    """Adds up the work of the commands of one request, in order, in `work`."""
+    """Adds up the work of the commands of one request, in order, in `work`.
 
-    __slots__ = ("_added", "_enough", "_executor", "_subscribed", "is_plain", "work")
+    The `add_` methods each count one command, `data[start:end]`, with the weights in `cost`. A
+    command's first byte is its operation. In a command on a queue, the second byte is the length of
+    the queue's name, which follows. A limit at the end of a command takes the last 4 bytes.
+
+    Nothing is executed, so the counter tracks what the earlier commands of the request would add:
+    `_enqueued_count` messages, and `_new_subscriptions`.
+    """
+
+    __slots__ = (
+        "_enough",
+        "_enqueued_count",
+        "_executor",
+        "_new_subscriptions",
+        "is_plain",
+        "work",
+    )
 
     def __init__(self, executor: Executor, enough: int):
         self.work = 0
         self.is_plain = True  # all commands so far were ENQUEUEs into ordinary queues
         self._executor = executor
         self._enough = enough
-        self._added = 0  # messages that these commands enqueue, which later ones may take
-        self._subscribed = 0  # subscriptions that these commands may add
+        self._enqueued_count = 0  # messages that these commands enqueue, which later ones may take
+        self._new_subscriptions = 0  # subscriptions that these commands may add
 
     def add(self, data: bytes, offset: int, end: int, is_list: bool = False) -> None:
         """Add the work of the commands from `offset` to `end`, each preceded by its length.
@@ -175,22 +197,23 @@ class _Counter:
             if offset > end:
                 return
             operation = data[start]
-            self.work += _RUN
+            # The base work is lower for an ENQUEUE than for any other command.
+            self.work += _ENQUEUE_RUN_WORK
             if operation != _ENQUEUE:
                 self.is_plain = False
-                self.work += _COMMAND - _RUN
-            if not is_list and operation in LISTS:
-                self._add_list(data, start, offset)
+                self.work += _COMMAND_WORK - _ENQUEUE_RUN_WORK
+            if not is_list and operation in LISTS:  # a transaction
+                self._add_transaction(data, start, offset)
             elif operation in _COUNTING:
-                add_work, cost = _COUNTING[operation]
+                add_work, cost = _COUNTING[operation]  # one of the `add_` methods below
                 try:
                     add_work(self, cost, data, start, offset)
                 except (IndexError, error):
                     continue  # the command is truncated
 
-    def _add_list(self, data: bytes, start: int, end: int) -> None:
+    def _add_transaction(self, data: bytes, start: int, end: int) -> None:
         """Add the work of a transaction: its conditions, if it is a TRANSACT, and its commands."""
-        offset = start + 1
+        offset = start + 1  # after the operation
         if data[start] == _TRANSACT:
             conditions_left = 0
             if offset + _LENGTH_BYTES <= end:
@@ -198,15 +221,11 @@ class _Counter:
             offset += _LENGTH_BYTES
             while conditions_left and offset + _LENGTH_BYTES <= end and self.work <= self._enough:
                 offset += _LENGTH_BYTES + _u32(data, offset)[0]
-                self.work += _CONDITION
+                self.work += _CONDITION_WORK
                 conditions_left -= 1
-        self.add(data, offset + _LENGTH_BYTES, end, is_list=True)
+        self.add(data, offset + _LENGTH_BYTES, end, is_list=True)  # skip the number of commands
 
     # --- one method for each unit of cost (`Per`)
-    #
-    # Each adds the work of the command `data[start:end]`. Its first byte is the operation. In a
-    # command on a queue, the second byte is the length of the queue's name, which follows. In a
-    # command that ends with a limit, the limit is the last 4 bytes.
 
     def add_receipts(self, cost: Cost, data: bytes, start: int, end: int) -> None:
         """Add the work of a command that handles a list of receipts, such as ACK."""
@@ -215,11 +234,15 @@ class _Counter:
         lease = self._executor.leases.by_delivery.get(int.from_bytes(data[end - 8 : end]))
         per_receipt = cost.weight
         if lease is not None and lease.message.tags:
-            per_receipt += _TAGGED
+            per_receipt += _TAGS_WORK
         self.work += per_receipt * ((end - start) // _RECEIPT_BYTES)
 
     def add_counted(self, cost: Cost, data: bytes, start: int, end: int) -> None:
-        """Add the work of a command that asks for a number of messages, such as DEQUEUE."""
+        """Add the work of a command that asks for a number of messages, such as DEQUEUE.
+
+        The work for each message counts as often as the command asks, but at most for all available
+        messages. `cost.per` says whether those are the ready ones, or all that the queue holds.
+        """
         name_end = start + 2 + data[start + 1]  # the requested number follows the name
         queue = self._executor.queues.by_name.get(data[start + 2 : name_end])
         if queue is None:
@@ -232,91 +255,103 @@ class _Counter:
         is_ordinary = queue is None or queue.ordinary
         per_message = cost.weight if is_ordinary else cost.special_weight
         if queue is not None and queue.has_tags:
-            per_message += _TAGGED
-            available = queue.held()  # each message that leaves lets the next of its group in
+            per_message += _TAGS_WORK
+            available = queue.held()  # each delivery may make the next of a group ready
         if available and queue is not None and cost.per is _READY:
             # The reply contains the bodies, so add the work for a body of average size.
             body_bytes = queue.size_bytes
             if queue.has_tags:
-                body_bytes += queue.away_bytes
+                body_bytes += queue.away_bytes  # of the messages that are not ready
             per_message += body_bytes // (available * REPLY_BYTES)
 
-        self.work += per_message * min(_u32(data, name_end)[0], self._added + available)
-        if is_ordinary and data[start] == _DEQUEUE:
-            self.work -= _COMMAND - _ORDINARY_DEQUEUE
+        self.work += per_message * min(_u32(data, name_end)[0], self._enqueued_count + available)
+        if is_ordinary and data[start] == _DEQUEUE:  # replace the base work that `add` counted
+            self.work -= _COMMAND_WORK - _ORDINARY_DEQUEUE_WORK
 
     def add_received(self, cost: Cost, data: bytes, start: int, end: int) -> None:
-        """Add the work of a RECEIVE, which may also turn delivered messages into dead letters."""
+        """Add the work of a RECEIVE. It is a lease that may also make dead letters of messages that
+        have reached their delivery limit."""
         self.add_counted(cost._replace(per=_READY), data, start, end)
         queue = self._executor.queues.by_name.get(data[start + 2 : start + 2 + data[start + 1]])
-        # Only the first message is examined, because messages that were delivered come first.
+        # Only messages that failed before, and so have events in their history, can be at the
+        # limit. They come first in the queue, so it is enough to check the first message.
         first = queue and queue.first()  # (place, message)
         if queue and first and isinstance(first[1], Message) and first[1].events:
+            # Each dead letter counts as BURIAL_WORK examined messages, up to a limit per command.
             examined = min(BURIAL_WORK * queue.held(), self._executor.config.page_work_max)
-            self.work += _EXAMINED * examined
+            self.work += _EXAMINED_WORK * examined
 
     def add_moved(self, cost: Cost, data: bytes, start: int, end: int) -> None:
         """Add the work of a REDRIVE, which examines several messages for each that it may move."""
-        ready = self._ready(data, start)
+        ready = self._ready_count(data, start)
         limit = _u32(data, end - 4)[0]
-        self.work += _MOVED * min(_PASSED_PER_MOVED * limit, ready)
+        self.work += _MOVED_WORK * min(_EXAMINED_PER_MOVED * limit, ready)
 
     def add_scanned(self, cost: Cost, data: bytes, start: int, end: int) -> None:
         """Add the work of a REDRIVE_WITH: the messages that it moves, skips and examines."""
         name_end = start + 2 + data[start + 1]
+        # After the name come the destination, also with a length byte, and the limit.
         destination_end = name_end + 1 + data[name_end]
         limit = _u32(data, destination_end)[0]
-        ready = self._ready(data, start)
+        ready = self._ready_count(data, start)
+        # Plain messages are skipped quickly. Of the others, a request examines a limited number.
         self.work += (
-            _MOVED * min(limit, ready)
-            + ready // _PLAIN_PASSED
-            + _PASSED * min(self._executor.config.purge_count_max, ready)
+            _MOVED_WORK * min(limit, ready)
+            + ready // _PLAIN_SKIPS_PER_WORK
+            + _SKIPPED_WORK * min(self._executor.config.purge_count_max, ready)
         )
 
-    def _ready(self, data: bytes, start: int) -> int:
+    def _ready_count(self, data: bytes, start: int) -> int:
         """Return how many messages may be ready in the command's queue when it is executed."""
         queue = self._executor.queues.by_name.get(data[start + 2 : start + 2 + data[start + 1]])
         if queue is None:
-            return self._added
-        return self._added + queue.ready()
+            return self._enqueued_count
+        return self._enqueued_count + queue.ready()
 
     def add_ids(self, cost: Cost, data: bytes, start: int, end: int) -> None:
         """Add the work of a command with a list of message ids, and of finding those messages."""
         name_end = start + 2 + data[start + 1]
         id_count = max(0, end - name_end) // _ID_BYTES
-        search_work = self._ready(data, start) // _PLAIN_PASSED
-        self.work += (_MOVED + _TAGGED + SERVED) * id_count + search_work
+        search_work = self._ready_count(data, start) // _PLAIN_SKIPS_PER_WORK
+        # At worst, each message has tags, is moved, and is then served to a waiting consumer.
+        self.work += (_MOVED_WORK + _TAGS_WORK + SERVED) * id_count + search_work
 
     def add_page(self, cost: Cost, data: bytes, start: int, end: int) -> None:
-        """Add the work of one page of LIST_MESSAGES."""
+        """Add the work of one page of LIST_MESSAGES.
+
+        That is the work to examine messages, to encode those that are listed, and to find the start
+        of the page. Each message, KiB of a body and event of a history counts as one thing
+        examined.
+        """
         executor = self._executor
         name_end = start + 2 + data[start + 1]
         queue = executor.queues.by_name.get(data[start + 2 : name_end])
         id_start = name_end + 1  # after the byte that selects the states
-        held = examined = self._added
+        held = examined = self._enqueued_count
         if any(data[id_start : id_start + _ID_BYTES]):  # the command asks for one message by id
             held = 1
             examined = executor.config.history_max
         elif queue is not None:
             held += queue.held()
             body_kib = (queue.size_bytes + queue.away_bytes) // 1_024
+            # Only the messages in `by_id` can have a history.
             events_max = executor.config.history_max * len(queue.by_id or ())
             examined = held + body_kib + events_max
         limit = _u32(data, end - 4)[0]
         self.work += (
-            _EXAMINED * min(examined, executor.config.page_work_max)
-            + _MOVED * min(limit, held)
-            + self._ready(data, start) // _PLAIN_PASSED
+            _EXAMINED_WORK * min(examined, executor.config.page_work_max)
+            + _MOVED_WORK * min(limit, held)
+            + self._ready_count(data, start) // _PLAIN_SKIPS_PER_WORK
         )
 
     def add_state(self, cost: Cost, data: bytes, start: int, end: int) -> None:
         """Add the maximum, for a command whose work may depend on the size of the whole state."""
-        self.work += _GUESSED_MAX
+        self.work += _FULL_BATCH_WORK
 
     def add_waiters(self, cost: Cost, data: bytes, start: int, end: int) -> None:
         """Add the work of listing a queue's waiting consumers."""
         limit = _u32(data, end - 4)[0]
-        self.work += _LISTED * min(limit, len(self._executor.waits.pending))
+        self.work += _ROW_WORK * min(limit, len(self._executor.waits.pending))
 
     def add_listed(self, cost: Cost, data: bytes, start: int, end: int) -> None:
         """Add the work of a listing, which has at most as many rows as there are things to list."""
@@ -329,26 +364,32 @@ class _Counter:
             + executor.schedules.keys.size
         )
         limit = _u32(data, end - 4)[0]
-        self.work += _LISTED * min(limit, rows_max)
+        self.work += _ROW_WORK * min(limit, rows_max)
 
     def add_filtered(self, cost: Cost, data: bytes, start: int, end: int) -> None:
-        """Add the work of listing subscriptions. With a prefix, the listing may skip them all."""
+        """Add the work of listing subscriptions. With a prefix, the listing may have to examine and
+        skip every subscription."""
         self.add_listed(cost, data, start, end)
         if data[start + 1]:  # the length of the prefix
-            self.work += 2 * _PASSED * self._executor.topics.by_topic.size
+            self.work += 2 * _SKIPPED_WORK * self._executor.topics.by_topic.size
 
     def add_subscribed(self, cost: Cost, data: bytes, start: int, end: int) -> None:
         """Record a possible new subscription, which makes later enqueues of the request cost
         more."""
-        self._subscribed = min(self._subscribed + 1, self._executor.config.subscribers_max)
+        self._new_subscriptions = min(
+            self._new_subscriptions + 1, self._executor.config.subscribers_max
+        )
 
     def add_freed(self, cost: Cost, data: bytes, start: int, end: int) -> None:
-        """Add the work of a CONFIGURE, which may free the messages that a limit has kept from
-        waiting consumers."""
+        """Add the work of a CONFIGURE. If it lifts a delivery limit or a pause, all ready messages
+        may be delivered to the waiting consumers at once."""
         queue = self._executor.queues.by_name.get(data[start + 2 : start + 2 + data[start + 1]])
         if queue is not None and queue.waiters:
             ready = queue.ready()
-            self.work += SERVED * min(ready, len(queue.waiters)) + (_DEDUPLICATED + _TAGGED) * ready
+            # Each message is counted at the cost of the most expensive kind.
+            self.work += (
+                SERVED * min(ready, len(queue.waiters)) + (_DEDUPLICATED_WORK + _TAGS_WORK) * ready
+            )
 
     def add_enqueued(self, cost: Cost, data: bytes, start: int, end: int) -> None:
         """Add the work of an ENQUEUE, an ENQUEUE_WITH or a SEND."""
@@ -357,61 +398,71 @@ class _Counter:
         queue = self._executor.queues.by_name.get(data[start + 2 : offset])
         # Skip the options between the name and the number of messages.
         if operation == _ENQUEUE_WITH:
-            offset += _WITH_BYTES
+            offset += _ENQUEUE_WITH_OPTION_BYTES
         elif operation == _SEND:
-            offset += _SEND_BYTES + data[offset]
+            offset += _SEND_OPTION_BYTES + data[offset]  # that byte is the group's length
+        # The count may be wrong, but each message takes at least the bytes of its length.
         count = min(_u32(data, offset)[0], (end - offset) // _LENGTH_BYTES)
-        self._added += count
-        if self._subscribed:
-            self.work += self._subscribed * (_COPY + (_DEDUPLICATED + _TAGGED) * count)
+        self._enqueued_count += count
+        # Any subscription that this request has added may get a copy of each message.
+        if self._new_subscriptions:
+            self.work += self._new_subscriptions * (
+                _COPY_WORK + (_DEDUPLICATED_WORK + _TAGS_WORK) * count
+            )
         if operation == _ENQUEUE and (queue is None or queue.ordinary):
-            self.work += _PLAIN * count
+            self.work += _PLAIN_WORK * count
             return
+
         self.is_plain = False
         if operation == _ENQUEUE_WITH:
-            per_message = _DEDUPLICATED
+            per_message = _DEDUPLICATED_WORK
         elif operation == _ENQUEUE:
-            per_message = _SPECIAL
+            per_message = _NON_PLAIN_WORK
         else:
-            per_message = _DEDUPLICATED + _TAGGED
-        self.work += _COMMAND - _RUN + per_message * count
+            per_message = _DEDUPLICATED_WORK + _TAGS_WORK
+        self.work += _COMMAND_WORK - _ENQUEUE_RUN_WORK + per_message * count
         if queue is None:
             return
-        if queue.subscribers:
+        if queue.subscribers:  # a topic
             self._add_copies(queue, count, per_message, end - start)
         else:
             self._add_effects(queue, count, end - start)
 
     def add_ticked(self, cost: Cost, data: bytes, start: int, end: int) -> None:
-        """Add the work of a schedule's TICK, which enqueues one message."""
+        """Add the work of a schedule's TICK, which enqueues one message. If its queue is a topic,
+        each subscriber gets a copy."""
         queue = self._executor.queues.by_name.get(data[start + 2 : start + 2 + data[start + 1]])
-        self.work += _COMMAND + _TAGGED
+        self.work += _COMMAND_WORK + _TAGS_WORK
         if queue is not None:
-            self._add_copies(queue, count=1, per_message=_TAGGED, size=0)
+            self._add_copies(queue, count=1, per_message=_TAGS_WORK, size=0)
 
     def _add_copies(self, topic: Queue, count: int, per_message: int, size: int) -> None:
-        """Add the work of copying `count` messages to each subscriber of a topic. `size` is the
-        size of the command in bytes."""
+        """Add the work of copying `count` messages to each subscriber of a topic. `per_message` is
+        the work for one message that is not plain, and `size` is the size of the command in
+        bytes."""
         by_name = self._executor.queues.by_name
         for name in topic.subscribers:
             queue = by_name.get(name)
             if queue is not None and not queue.ordinary:
-                self.work += _COPY + per_message * count
+                self.work += _COPY_WORK + per_message * count
                 self._add_effects(queue, count, size)
-            elif per_message == _SPECIAL:  # an ENQUEUE, whose messages are plain in this queue
-                self.work += _COPY + _PLAIN * count
+            elif per_message == _NON_PLAIN_WORK:
+                # Only an ENQUEUE passes this value, and in an ordinary queue its copies are plain.
+                self.work += _COPY_WORK + _PLAIN_WORK * count
             else:
-                self.work += _COPY + per_message * count
+                self.work += _COPY_WORK + per_message * count
 
     def _add_effects(self, queue: Queue, count: int, size: int) -> None:
-        """Count the waiters that new messages serve, and the old messages that they evict."""
+        """Add the work of the side effects of enqueuing `count` messages in a command of `size`
+        bytes: serving waiting consumers, and evicting old messages from a full queue."""
         if queue.waiters:
             self.work += SERVED * min(count, len(queue.waiters))
         settings = queue.settings
         if settings is not None and settings.overflow:
-            # Old messages are evicted to make room; a larger command may evict more of them.
+            # An enqueue may evict one message for each new one, and more in proportion to its size.
+            # Only messages that are ready or wait for their turn in a group can be evicted.
             moved = count + size // self._executor.config.overflow_extra_bytes
-            self.work += _MOVED * min(moved, queue.ready() + queue.behind())
+            self.work += _MOVED_WORK * min(moved, queue.ready() + queue.behind())
 
 
 # The method that counts each unit, or None if there is no work beyond that of any command. A unit
