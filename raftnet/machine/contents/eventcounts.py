@@ -4,6 +4,9 @@ The counts are local to the node, and not part of the replicated state. Enqueues
 counted: their numbers follow from the messages that are present and those that have left. A message
 is completed only once, and `Queue.done` counts that, also on the fast paths. All other events are
 rare, and are counted where they happen. Undoing a transaction also undoes its counts.
+
+A queue *holds* all of its messages, in any state. `Queue.events` has the counts of the rare events,
+or is None while all are 0.
 """
 
 from collections.abc import Sequence
@@ -44,7 +47,8 @@ def count_events(executor: "Executor", queue: Queue, event: int, number: int = 1
 
 
 def begin(queue: Queue) -> None:
-    """Reset the queue's counts, and record how many messages it holds and has leased now."""
+    """Start to count from 0. The numbers of messages that the queue holds and has leased now are
+    recorded, so that they do not count as enqueued or delivered later."""
     queue.done = 0
     queue.events = None
     queue.losses = None
@@ -55,7 +59,8 @@ def begin(queue: Queue) -> None:
 
 
 def hand_over(queue: Queue, to: Queue) -> None:
-    """Add the counts of `queue`, which is no longer used, to those of the queue `to`."""
+    """Add the counts of `queue`, which is no longer used, to those of the queue `to`. That includes
+    the numbers of messages that `begin` recorded as the starting point."""
     to.done += queue.done
     to.held_before += queue.held_before
     to.leased_before += queue.leased_before
@@ -66,8 +71,9 @@ def hand_over(queue: Queue, to: Queue) -> None:
 def numbers(held: int, leased: int, done: int, events: Sequence[int]) -> tuple[int, ...]:
     """Return the public counts, in the order of wire.statistics.EVENT_COLUMNS.
 
-    `held` and `leased` are the growth in the number of such messages since counting began. The
-    arguments describe one queue, or are sums over several queues.
+    `held` and `leased` say by how much the numbers of held and of leased messages have grown since
+    counting began. `done` is the number of completed messages. The arguments describe one queue, or
+    are sums over several queues.
     """
     (
         dead_by_limit,
@@ -82,11 +88,12 @@ def numbers(held: int, leased: int, done: int, events: Sequence[int]) -> tuple[i
         purged_leased,
         released,
     ) = events
-    # The public columns are fixed, so a rejection counts as a nack at the delivery limit.
+    # There is no public column for rejections, so each counts as a nack at the delivery limit.
     nacked += rejected
     returned = nacked + lease_expired
     dead = dead_by_limit + dead_by_ttl + overflow
     dropped = expired + purged
+    # Each message that came is still here or has left. Each lease is still running or has ended.
     enqueued = held + done + dead + dropped + redriven
     delivered = leased + done + returned + released + purged_leased
     return (

@@ -3,11 +3,14 @@
 As a Message with its entries in three indexes, such a message takes over 400 bytes beside its body.
 Here it is *compact*: one row of a few arrays, from which a Message is made only on demand. Its id
 equals its *place*, the number that orders it within its priority, so it needs no entry in
-`Queue.by_id`. The rows are kept in *runs* of consecutive messages, and only the message that
-expires first in each run is in `Queue.expiries`.
+`Queue.by_id`.
 
-The set replaces `Level.special` while the node pages, and readers cannot tell the difference. A
-message that is put back after it was taken is stored as a Message again.
+The rows are kept in *runs* of consecutive messages. `expiries` is the queue's sorted index of
+(expiry time, place, message). Of each run, only the message that expires first is in that index.
+
+While the node pages, this set replaces the SortedSet of Messages in `Level.special`, and readers
+cannot tell the difference. A message that is put back after it was taken is stored as a Message
+again.
 """
 
 from array import array
@@ -57,18 +60,18 @@ class _Run:
         )
 
     def messages(self, start: int) -> Iterator[Message]:
-        """Lazily build the Messages for the rows from `start` on, as `message` does."""
+        """Lazily build the Messages for the rows from `start` on."""
         places = self.places[start:].tolist()
         return map(
             Message,
             places,
-            places,
+            places,  # the ids
             self.bodies[start:],
             repeat(self.priority),
-            repeat(0),
+            repeat(0),  # no deliveries
             self.expires[start:],
-            repeat(b""),
-            repeat(()),
+            repeat(b""),  # no origin
+            repeat(()),  # no history
             self.sent[start:],
         )
 
@@ -87,8 +90,11 @@ class _Run:
 
 
 class ExpiringSet(SortedSet):
-    """The (place, Message) pairs of one priority. The base class holds those that are not compact,
-    and `size` counts only those."""
+    """The (place, Message) pairs of one priority.
+
+    The compact messages are in `_runs`, and `_count` is their number. `_starts` has the place with
+    which each run began. The base class holds the other messages, and its `size` counts only those.
+    """
 
     __slots__ = ("_count", "_priority", "_runs", "_starts")
 
@@ -110,10 +116,11 @@ class ExpiringSet(SortedSet):
         return self.size + self._count
 
     def __iter__(self) -> Iterator[Any]:
-        return self.after((0,))
+        return self.after((0,))  # from place 0 on
 
     def after(self, item: tuple[int]) -> Iterator[Any]:
-        """Yield the (place, Message) pairs in order, from the place `item[0]` on."""
+        """Yield the (place, Message) pairs in order, starting at a place. `item` is the tuple
+        `(place,)`, which sorts just before the pair with that place."""
         place = item[0]
         first_run = max(bisect_right(self._starts, place) - 1, 0)
         runs = map(self._runs.__getitem__, range(first_run, len(self._runs)))
@@ -142,7 +149,7 @@ class ExpiringSet(SortedSet):
 
     def others(self) -> Iterator[Any]:
         """Yield the pairs that are not compact."""
-        return super().after((0,))
+        return super().after((0,))  # from place 0 on
 
     def batches(self, rows_max: int) -> Iterator[tuple[list["array[int]"], list[Body]]]:
         """Yield the compact messages in batches of up to `rows_max`, each as ([places, expiry
@@ -184,7 +191,10 @@ class ExpiringSet(SortedSet):
     # --- changing the compact messages
 
     def extend(self, rows: Rows, expiries: Deadlines) -> None:
-        """Append compact messages, whose places must be above those of all other compact ones."""
+        """Append compact messages, whose places must be above those of all other compact ones.
+
+        `rows` has four parallel columns: places, bodies, expiry times and enqueue times.
+        """
         places, bodies, expires, sent = rows
         start = 0
         while start < len(places):
@@ -197,6 +207,7 @@ class ExpiringSet(SortedSet):
             run.bodies += bodies[part]
             run.expires.extend(expires[part])
             run.sent.extend(sent[part])
+            # Update the index if a new message expires before the run's earliest so far.
             if run.earliest is None or min(expires[part]) < run.earliest[0]:
                 run.update_earliest(expiries)
             start = part.stop
@@ -223,12 +234,14 @@ class ExpiringSet(SortedSet):
     def take(
         self, count: int, room: int, overhead: int, plain_ids: Sequence[int], expiries: Deadlines
     ) -> tuple[list[Any], int]:
-        """Remove up to `count` compact messages from the start of the first run.
+        """Remove up to `count` compact messages from the start of the first run, for a delivery.
 
-        Stops before a message that is not next in its priority, because a non-compact message or
-        one of `plain_ids` has a lower place. Also stops before a message that does not fit into
-        `room` bytes, where each takes `overhead` bytes beside its body. Returns the messages as
-        (place, Message, priority), and the total size of their bodies.
+        Stops when another kind of message is next in the queue: one in the base class, or one that
+        has only an id and a body. `plain_ids` has the ascending places of the latter. Also stops
+        before a message that does not fit into `room` bytes, where each takes `overhead` bytes
+        beside its body.
+
+        Returns the messages as (place, Message, priority), and the total size of their bodies.
         """
         if not self._runs:
             return [], 0
@@ -252,7 +265,7 @@ class ExpiringSet(SortedSet):
         """Delete `count` rows of a run from `row` on, and drop the run if it becomes empty."""
         run = self._runs[run_index]
         assert run.earliest is not None
-        earliest_place = run.earliest[1]
+        earliest_place = run.earliest[1]  # of the message that expires first
         had_earliest = run.places[row] <= earliest_place <= run.places[row + count - 1]
         for column in (run.places, run.bodies, run.expires, run.sent):
             del column[row : row + count]
@@ -263,7 +276,8 @@ class ExpiringSet(SortedSet):
             del self._runs[run_index], self._starts[run_index]
 
     def give_back(self, count: int) -> None:
-        """Forget about `count` messages of a machine that is being dismantled."""
+        """Drop about `count` messages to free their memory. A discarded machine is freed in such
+        small steps, so that the node does not stall."""
         while self._runs and count > 0:
             removed = len(self._runs.pop().bodies)
             self._count -= removed

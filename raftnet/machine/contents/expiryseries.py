@@ -5,7 +5,8 @@ from dataclasses import dataclass
 
 @dataclass(slots=True)
 class ExpirySeries:
-    """Expiries without an acknowledgement between them. Times are cluster time."""
+    """A series of messages that expired in one queue, with no acknowledgement between them. Times
+    are cluster time."""
 
     done: int  # Queue.done during the series; the series ends when that count changes
     first_ms: int
@@ -15,7 +16,8 @@ class ExpirySeries:
     was_served: bool = False  # the queue had a consumer and was not paused at the last expiry
 
     def add(self, now_ms: int, is_served: bool) -> None:
-        """Count one more expiry."""
+        """Count one more expiry. `is_served` says that the queue has a consumer and is not
+        paused."""
         self.count += 1
         self.longest_gap_ms = max(self.longest_gap_ms, now_ms - self.last_ms)
         self.last_ms = now_ms

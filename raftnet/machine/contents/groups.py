@@ -1,4 +1,4 @@
-"""The groups of one queue: how many messages of each are inside, and which are behind them.
+"""The message groups of one queue. A group limits how many of its messages are delivered at once.
 
 A message is *inside* its group while it is ready, leased or waiting for a retry. The others are
 *behind*: they wait for their turn, in the order in which they joined. A group with messages behind
@@ -12,7 +12,11 @@ from raftnet.machine.contents.message import Message
 
 
 class Groups:
-    """All groups of a queue. There is no object for a single group."""
+    """All groups of a queue. There is no object for a single group.
+
+    `inside` maps each group to the number of messages inside it. `behind` is a sorted set of
+    (group, rank, Message), in which the *rank* orders the messages of one group.
+    """
 
     __slots__ = ("behind", "behind_bytes", "inside")
 
@@ -34,7 +38,7 @@ class Groups:
 
     def first_behind(self, group: bytes) -> Message | None:
         """Return the message of the group that has waited longest, or None."""
-        entry = self.behind.first_after((group,))
+        entry = self.behind.first_after((group,))  # (group,) sorts before the group's entries
         if entry is None:
             return None
         entry_group, _, message = entry
@@ -47,5 +51,8 @@ class Groups:
 
 
 def was_delivered(delayed: Message) -> bool:
-    """Return whether a delayed message waits for a retry, and so is inside its group."""
+    """Return whether a delayed message was delivered before. If so, it waits for a retry, and is
+    inside its group."""
+    # A new message's place in the queue's order equals its id. A RELEASE can reset the count of
+    # deliveries to 0, so it gives the message another place to tell it from a new one.
     return bool(delayed.deliveries) or delayed.place != delayed.id

@@ -1,8 +1,9 @@
-"""The packed form in which a message keeps its history.
+"""The packed form in which a message keeps its history: one Event for each failure or move.
 
-A tuple of Events takes about 200 bytes for each failure, and one packed event 45. The first item
-holds the numbers of all events, and is followed by the consumer and the text of each. Recent equal
-texts are one object, and so are the equal histories of messages that failed together.
+A tuple of Events takes about 200 bytes for each failure, and one packed event 45. A packed History
+is the tuple (numbers, consumer 1, text 1, consumer 2, text 2, ...), or () without events. Its first
+item holds the numeric fields of all events. Recent equal texts are one object, and so are the equal
+histories of messages that failed together.
 """
 
 from collections.abc import Iterable
@@ -18,7 +19,10 @@ _NUMBERS = Struct(">QQQIB")  # the fields of an Event before its texts
 
 @lru_cache(maxsize=1_000)
 def shared(text: bytes) -> bytes:
-    """Return one object for equal recent texts, which saves memory and cache misses."""
+    """Return an equal bytes object from the cache if there is one, or else `text` itself.
+
+    Equal texts thus become one object, which saves memory and cache misses.
+    """
     return text
 
 
@@ -44,7 +48,7 @@ def longer(history: History, event: Event, events_max: int, text_bytes_max: int)
     """Return the history with one more event. The first and the last event always stay. Of the
     events between them, the oldest are dropped until the history is within the limits."""
     history = _appended(history, event)
-    while len(history) > 5:  # more than two events
+    while len(history) > 5:  # more than two events: the numbers, and two items for each
         event_count = len(history) // 2
         if event_count <= events_max and sum(map(len, history[1:])) <= text_bytes_max:
             break

@@ -1,10 +1,13 @@
 """PackedResults: the keys of finished jobs with small results, stored without an object for each.
 
-A key is split into its *stem*, `QUEUE/jobs/`, and the digits of its *id*. The stem ends at the
-first "/jobs/" that a digit follows, so the keys of different stems never interleave. A key's
-*record* is its *stamp* (expiry time and version) followed by its value. A *block* holds a range of
-one stem's keys, however far apart their ids are. Only its first deadline is among the store's
-deadlines.
+A key such as `mail/jobs/42` is split into its *stem*, `mail/jobs/`, and its *id*, `42`. The stem
+ends at the first "/jobs/" that a digit follows, so the keys of different stems never interleave. A
+key's *record* is its *stamp* (expiry time and version) followed by its value, and a *row* is (id,
+record). Stamps are big-endian, so as bytes they sort in the order of expiry.
+
+A *block* holds all packed keys of one stem in a range of keys, which ends with the block's *bound*.
+The key-value store has a sorted index of *deadlines*, (expiry time, version, key). Of each block,
+only the key that expires first is in that index.
 
 Packing is not replicated state. Nodes may pack different keys, so no result may depend on it.
 """
@@ -25,8 +28,8 @@ _STAMP_BYTES = _STAMP.size
 _VERSION_MAX = (1 << 64) - 1
 VALUE_BYTES_MAX = 255 - _STAMP_BYTES  # so that the size of a record fits into one byte
 _BLOCK_BYTES = 700  # the memory of a block's own objects
-_START = b"0"  # the lowest id
-_END = b":"  # sorts after all digits
+_LOWEST_ID = b"0"
+_ABOVE_ALL_IDS = b":"  # sorts after all digits
 _FOLDER_AND_ID = re.compile(RESULT_FOLDER + b"([0-9]+)")
 
 Row = tuple[bytes, bytes]  # an id, and its record: the stamp followed by the value
@@ -44,7 +47,10 @@ class Item:
 
 
 def stem_of(key: bytes, item: Item) -> bytes:
-    """Return the key's stem if the item can be packed, or else b""."""
+    """Return the key's stem if the item can be packed, or else b"".
+
+    It can be packed if it is the small result of a finished job, and has an expiry time.
+    """
     is_small_result = len(item.value) <= VALUE_BYTES_MAX and item.value.startswith((DONE, FAILED))
     if not is_small_result or not item.expires_ms:
         return b""
@@ -78,6 +84,7 @@ class Block:
     def __init__(self, stem: bytes, bound: bytes, rows: list[Row]) -> None:
         self.stem = stem
         self.bound = bound
+        # Sort the (id, record) rows by the stamp at the start of the record, and then by id.
         by_stamp_and_id = sorted(rows, key=lambda row: row[1][:_STAMP_BYTES] + row[0])
         ids, records = zip(*by_stamp_and_id)
         self._ids = b"/%b/" % b"/".join(ids)
@@ -100,9 +107,9 @@ class Block:
         return self._ids[1:-1].split(b"/")
 
     def largest(self) -> tuple[int, bytes]:
-        """Return (size, key) of the largest key. The size is that of the key and its value."""
-        size, id = max([(len(id) + size, id) for id, size in zip(self.ids(), self.sizes)])
-        return len(self.stem) + size - _STAMP_BYTES, self.stem + id
+        """Return (size, key) of the key that takes the most bytes together with its value."""
+        row_size, id = max([(len(id) + size, id) for id, size in zip(self.ids(), self.sizes)])
+        return len(self.stem) + row_size - _STAMP_BYTES, self.stem + id
 
     def rows(self) -> list[Row]:
         """Return the rows in the order of their keys."""
@@ -124,17 +131,17 @@ class Block:
         offset = self._ids.find(b"/%b/" % id)
         if offset < 0:
             return None
-        index = self._ids.count(b"/", 0, offset)
+        index = self._ids.count(b"/", 0, offset)  # one slash for each earlier id
         start = sum(self.sizes[:index])
         return _item(self._records[start : start + self.sizes[index]])
 
     def append(self, id: bytes, record: bytes) -> bool:
         """Add a key if it expires after all others, and return whether it was added."""
         last_record = self._records[-self.sizes[-1] :]
-        expires_last = record[:_STAMP_BYTES] > last_record
+        expires_last = record[:_STAMP_BYTES] > last_record  # which starts with its stamp
         if expires_last:
             self._ids += id + b"/"
-            self.sizes += b"%c" % len(record)
+            self.sizes += b"%c" % len(record)  # one byte
             self._records += record
         return expires_last
 
@@ -158,15 +165,17 @@ class Block:
         ids = self._ids
         sizes = self.sizes
         offset = ids.index(b"/%b/" % id)
-        index = ids.count(b"/", 0, offset)
+        index = ids.count(b"/", 0, offset)  # one slash for each earlier id
         start = sum(sizes[:index])
         self._ids = ids[:offset] + ids[offset + len(id) + 1 :]
         self.sizes = sizes[:index] + sizes[index + 1 :]
         self._records = self._records[:start] + self._records[start + sizes[index] :]
 
     def remove_due(self, limit: bytes, most: int) -> list[bytes]:
-        """Remove the first key, and the next ones with a stamp below `limit`, up to `most` keys in
-        all. Returns their ids."""
+        """Remove up to `most` keys in order of expiry, and return their ids.
+
+        The first key is always removed, and each further one only if its stamp is below `limit`.
+        """
         sizes = self.sizes
         records = self._records
         most = min(most, len(sizes))
@@ -198,8 +207,8 @@ class PackedResults:
         entry = self.blocks.first_after((key,))
         if not entry:
             return None
-        block = entry[1]
-        return block if key >= block.stem + _START else None
+        block = entry[1]  # the entry is (bound, block), with the lowest bound not below the key
+        return block if key >= block.stem + _LOWEST_ID else None
 
     def get(self, key: bytes) -> Item | None:
         block = self.block_of(key)
@@ -212,52 +221,59 @@ class PackedResults:
         id = key[len(block.stem) :]
         record = _record(item)
         if not block.append(id, record):
+            # The key may become the first to expire in its block, so renew the block's deadline.
             self._deadlines.discard(block.deadline())
             block.insert(id, record)
             self._deadlines.add(block.deadline())
         self.size += 1
         self.data_bytes += len(key) + len(item.value)
         if len(block.sizes) > BLOCK_KEYS_MAX:
-            self._store(block.stem, block.bound, self._take(block))
+            self._add_blocks(block.stem, block.bound, self._remove_block(block))
 
     def extend(self, stem: bytes, pairs: list[tuple[bytes, Item]]) -> None:
-        """Add new keys of one stem, given in order as (key, item). The blocks that their range
-        overlaps are rebuilt."""
+        """Add new keys of one stem, given as (key, item) in order of key.
+
+        The existing blocks in the range of these keys are removed, and their rows are stored in new
+        blocks together with the new ones.
+        """
         rows = [(key[len(stem) :], _record(item)) for key, item in pairs]
-        bound = stem + _END
+        bound = stem + _ABOVE_ALL_IDS
         first_key = pairs[0][0]
         last_key = pairs[-1][0]
         while block := self.block_of(first_key):  # usually one block at most
-            rows += self._take(block)
+            rows += self._remove_block(block)
             if block.bound >= last_key:
                 bound = block.bound
                 break
-        self._store(stem, bound, sorted(rows))
+        self._add_blocks(stem, bound, sorted(rows))
 
     def remove(self, key: bytes) -> None:
-        block = self._open(key)
+        block = self._begin_removal(key)
         block.remove(key[len(block.stem) :])
-        self._close(block)
+        self._end_removal(block)
 
     def expire(self, key: bytes, now_ms: int, most: int) -> list[bytes]:
-        """Remove `key`, which has the store's first deadline, and the due keys of its block that
-        expire directly after it, up to `most` in all. Returns the removed keys."""
-        block = self._open(key)
-        limit = _STAMP.pack(now_ms, _VERSION_MAX)
+        """Remove `key`, which expires first in the whole store, and return the removed keys.
+
+        Further expired keys of the same block are removed with it, up to `most` keys in all. Keys
+        must be removed in order of expiry, so this stops when a key outside the block is next.
+        """
+        block = self._begin_removal(key)
+        limit = _STAMP.pack(now_ms, _VERSION_MAX)  # above the stamp of every expired key
         next_deadline = self._deadlines.earliest()  # of the keys outside this block
         if next_deadline:
             expires_ms, version, _ = next_deadline
             limit = min(limit, _STAMP.pack(expires_ms, version))
         ids = block.remove_due(limit, most)
-        self._close(block)
+        self._end_removal(block)
         return [block.stem + id for id in ids]
 
     def ordered(self, prefix: bytes, after: bytes) -> Iterator[tuple[bytes, Item]]:
         """Yield the keys with the prefix that follow `after`, in order and with their items."""
-        start = max(prefix, after + b"\0")
+        start = max(prefix, after + b"\0")  # the zero byte gives the lowest key above `after`
         for _, block in self.blocks.after((start,)):
             if not (block.stem.startswith(prefix) or prefix.startswith(block.stem)):
-                return
+                return  # this block and all later ones are past the prefix
             for id, record in block.rows():
                 key = block.stem + id
                 if key >= start:
@@ -266,7 +282,8 @@ class PackedResults:
                     yield key, _item(record)
 
     def _count(self, block: Block, sign: int) -> None:
-        """Add a block to the totals and the deadlines, or with -1 remove it from them."""
+        """With `sign` 1, add a block's keys to the totals and its first deadline to the index. With
+        -1, remove them."""
         if sign > 0:
             self._deadlines.add(block.deadline())
         else:
@@ -274,35 +291,40 @@ class PackedResults:
         self.size += sign * len(block.sizes)
         self.data_bytes += sign * block.data_bytes
 
-    def _open(self, key: bytes) -> Block:
-        """Return the block of a packed key, and take it out of the totals and the deadlines so that
-        keys can be removed from it. Call `_close` afterwards."""
+    def _begin_removal(self, key: bytes) -> Block:
+        """Return the block of a packed key, ready for keys to be removed from it.
+
+        The block is taken out of the totals and the deadline index, which would otherwise become
+        wrong. Call `_end_removal` afterwards to put it back.
+        """
         block = self.block_of(key)
         assert block is not None
         self._count(block, -1)
         return block
 
-    def _close(self, block: Block) -> None:
-        """Count a block again after `_open`. Drop it if it is empty, and merge it with the next
-        block if it is small."""
+    def _end_removal(self, block: Block) -> None:
+        """Put a block back into the totals and the deadline index after keys were removed from it.
+        Drop it if it is empty, and merge it with the next block if it is small."""
         if not block.sizes:
             self.blocks.discard((block.bound, block))
             return
         self._count(block, 1)
         if len(block.sizes) < BLOCK_KEYS_MAX // 4:
+            # The zero byte gives the lowest key above this block's range.
             next_block = self.block_of(block.bound + b"\0")
             if next_block:
-                rows = self._take(block) + self._take(next_block)
-                self._store(block.stem, next_block.bound, rows)
+                rows = self._remove_block(block) + self._remove_block(next_block)
+                self._add_blocks(block.stem, next_block.bound, rows)
 
-    def _take(self, block: Block) -> list[Row]:
+    def _remove_block(self, block: Block) -> list[Row]:
         """Remove a block, and return its rows."""
         self.blocks.discard((block.bound, block))
         self._count(block, -1)
         return block.rows()
 
-    def _store(self, stem: bytes, bound: bytes, rows: list[Row]) -> None:
-        """Divide sorted rows evenly among new blocks. The last block gets the bound."""
+    def _add_blocks(self, stem: bytes, bound: bytes, rows: list[Row]) -> None:
+        """Divide rows, which are sorted by id, evenly among as few new blocks as possible. The last
+        block ends at `bound`, and each other one at its own last key."""
         block_count = (len(rows) + BLOCK_KEYS_MAX - 1) // BLOCK_KEYS_MAX
         cuts = (len(rows) * number // block_count for number in range(block_count + 1))
         for start, end in pairwise(cuts):

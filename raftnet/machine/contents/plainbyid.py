@@ -1,10 +1,13 @@
 """Plain messages in the middle of a queue: finding, removing and restoring them by id.
 
 A *plain* message has only an id and a body. Its *place*, which orders it within its priority,
-equals its id. Plain messages are stored in deques (queue.py), in the order of their ids, so they
-need no index. Each access to the middle of a long deque walks through its blocks. So each function
-rotates the deque once to pass all of its ids, and then back: a few milliseconds for a million
-messages. `rotated` is always the number of items that were moved from the front to the end.
+equals its id. A *level* holds the ready messages of one priority. It keeps the plain ones in two
+parallel deques, `ids` and `messages` (the bodies), in the order of their ids, so they need no
+index. A PlainItem is (place, body, priority).
+
+Each access to the middle of a long deque walks through its blocks. So each function rotates the
+deque once to pass all of its ids, and then back: a few milliseconds for a million messages.
+`rotated` is always the number of items that were moved from the front to the end.
 """
 
 from bisect import bisect_left
@@ -26,7 +29,7 @@ def find(queue: Queue, ids: list[int]) -> list[PlainItem]:
     for priority, level in _levels(queue):
         rotated = 0
         for position, place in _positions_of(level.ids, ids):
-            level.messages.rotate(rotated - position)
+            level.messages.rotate(rotated - position)  # bring that body to the front
             rotated = position
             items.append((place, level.messages[0], priority))
         level.messages.rotate(rotated)
@@ -48,9 +51,9 @@ def starting_at(level: Level, place: int, count: int) -> Iterator[tuple[int, Bod
     bodies = level.messages
     if not ids or place > ids[-1]:
         return iter(())
-    rotated, start = _advance(ids, 0, place)
+    rotated, start = _advance(ids, 0, place)  # `start` is an index in the rotated deque
     end = min(start + count, len(ids) - rotated)
-    bodies.rotate(-rotated)
+    bodies.rotate(-rotated)  # to match `ids`
     found_ids = list(islice(ids, start, end))
     found_bodies = list(islice(bodies, start, end))
     ids.rotate(rotated)
@@ -69,8 +72,8 @@ def take_out(queue: Queue, ids: list[int]) -> list[PlainItem]:
             for place, body in zip(places, bodies, strict=True):
                 taken.append((place, body, priority))
                 queue.size_bytes -= len(body)
-            queue.settle_level(level, priority)
-    queue.update_ordinary()
+            queue.settle_level(level, priority)  # drops the level if it is empty
+    queue.update_ordinary()  # the queue may qualify for the fast paths again
     return taken
 
 
@@ -82,13 +85,13 @@ def put_back(queue: Queue, taken: list[PlainItem]) -> None:
         queue.size_bytes += len(body)
     for priority, bodies_by_place in by_priority.items():
         level: Level = queue.level(priority)
-        # Each message follows the lower ones in the deque, and those that are inserted before it.
+        # A message goes after the lower ids in the deque, and after the messages inserted so far.
         positions = []
         for inserted, (lower_count, _) in enumerate(_search(level.ids, bodies_by_place)):
             positions.append(lower_count + inserted)
         _insert(level.ids, positions, list(bodies_by_place))
         _insert(level.messages, positions, list(bodies_by_place.values()))
-    queue.update_ordinary()
+    queue.update_ordinary()  # the queue may no longer qualify for the fast paths
 
 
 def _levels(queue: Queue) -> list[tuple[int, Level]]:
@@ -96,45 +99,46 @@ def _levels(queue: Queue) -> list[tuple[int, Level]]:
     return [(0, queue), *(queue.levels or {}).items()]
 
 
-def _positions_of(held: deque[int], ids: list[int]) -> list[tuple[int, int]]:
+def _positions_of(stored_ids: deque[int], ids: list[int]) -> list[tuple[int, int]]:
     """Return (position, id) of those of these ascending ids that are in the deque."""
-    if not held:
+    if not stored_ids:
         return []
     return [
         (position, message_id)
-        for message_id, (position, is_present) in zip(ids, _search(held, ids), strict=True)
+        for message_id, (position, is_present) in zip(ids, _search(stored_ids, ids), strict=True)
         if is_present
     ]
 
 
-def _search(held: deque[int], places: Iterable[int]) -> list[tuple[int, bool]]:
-    """Return, for each of these ascending places, the number of lower ones in the deque, and
-    whether the place itself is there."""
+def _search(stored_ids: deque[int], places: Iterable[int]) -> list[tuple[int, bool]]:
+    """Look up ascending places in a deque of ids. Return, for each place, (the number of lower ids
+    in the deque, whether the place itself is there)."""
     results = []
-    highest = held[-1] if held else -1
+    highest = stored_ids[-1] if stored_ids else -1
     rotated = 0
     for place in places:
         if place > highest:
-            results.append((len(held), False))
+            results.append((len(stored_ids), False))
         else:
-            rotated, index = _advance(held, rotated, place)
-            results.append((rotated + index, held[index] == place))
-    held.rotate(rotated)
+            rotated, index = _advance(stored_ids, rotated, place)
+            results.append((rotated + index, stored_ids[index] == place))
+    stored_ids.rotate(rotated)
     return results
 
 
-def _advance(held: deque[int], rotated: int, place: int) -> tuple[int, int]:
-    """Rotate the deque until `place`, which must not exceed its highest id, is near the front.
+def _advance(stored_ids: deque[int], rotated: int, place: int) -> tuple[int, int]:
+    """Rotate the deque, `_STEP` items at a time, until `place` is among its first `_STEP` items.
+    `place` must not exceed the highest id.
 
     The deque is already rotated by `rotated` items. Returns the new value of `rotated`, and the
     index in the rotated deque of the first id that is not below `place`. The caller must rotate the
     deque back.
     """
-    size = len(held)
-    while rotated + _STEP < size and held[_STEP] <= place:
-        held.rotate(-_STEP)
+    size = len(stored_ids)
+    while rotated + _STEP < size and stored_ids[_STEP] <= place:
+        stored_ids.rotate(-_STEP)
         rotated += _STEP
-    return rotated, bisect_left(held, place, 0, min(_STEP, size - rotated))
+    return rotated, bisect_left(stored_ids, place, 0, min(_STEP, size - rotated))
 
 
 def _remove(column: deque, positions: list[int]) -> list:
@@ -142,6 +146,7 @@ def _remove(column: deque, positions: list[int]) -> list:
     taken = []
     rotated = 0
     for removed, position in enumerate(positions):
+        # Bring the item to the front. Each earlier removal has lowered its position by one.
         column.rotate(rotated - (position - removed))
         rotated = position - removed
         taken.append(column.popleft())
@@ -153,6 +158,7 @@ def _insert(column: deque, positions: list[int], items: list) -> None:
     """Insert the items so that they end up at these ascending positions."""
     rotated = 0
     for position, item in zip(positions, items, strict=True):
+        # Bring the position to the front, and insert there.
         column.rotate(rotated - position)
         rotated = position
         column.appendleft(item)

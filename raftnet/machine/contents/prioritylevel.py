@@ -10,8 +10,11 @@ from raftnet.machine.paging.page import Body
 
 
 class Level:
-    """The ready messages of one priority: the plain ones in `ids` and `messages`, and all others in
-    `special`.
+    """The ready messages of one priority, in the order of their *places*, which are numbers.
+
+    A *plain* message has only an id, which is also its place, and a body. These are in the parallel
+    deques `ids` and `messages`. All other messages are in `special`, a sorted set of (place,
+    Message).
 
     Invariants: len(ids) == len(messages); the ids ascend; `special` is None or not empty.
     """
@@ -30,7 +33,8 @@ class Level:
         return len(self.messages) + len(self.special)
 
     def first(self) -> tuple[int, Body | Message] | None:
-        """Return (place, message) of the next message, or None."""
+        """Return (place, message) of the next message, or None. For a plain message, the second
+        item is only its body."""
         ids = self.ids
         if self.special is not None:
             first_special: tuple[int, Message] = self.special.first()

@@ -12,6 +12,7 @@ CONSUMER_SEEN_MS = 60_000  # a queue has a consumer for this long after the last
 
 def has_consumer(queue: Queue, now_ms: int) -> bool:
     """Return whether a consumer holds a message, waits for one, or has just asked for one."""
+    # `used_ms` is the time of the last dequeue, or of the last end of a lease or wait.
     return bool(queue.leased or queue.waiters) or now_ms - queue.used_ms <= CONSUMER_SEEN_MS
 
 
@@ -23,13 +24,15 @@ def is_served(queue: Queue, now_ms: int) -> bool:
 
 
 def current_losses(queue: Queue) -> ExpirySeries | None:
-    """Return the queue's losses, unless it has had a message acknowledged since."""
+    """Return the queue's record of expired messages, or None if it has none or a message was
+    acknowledged since."""
+    # `done` counts the completed messages. The record has the count from when it began.
     if queue.losses is not None and queue.losses.done == queue.done:
         return queue.losses
     return None
 
 
 def note_loss(queue: Queue, now_ms: int) -> None:
-    """Record that a message has expired and was dropped."""
+    """Record that a message has expired and was dropped. Starts a new series if none is running."""
     queue.losses = current_losses(queue) or ExpirySeries(queue.done, now_ms, now_ms)
     queue.losses.add(now_ms, is_served(queue, now_ms))

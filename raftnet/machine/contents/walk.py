@@ -1,4 +1,10 @@
-"""Access to messages in any state: a walk over all bodies, and a search by id."""
+"""Access to messages in any state: a walk over all bodies, and a search by id.
+
+A queue stores its messages in three ways. A *plain* message has only an id and a body, and is in
+the deques of its *level*, the part of the queue for one priority. A *compact* message also has a
+time to live, and is in its level's ExpiringSet. All others are in `Queue.by_id`: as a Lease if
+leased, as a tuple if delayed, and otherwise as a Message.
+"""
 
 from collections.abc import Iterable, Iterator, Sequence
 
@@ -29,12 +35,12 @@ def walk(by_name: dict[bytes, Queue]) -> Iterator[tuple[bytes, Sequence[int], Se
                     [message.id for message in messages],
                     [message.body for message in messages],
                 )
-        # The compact and the plain messages are not in `by_id`.
+        # The compact and the plain messages. The queue itself is the level of priority 0.
         for level in (queue, *(queue.levels or {}).values()):
             if type(level.special) is ExpiringSet:
                 for ids, bodies in level.special.body_runs():
                     yield name, ids, bodies
-            next_place = 0
+            next_place = 0  # the id of a plain message at which the next slice starts
             slice_size = max(_SLICE, len(level.ids) // _PLAIN_SLICES_MAX)
             for _ in range(0, len(level.ids), slice_size):
                 pairs = list(plainbyid.starting_at(level, next_place, slice_size))
@@ -60,7 +66,7 @@ def find(
             found[name, message_id] = message_of(entry)
     for name, ids in maybe_plain.items():
         for item in plainbyid.find(by_name[name], sorted(ids)):
-            message_id = item[0]
+            message_id = item[0]  # the item is (id, body, priority)
             found[name, message_id] = by_name[name].message_of(item)
     return found
 
