@@ -11,18 +11,24 @@ from raftnet.machine.executor import Executor
 from raftnet.machine.operations.handlers import OK, Result
 from raftnet.wire import commands, queuecommands, queueresults
 
-_LENGTH_BYTES = 4  # before a command
+_LENGTH_PREFIX_BYTES = 4  # before a command
 _ONE_RESULT_BYTES = len(queueresults.encode_enqueue_with_result([0], [0]))
 
 
 def enqueue(executor: Executor, name: bytes, messages: list[bytes]) -> int | None:
-    """Execute the ENQUEUEs of these messages. Returns the first id, or None if nothing was done."""
+    """Add the messages of several ENQUEUEs to the queue `name` at once.
+
+    Returns the id of the first message, or None if the commands must be executed one by one.
+    """
     return _perform(executor, name, commands.encode_enqueue(name, messages))
 
 
 def enqueue_with(executor: Executor, body: bytes, offset: int, count: int) -> list[Result] | None:
-    """Execute the `count` commands from `offset` if they are ENQUEUE_WITHs that differ only in
-    their one message. Returns the result of each, or None if nothing was done."""
+    """Execute the `count` commands at `offset` in a request's body as one enqueue.
+
+    They must be ENQUEUE_WITHs with the same queue and options, and one message each. Returns the
+    result of each command, or None if they must be executed one by one.
+    """
     alike = queuecommands.decode_alike_enqueues(body, offset)
     if alike is None or len(alike.messages) != count:
         return None
@@ -44,13 +50,13 @@ def _perform(executor: Executor, name: bytes, command: bytes) -> int | None:
     """
     queue = executor.queues.by_name.get(name)
     if queue is not None:
-        if queue.waiters or queue.subscribers:
+        if queue.waiters or queue.subscribers:  # a queue with subscribers is a topic
             return None
-        if queue.settings is not None and queue.settings.overflow:
+        if queue.settings is not None and queue.settings.overflow:  # it evicts when it is full
             return None
     first_id = executor.next_message_id
     executor.begin_request()
-    status, _ = executor.perform(command[_LENGTH_BYTES:])
+    status, _ = executor.perform(command[_LENGTH_PREFIX_BYTES:])
     if status != OK:
         return None
     return first_id

@@ -1,14 +1,15 @@
 """Compaction of pages: moves the last bodies out of mostly unused pages, so that these are freed.
 
-A *page* holds the bodies of many messages (paging/). Messages in groups, with a delay or with a
-priority leave in a different order than they came, and one remaining body keeps its whole page. A
-*sweep* starts when the pages take more than twice the bytes that the queues hold. It walks all
-messages twice, to count the used bytes of each page and to collect the bodies of the sparse pages,
-and then copies those bodies to new pages. A written page never changes, because snapshots refer to
-it.
+A *page* holds the bodies of many messages, and is written to a *page file* (paging/). Messages in
+groups, with a delay or with a priority leave in a different order than they came, and one remaining
+body keeps its whole page. A *sweep* starts when the pages take more than twice the bytes that the
+queues hold. It walks all messages twice, to count the used bytes of each page and to collect the
+bodies of the sparse pages, and then copies those bodies to new pages. A written page never changes,
+because snapshots refer to it.
 
-A sweep runs in small steps between entries, so it may miss or repeat a message that moves
-meanwhile. That affects only which pages are freed. Work is counted in bytes that are read.
+A sweep runs in small steps between log entries, so it may miss or repeat a message that moves
+meanwhile. That affects only which pages are freed. Its *work* is counted in bytes that are read.
+Each byte of *input*, the requests that the node applies, lets it do a fixed amount of work.
 """
 
 from collections import Counter, defaultdict
@@ -24,7 +25,7 @@ from raftnet.machine.paging.pager import Pager
 # The work for each byte of input. A third of the bytes read gets freed, so a sweep keeps up.
 _WORK_PER_BYTE = 4
 _VISIT_WORK = 256  # for each message or queue of a walk
-_LOOK_BYTES = 1 << 20  # each call of `look` counts as this much input
+_INPUT_BYTES_PER_LOOK = 1 << 20  # each call of `look` counts as this much input
 
 # Gets the used bytes of each page file by its number, and returns the numbers of those to empty.
 ChooseFiles = Callable[[Counter[int]], set[int]]
@@ -42,7 +43,8 @@ class Compactor:
         self.sweep: Iterator[int] | None = None  # yields the work of each step
 
     def check(self) -> None:
-        """Let the pager check its budget, and start a sweep if one is needed."""
+        """Let the pager decide whether to page new bodies, and start a sweep if it reports that the
+        pages are mostly unused."""
         if self._pager.check(self._by_name.values()) and self.sweep is None:
             self.sweep = _sweep(self._by_name, self._pager)
 
@@ -68,23 +70,28 @@ class Compactor:
                 self._work_left -= work
 
     def look(self) -> None:
-        """Write idle pages and continue the sweep. Call this regularly, so that pages are also
-        written and freed without input."""
+        """Write the pages that are waiting, and continue the sweep. The node calls this
+        periodically, so that pages are also written and freed while no requests arrive."""
         pager = self._pager
         if pager.has_pages and pager.store is not None:
             pager.write_idle()
-            pager.unchecked_bytes_left -= _LOOK_BYTES
+            # Treat this call as input, which counts down to the next check and drives the sweep.
+            pager.unchecked_bytes_left -= _INPUT_BYTES_PER_LOOK
             if pager.unchecked_bytes_left < 0:
                 self.check()
             if self.sweep is not None:
-                self.advance(_LOOK_BYTES)
+                self.advance(_INPUT_BYTES_PER_LOOK)
 
 
 def _sweep(
     by_name: dict[bytes, Queue], pager: Pager, choose: ChooseFiles | None = None
 ) -> Iterator[int]:
-    """Empty the written pages of which less than two thirds are used, or with `choose`, the pages
-    in the chosen files. Yields the work of each step."""
+    """Move the remaining bodies out of sparse pages, and yield the work of each step.
+
+    A written page is sparse if less than two thirds of it are used. With `choose`, the sweep
+    instead empties all pages of the files that this function selects.
+    """
+    # Count the used bytes of each page. The references are weak, so pages can be freed meanwhile.
     used_bytes: defaultdict[ReferenceType[Page], int] = defaultdict(int)
     for _, _, bodies in walk(by_name):
         for body in bodies:
@@ -96,6 +103,7 @@ def _sweep(
     if choose is not None:
         chosen_files = choose(_by_file(used_bytes))
 
+    # Collect the bodies to move.
     to_move: defaultdict[Page, list[PagedBody]] = defaultdict(list)
     for _, _, bodies in walk(by_name):
         for body in bodies:
@@ -124,6 +132,7 @@ def _by_file(used: dict[ReferenceType[Page], int]) -> Counter[int]:
     for reference, size in used.items():
         page = reference()
         if page is not None:
-            # The copies of a topic's message share a body, so `size` may exceed the page's size.
+            # The copies of a topic's message share a body, so `size` may exceed the page's size,
+            # which is `ends[-1]`.
             totals[page.extent.place.file] += min(size, page.ends[-1])
     return totals

@@ -1,11 +1,14 @@
 """Losses: replays a log although some pages of its snapshot are lost.
 
-A body in a lost page reads as a placeholder of the same length. Commands depend only on the lengths
-of bodies, so the queues end up right. The digest and the replies do not, so such a machine must
-never serve beside other members.
+A *page* holds the bodies of many messages on the disk. A body in a lost page reads as a
+*placeholder* of the same length. Commands depend only on the lengths of bodies, so the queues end
+up right. The digest and the replies do not, so such a machine must never serve beside other
+members.
 
-A placeholder is never copied to a page, a parcel or a snapshot. `remove` takes the lost messages
-and the stored replies with placeholders out of the machine.
+A session stores its replies for retries, so a stored reply may contain a placeholder. `remove`
+takes such replies and the lost messages out of the machine. A placeholder is never copied to a
+page, a snapshot or a *parcel*, the data that moves to another shard. In a sharded store, each queue
+belongs to a *slot*, and a set of slots is a bit mask.
 """
 
 from collections.abc import Iterator
@@ -65,7 +68,7 @@ class Losses:
 
     def lose(self, page: Page) -> None:
         """Make a page of the snapshot read as placeholders."""
-        page.is_lost = page.is_prefetched = True
+        page.is_lost = page.is_prefetched = True  # so that reading ahead skips the page
         page.read_body = self._read_body
         page.load = self._read_page
 
@@ -75,7 +78,9 @@ class Losses:
         self._applying = machine, entry
 
     def _read_page(self, page: Page) -> bytes:
-        return b"".join(self._read_body(page, number) for number in range(len(page.ends) - 1))
+        """Return the bytes of a whole lost page: the placeholders of all its bodies."""
+        body_count = len(page.ends) - 1
+        return b"".join(self._read_body(page, number) for number in range(body_count))
 
     def _read_body(self, page: Page, number: int) -> bytes:
         """Return the placeholder for one body of a lost page. The first such read during an entry
@@ -88,9 +93,10 @@ class Losses:
 
     def _note_readers(self, machine: MachineState, entry: Entry) -> None:
         """Record the commands whose replies may get a placeholder while `entry` is applied: the
-        waiting dequeues, and the entry's own commands."""
+        waiting dequeues, and the entry's own commands. They are stored in `_readers`, by (session,
+        first sequence number) of their request."""
         for key, wait in machine.executor.waits.pending.items():
-            if not wait.lease_ms:
+            if not wait.lease_ms:  # a dequeue; the stored reply to a lease has no bodies
                 dequeue = commands.encode_dequeue(wait.queue, wait.count)
                 self._readers[key] = commands.split_commands(dequeue, 0)
         for request in commands.decode_batch(entry.payload):
@@ -101,8 +107,12 @@ class Losses:
                     self._readers.setdefault((session_id, first_sequence), request_commands)
 
     def pack(self, scratch: MachineState, slots: int) -> None:
-        """Remove the lost data from `scratch`, which holds the contents of a parcel. `slots` is the
-        bit mask of the parcel's slots."""
+        """Remove the lost data from the contents of a parcel, before the parcel is encoded.
+
+        `scratch` is the temporary machine that holds those contents, which are from `slots`. The
+        losses are recorded under the index of the current log entry, so that `remove` can report
+        them.
+        """
         lost = self._remove(scratch, slots)
         if lost:
             self.packed[scratch.applied_index] = lost
@@ -111,10 +121,10 @@ class Losses:
         """Remove and return all messages and replies that are still lost when the replay ends."""
         self._applying = None
         slots = None
-        if machine.shards.number:
+        if machine.shards.number:  # the cluster is a shard
             slots = machine.shards.owned
         lost = self._remove(machine, slots)
-        for packed in self.packed.values():
+        for packed in self.packed.values():  # the losses in parcels that were not delivered
             lost.messages += packed.messages
             lost.replies += packed.replies
         return lost
@@ -140,6 +150,7 @@ class Losses:
         executor.now_ms = machine.time_ms
         executor.state_version = machine.state_version
         _cancel_waits(machine)
+        # Remove the lost messages, and fail their jobs. `cancel` skips leased ones, so those first.
         for name, lost_ids in by_queue.items():
             queue = executor.queues.by_name[name]
             for entry in map(queue.indexed, lost_ids):
@@ -147,6 +158,7 @@ class Losses:
                     executor.deliveries.acknowledge(entry, jobs.FAILED, REASON.encode())
             MessageOperations(executor).cancel(name, queue, lost_ids, REASON.encode())
 
+        # Enqueue the messages of the removed replies again, if they are intact and belong here.
         for name, message_id, data in dequeued:
             is_on_other_shard = slots is not None and not (slots >> slot_of(name)) & 1
             if data.startswith(self._mark) or is_on_other_shard:
@@ -155,13 +167,13 @@ class Losses:
             if slots is None:
                 place = message_id
             else:  # in a sharded store, the old id may be in use again
-                place = executor.deliveries.place()
+                place = executor.deliveries.place()  # a new id
             executor.deliveries.put(
                 name,
                 executor.queues.make(name),
                 Message(
-                    place,
-                    place,
+                    place,  # its position in the queue's order
+                    place,  # its id
                     data,
                     priority=0,
                     deliveries=0,
@@ -184,18 +196,19 @@ class Losses:
         for session_id, session in sessions.by_id.items():
             stored_replies = zip(session.firsts, session.replies, strict=True)
             for index, (first_sequence, stored) in enumerate(stored_replies):
+                # The request's commands, if they may have read a placeholder.
                 readers = self._readers.get((session_id, first_sequence), [])
                 if stored is None or not (readers or self._mark in stored):
                     continue
                 encoded = stored
-                if keptleases.is_kept(stored):
+                if keptleases.is_kept(stored):  # it only refers to its leased messages
                     encoded = keptleases.sent_again(
                         stored, machine.executor.leases, machine.time_ms
                     )
                 reply = requests.decode_reply(encoded)
                 successes = list(_successes(readers, reply.results or []))
-                # A listing may depend on a placeholder without containing the mark: it may cut
-                # the mark off, or search the bodies.
+                # A listing can be wrong without containing the mark, because it truncates bodies or
+                # filters by their text.
                 has_listing = any(command[0] == Operation.LIST_MESSAGES for command, _ in successes)
                 if self._mark not in stored and not has_listing:
                     continue
@@ -237,4 +250,4 @@ def _cancel_waits(machine: MachineState) -> None:
             machine.time_ms,
         )
         machine.executor.end_wait(wait, CANCELLED)
-    machine.executor.ended.clear()
+    machine.executor.ended.clear()  # the replies are stored, and nobody is left to send them to

@@ -25,24 +25,29 @@ class MachineState:
         self.applied_index = 0
         self.digest = 0  # CRC-32 chain over entries and their replies
         self.time_ms = 0  # replicated time: the stamp of the last batch
-        self.state_version = 1  # of the replicated state; Invariant: <= STATE_VERSION
+        self.state_version = 1  # selects the rules that all members apply; at most STATE_VERSION
         self.wire_config = wire_config
         self.sessions = Sessions(machine_config)
         self.executor = Executor(machine_config, wire_config, pager)
         self.shards = self.executor.shards
-        # Up to this size of the stored replies, `withheld_bytes` is 0 unless the throttle is on.
+        # While the stored replies take at most this many bytes and the throttle is off,
+        # `withheld_bytes` returns 0 and need not be called.
         self.kept_bytes_plenty = (
             machine_config.kept_reply_bytes_max - _ROOM_DIVISOR * wire_config.result_bytes_max
         )
 
     def withheld_bytes(self) -> int:
-        """Return by how many bytes the limit on results is lowered because the space for stored
-        replies is running out. Large results are thus refused before small ones."""
-        if self.state_version < BOUNDED_SINCE:
+        """Return by how many bytes the limit on a request's results is currently lowered.
+
+        Sessions store their replies for retries, and the space for that is limited. One reply may
+        take only a fraction of the space that is left. So when it runs out, large results are
+        refused before small ones.
+        """
+        if self.state_version < BOUNDED_SINCE:  # older state versions have no such rule
             return 0
         throttle = self.executor.throttle
         stored_bytes_max = self.executor.config.kept_reply_bytes_max
-        if throttle.is_on:
+        if throttle.is_on:  # memory is short, and the leader may have set a lower limit
             stored_bytes_max = min(stored_bytes_max, throttle.left.reply_bytes)
         room = max((stored_bytes_max - self.sessions.kept_bytes) // _ROOM_DIVISOR, _ROOM_BYTES_MIN)
         return max(0, self.wire_config.result_bytes_max - room)

@@ -41,9 +41,9 @@ class ClosedSessions:
         replicated time, and must not be earlier than that of any other row."""
         if not self._shards:
             self._shards = [bytearray() for _ in range(SHARDS)]
-        number = hash(session_id) % SHARDS
-        self._shards[number] += ROW.pack(session_id, last, closed_ms)
-        self._order += _SHARD_NUMBER.pack(number)
+        shard_number = hash(session_id) % SHARDS
+        self._shards[shard_number] += ROW.pack(session_id, last, closed_ms)
+        self._order += _SHARD_NUMBER.pack(shard_number)
 
     def last(self, session_id: bytes) -> int | None:
         """Return the session's last sequence number, or None if it is unknown or reopened."""
@@ -53,7 +53,10 @@ class ClosedSessions:
         return _LAST_SEQUENCE.unpack_from(shard, offset + _ID_BYTES)[0] or None
 
     def reopen(self, session_id: bytes) -> None:
-        """Forget a session that continues, or that moves to another shard of the store."""
+        """Mark a closed session as no longer closed, by setting its last sequence number to 0.
+
+        Call this when the session continues, or moves to another cluster of a sharded store.
+        """
         shard, offset = self._find(session_id)
         _LAST_SEQUENCE.pack_into(shard, offset + _ID_BYTES, 0)
 
@@ -68,14 +71,15 @@ class ClosedSessions:
         return shard, offset
 
     def marked(self) -> Iterator[tuple[bytes, int]]:
-        """Yield (id, last sequence number) of each closed session whose id has SESSION_MARK, in any
-        order. Such an id names the slot that is the session's home (wire/slots.py)."""
+        """Yield (id, last sequence number) of each closed session whose id starts with
+        SESSION_MARK, in any order. In a sharded store, such an id says where its session
+        belongs."""
         for shard in self._shards:
             offset = shard.find(SESSION_MARK)
             while offset >= 0:
-                if offset % ROW.size == 0:
+                if offset % ROW.size == 0:  # the match is at the start of a row
                     session_id, last_sequence, _ = ROW.unpack_from(shard, offset)
-                    if last_sequence:
+                    if last_sequence:  # not reopened
                         yield session_id, last_sequence
                 offset = shard.find(SESSION_MARK, offset + 1)
 
@@ -83,8 +87,8 @@ class ClosedSessions:
         """Return when the oldest session was closed, or None if there are no rows."""
         if not self._order:
             return None
-        (number,) = _SHARD_NUMBER.unpack_from(self._order)
-        return ROW.unpack_from(self._shards[number])[2]  # the time is the third field
+        (shard_number,) = _SHARD_NUMBER.unpack_from(self._order)
+        return ROW.unpack_from(self._shards[shard_number])[2]  # the time is the third field
 
     def expire(self, closed_ms: int, limit: int) -> None:
         """Forget up to `limit` sessions that were closed by `closed_ms`, the oldest first."""
@@ -92,14 +96,14 @@ class ClosedSessions:
             first_ms = self.first_ms()
             if first_ms is None or first_ms > closed_ms:
                 return
-            (number,) = _SHARD_NUMBER.unpack_from(self._order)
-            del self._shards[number][: ROW.size]
+            (shard_number,) = _SHARD_NUMBER.unpack_from(self._order)
+            del self._shards[shard_number][: ROW.size]
             del self._order[: _SHARD_NUMBER.size]
 
     def rows(self) -> Iterator[bytes]:
         """Yield all rows, in the order in which the sessions were closed."""
-        offsets = [0] * SHARDS
-        for (number,) in _SHARD_NUMBER.iter_unpack(self._order):
-            offset = offsets[number]
-            offsets[number] = offset + ROW.size
-            yield bytes(self._shards[number][offset : offset + ROW.size])
+        offsets = [0] * SHARDS  # of the next row in each shard
+        for (shard_number,) in _SHARD_NUMBER.iter_unpack(self._order):
+            offset = offsets[shard_number]
+            offsets[shard_number] = offset + ROW.size
+            yield bytes(self._shards[shard_number][offset : offset + ROW.size])

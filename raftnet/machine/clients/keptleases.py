@@ -1,15 +1,18 @@
 """The short form in which a session stores the reply to a lease, for a retry of the request.
 
-A *kept reply* has a *reference* to the deliveries (the first number and the count) instead of the
-messages, which are in the queue anyway. `keep` converts the reply that was sent to this form.
-`sent_again` rebuilds a REPLY from it, using the leases as they are at that time. While the leases
-last, the rebuilt reply equals the original byte for byte. A lease that has ended is left out: its
-receipt is useless, and its message is gone or leased to another consumer. If no lease is left, the
-result is CANCELLED. It is not EMPTY, because that would say that the queue is empty.
+Each leased message gets a *delivery number*, and the messages of one lease command get consecutive
+numbers. A *kept reply* omits the messages, which are in the queue anyway. In their place it has a
+*reference*: the first delivery number and the count. `keep` converts the reply that was sent to
+this form. `sent_again` rebuilds a REPLY from it, using the leases as they are at that time. While
+the leases last, the rebuilt reply equals the original byte for byte. A lease that has ended is left
+out: its receipt is useless, and its message is gone or leased to another consumer. If no lease is
+left, the result is CANCELLED. It is not EMPTY, because that would say that the queue is empty.
 
-A kept reply is a REPLY of form KEPT (files.md, Session in the state). In it, a LEASE that returned
-messages has the status LEASED and a reference, a LEASE_WITH has the status LEASED_WITH, and a
-transaction that contains either has the status LIST. These values are never sent to a client.
+The *form* of a REPLY is a byte that says what follows, usually FORM_RESULTS. A kept reply has the
+form KEPT (files.md, Session in the state). In it, a LEASE that returned messages has the status
+LEASED and a reference, a LEASE_WITH has the status LEASED_WITH, and a transaction that contains
+either has the status LIST. These values are never sent to a client. Constants whose names end in
+`_AT` are byte offsets.
 """
 
 from collections.abc import Iterator
@@ -36,22 +39,22 @@ from raftnet.wire.transactions import decode_list
 
 KEPT = 255  # the form of a kept reply
 LEASED, LIST, LEASED_WITH = 255, 254, 253  # the statuses that occur only in a kept reply
-_KEPT = bytes((KEPT,))
+_KEPT_FORM = bytes((KEPT,))
 # Offsets in a REPLY.
 _FORM_AT = 12  # after the first sequence number (8 bytes) and the count (4 bytes)
 _RESULTS_AT = _FORM_AT + 1
 _STATUS_AT = _RESULTS_AT + 4  # the status of the first result, after its length
 # Offsets in a REQUEST.
-_COUNT_FROM = REQUEST_HEAD_BYTES - 4  # the number of commands
+_COUNT_AT = REQUEST_HEAD_BYTES - 4  # the number of commands
 _OPERATION_AT = REQUEST_HEAD_BYTES + 4  # the operation of the first command, after its length
-_ONE = b"\0\0\0\1"  # a count of one command
+_ONE_COMMAND = b"\0\0\0\1"  # a count of one command
 _OK, _CANCELLED = int(Status.OK), int(Status.CANCELLED)
 _LEASE = int(Operation.LEASE)  # all other leases have the result of a LEASE_WITH
-_LEASES = select(lambda row: row.leases)
+_LEASE_OPERATIONS = select(lambda row: row.leases)
 _REFERENCE = Struct(">QI")  # the first of some consecutive delivery numbers, and their count
 # These read (count, first delivery) from the result of a LEASE and of a LEASE_WITH.
-_unpack_first = Struct(">I8xQ").unpack_from
-_unpack_first_with = Struct(">8xI12xQ").unpack_from
+_unpack_lease = Struct(">I8xQ").unpack_from
+_unpack_lease_with = Struct(">8xI12xQ").unpack_from
 # Packs the kept reply to a single lease, from `_FORM_AT` on: form, length, status, reference.
 _pack_single = Struct(">BIBQI").pack
 
@@ -60,15 +63,16 @@ Done = tuple[list[bytes], list[Result]]  # the commands of a request, and their 
 
 
 def keep(request: bytes, reply: bytes, done: Done | None = None) -> bytes:
-    """Return the form in which the reply to an executed REQUEST is stored.
+    """Return the reply to an executed REQUEST as its session stores it: with references instead of
+    leased messages. A reply without leased messages is returned unchanged.
 
-    `request` and `reply` are the bodies of the frames. `done` has their decoded commands and
-    results, if the caller has them already. A reply without leased messages is returned unchanged.
+    `request` and `reply` are the bodies of the frames. `done` is (decoded commands, their results),
+    if the caller has them already.
     """
     operation = request[_OPERATION_AT]
-    if operation in _LEASES and request[_COUNT_FROM:REQUEST_HEAD_BYTES] == _ONE:
-        return keep_single(reply, operation != _LEASE)
-    if reply[_FORM_AT] != FORM_RESULTS:
+    if operation in _LEASE_OPERATIONS and request[_COUNT_AT:REQUEST_HEAD_BYTES] == _ONE_COMMAND:
+        return keep_single(reply, operation != _LEASE)  # all others have a LEASE_WITH's result
+    if reply[_FORM_AT] != FORM_RESULTS:  # the reply has no results to shorten
         return reply
     if done:
         commands, results = done
@@ -79,7 +83,8 @@ def keep(request: bytes, reply: bytes, done: Done | None = None) -> bytes:
     if kept == results:
         return reply
     encoded = _encode(reply, kept)
-    return b"".join((encoded[:_FORM_AT], _KEPT, encoded[_RESULTS_AT:]))
+    # Replace the form byte by KEPT.
+    return b"".join((encoded[:_FORM_AT], _KEPT_FORM, encoded[_RESULTS_AT:]))
 
 
 def keep_single(reply: bytes, is_with: bool) -> bytes:
@@ -91,10 +96,11 @@ def keep_single(reply: bytes, is_with: bool) -> bytes:
         return reply
     if is_with:
         status = LEASED_WITH
-        count, delivery = _unpack_first_with(reply, _STATUS_AT + 1)
+        count, delivery = _unpack_lease_with(reply, _STATUS_AT + 1)
     else:
         status = LEASED
-        count, delivery = _unpack_first(reply, _STATUS_AT + 1)
+        count, delivery = _unpack_lease(reply, _STATUS_AT + 1)
+    # Keep the head. The rest is the form, and one result: its length, status and reference.
     return reply[:_FORM_AT] + _pack_single(KEPT, 1 + _REFERENCE.size, status, delivery, count)
 
 
@@ -105,14 +111,14 @@ def _shortened(commands: list[bytes], results: list[Result]) -> list[Result]:
         if command and status == _OK:
             operation = command[0]
             if operation == _LEASE:
-                count, delivery = _unpack_first(payload)
+                count, delivery = _unpack_lease(payload)
                 status = LEASED
                 payload = _REFERENCE.pack(delivery, count)
-            elif operation in _LEASES:
-                count, delivery = _unpack_first_with(payload)
+            elif operation in _LEASE_OPERATIONS:
+                count, delivery = _unpack_lease_with(payload)
                 status = LEASED_WITH
                 payload = _REFERENCE.pack(delivery, count)
-            elif operation in LISTS:
+            elif operation in LISTS:  # a transaction
                 inner_results = decode_execute_result(payload)
                 _, inner_commands = decode_list(command)
                 inner_kept = _shortened(inner_commands, inner_results)
@@ -125,7 +131,7 @@ def _shortened(commands: list[bytes], results: list[Result]) -> list[Result]:
 
 def is_kept(reply: bytes) -> bool:
     """Return whether a stored reply has the short form, and needs `sent_again` to be sent."""
-    return reply[_FORM_AT:_RESULTS_AT] == _KEPT
+    return reply[_FORM_AT:_RESULTS_AT] == _KEPT_FORM
 
 
 def sent_again(kept: bytes, leases: Leases, now_ms: int) -> bytes:
@@ -157,8 +163,8 @@ def _restored(results: list[Result], leases: Leases, now_ms: int) -> list[Result
 
 
 def _encode_leased(held: list[Lease], is_with: bool) -> bytes:
-    """Return the result of a LEASE, or if `is_with` of a LEASE_WITH, that has these leases. They
-    must all have been granted at the same time."""
+    """Encode the messages of these leases as the result of a LEASE, or with `is_with`, of a
+    LEASE_WITH. All leases must have been granted at the same time."""
     if not is_with:
         return encode_lease_result(
             [
@@ -180,7 +186,7 @@ def _encode_leased(held: list[Lease], is_with: bool) -> bytes:
                 lease.message.deliveries,
                 lease.message.sent_ms,
                 bytes(lease.message.body),
-                lease.message.row_end(),
+                lease.message.row_end(),  # the encoded attributes that follow the body
             )
             for lease in held
         ],
@@ -209,11 +215,14 @@ def references(kept: bytes) -> Iterator[tuple[int, int]]:
 
 
 def highest_delivery(kept: bytes, count_max: int) -> int:
-    """Return the highest delivery number, without its slot, in a kept reply from a snapshot. Raises
-    MalformedError if the reply is invalid, or a LEASE in it has more than `count_max` messages.
+    """Return the highest delivery number that a kept reply from a snapshot refers to.
+
+    Raises MalformedError if the reply is invalid, or a lease in it has more than `count_max`
+    messages.
     """
     highest = 0
     for delivery, count in references(kept):
+        # In a sharded store, the high bits identify the queue's slot. Only the counter matters.
         first_number = delivery & COUNTER_MASK
         if first_number == 0 or not 1 <= count <= count_max:
             raise MalformedError(
@@ -230,6 +239,7 @@ def highest_delivery(kept: bytes, count_max: int) -> int:
 
 def _results_of(reply: bytes) -> list[Result]:
     """Decode the (status, payload) pairs of a reply."""
+    # The number of results is in the 4 bytes before the form.
     count = int.from_bytes(reply[_FORM_AT - 4 : _FORM_AT], "big")
     results, end = decode_results(reply, _RESULTS_AT, count)
     if end != len(reply):
@@ -239,5 +249,6 @@ def _results_of(reply: bytes) -> list[Result]:
 
 def _encode(reply: bytes, results: list[Result]) -> bytes:
     """Return a REPLY with these results, for the same request as `reply`."""
+    # A reply starts with the sequence number of its request's first command (8 bytes).
     first_sequence = int.from_bytes(reply[: _FORM_AT - 4], "big")
     return encode_reply_results(first_sequence, results)
