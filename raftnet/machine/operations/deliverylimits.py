@@ -1,14 +1,19 @@
 """Deliveries from queues with limits, groups or jobs, and from all queues while the throttle is on
 (protocol.md, Delivery limits).
 
-`permitted` says how many messages a queue may deliver now, for leases and plain dequeues alike. So
-such a queue can have both ready messages and *waiters*, consumers that wait for a message.
-`DeliveryLimits.due` says when to serve them. `room` is the number of bytes that a result may still
-take.
+A queue's settings can pause it, or limit its leases or its rate. The *throttle* limits leases while
+memory is short. `permitted` says how many messages a queue may deliver now, for leases and plain
+dequeues alike. So such a queue can have both ready messages and *waiters*, consumers that wait for
+a message. `DeliveryLimits.due` is an index of the queues by the time at which they can serve a
+waiter. `room` is the number of bytes that a result may still take.
 
-Each delivery under a rate limit uses up one interval of time. The state of the rate is
-`Queue.free_ns`, the time at which the intervals of all deliveries so far have ended. A delivery may
-be up to 100 ms early, so that a late wake-up loses nothing. Idle time earns no credit.
+Each delivery under a rate limit uses up one *interval*: at 10 messages a second, 100 ms.
+`Queue.free_ns` is the time at which the intervals of all deliveries so far have ended, so the next
+delivery is due then. A delivery may be up to 100 ms early (`_EARLY_NS`), so that a late wake-up
+loses nothing. Idle time earns no credit.
+
+During a transaction, `executor.journal` collects the calls that undo each change; otherwise it is
+None.
 """
 
 from typing import TYPE_CHECKING, Any
@@ -25,9 +30,9 @@ from raftnet.wire.queueresults import Bound
 if TYPE_CHECKING:
     from raftnet.machine.executor import Executor
 
-_MS_NS = 1_000_000
-_DAY_NS = 86_400_000 * _MS_NS
-_EARLY_NS = 100 * _MS_NS
+_NS_PER_MS = 1_000_000
+_DAY_NS = 86_400_000 * _NS_PER_MS
+_EARLY_NS = 100 * _NS_PER_MS
 
 
 def _by_settings(queue: Queue, now_ms: int) -> int:
@@ -41,18 +46,24 @@ def _by_settings(queue: Queue, now_ms: int) -> int:
     if settings.leased_max:
         allowed = settings.leased_max - len(queue.leased or ())
     if settings.rate_per_day:
-        now_ns = now_ms * _MS_NS
+        now_ns = now_ms * _NS_PER_MS
+        # Count the intervals that can start between the next free time and the latest time that may
+        # be served early. If the free time is later than that, the count is 0 or less.
         spare_ns = now_ns + _EARLY_NS - max(queue.free_ns, now_ns)
         allowed = min(allowed, spare_ns // _interval_ns(settings.rate_per_day) + 1)
     return max(0, allowed)
 
 
 def first_wake(queue: Queue) -> tuple[int, int] | None:
-    """Return (time in ms, 0) if nothing but time keeps the queue from serving a waiter, or else
-    None. The pair is the queue's deadline in `DeliveryLimits.due`."""
+    """Return when the queue's rate lets it serve its next waiter, as (time in ms, 0).
+
+    Returns None if the queue has no waiter or no ready message, or if another setting stops it. The
+    0 is the tie-breaker that the index `DeliveryLimits.due` expects.
+    """
     if queue.waiters is None or not queue.ready() or is_leased_out(queue) or is_paused(queue):
         return None
-    wake_ms = -((_EARLY_NS - queue.free_ns) // _MS_NS)  # free_ns - _EARLY_NS, rounded up to a ms
+    # This is `free_ns - _EARLY_NS`, rounded up to whole milliseconds.
+    wake_ms = -((_EARLY_NS - queue.free_ns) // _NS_PER_MS)
     return max(0, wake_ms), 0
 
 
@@ -114,13 +125,13 @@ class DeliveryLimits:
         tells_sent: bool,
         options: int = 0,
     ) -> tuple[Result, int, int]:
-        """Dequeue or, with `lease_ms`, lease up to `count` messages of a queue that has a ready
-        one.
+        """Deliver up to `count` messages within the limits, from a queue that has a ready one.
 
-        `tells_sent` asks for the result of a LEASE_WITH, which includes the enqueue times.
-        `options` are those of a RECEIVE. Returns (result, remaining room, work). The work is the
-        number of delivered messages, plus the work for those that a RECEIVE skipped or made dead
-        letters.
+        With `lease_ms` 0 they are dequeued, and otherwise leased. `tells_sent` asks for a result
+        that includes the enqueue times. `options` are the flags of a RECEIVE command, or 0.
+
+        Returns (result, remaining room, work). The work is the number of delivered messages, plus
+        extra work if a RECEIVE skipped messages or made dead letters.
         """
         executor = self._executor
         extra_work = 0
@@ -128,7 +139,7 @@ class DeliveryLimits:
         if not count:
             return (EMPTY, b""), room, 0
         if lease_ms:
-            first_delivery = executor.leases.next_delivery
+            first_delivery = executor.leases.next_delivery  # this counter rises with each lease
             if options:
                 result, room, extra_work = executor.receives.lease(
                     name, queue, room, (count, lease_ms, consumer, options)
@@ -139,30 +150,35 @@ class DeliveryLimits:
                 )
             delivered = executor.leases.next_delivery - first_delivery
             if delivered and executor.throttle.is_on:
-                executor.throttle.add(name, -delivered)
+                executor.throttle.add(name, -delivered)  # each lease costs the queue a credit
         else:
             result, room, delivered = self._dequeue(name, queue, count, room)
         if delivered and queue.settings is not None and queue.settings.rate_per_day:
-            start_ns = max(queue.free_ns, executor.now_ms * _MS_NS)
+            start_ns = max(queue.free_ns, executor.now_ms * _NS_PER_MS)
             used_ns = delivered * _interval_ns(queue.settings.rate_per_day)
             self._set_free_ns(queue, start_ns + used_ns)
         return result, room, delivered + extra_work
 
     def change_rate(self, queue: Queue, old_per_day: int, new_per_day: int) -> None:
-        """Adapt the queue to a new rate, so that the next delivery is due one new interval after
-        the last. A queue without a rate does not record its deliveries, so it starts from 0."""
+        """Adapt `queue.free_ns` to a new rate, so that the next delivery is due one new interval
+        after the last one.
+
+        It is reset to 0 instead if the old or the new rate is unlimited, and always in state
+        versions before STEADY_SINCE.
+        """
         free_ns = 0
         if queue.free_ns and new_per_day and self._executor.state_version >= STEADY_SINCE:
             free_ns = max(0, queue.free_ns - _interval_ns(old_per_day) + _interval_ns(new_per_day))
         self._set_free_ns(queue, free_ns)
 
     def refund(self, name: bytes, taken_ms: int) -> None:
-        """Give the interval of the delivery at `taken_ms` back to the queue's rate, unless a later
-        delivery has already been spaced after it."""
+        """Give back the interval that the delivery at `taken_ms` used, because its message was
+        released. Nothing is given back if later deliveries have used the following intervals."""
         queue = self._executor.queues.by_name[name]
         if queue.settings is not None and queue.settings.rate_per_day:
             free_ns = queue.free_ns - _interval_ns(queue.settings.rate_per_day)
-            if 0 <= free_ns <= taken_ms * _MS_NS + _EARLY_NS:
+            # `free_ns` is now the start of the last interval. Check that it can be this delivery's.
+            if 0 <= free_ns <= taken_ms * _NS_PER_MS + _EARLY_NS:
                 self._set_free_ns(queue, free_ns)
 
     def _set_free_ns(self, queue: Queue, free_ns: int) -> None:
@@ -174,7 +190,8 @@ class DeliveryLimits:
     def _dequeue(self, name: bytes, queue: Queue, count: int, room: int) -> tuple[Result, int, int]:
         """Dequeue up to `count` messages, and return (result, remaining room, number dequeued).
 
-        The messages are taken one at a time, because each may let the next of its group in.
+        The messages are taken one at a time, because removing one may make the next message of its
+        group ready.
         """
         executor = self._executor
         dequeued: list[tuple[int, bytes]] = []
@@ -185,29 +202,32 @@ class DeliveryLimits:
             if executor.journal is not None:
                 executor.journal.append((queue.put_back, taken))
             place, message, _ = taken[0]
-            if not isinstance(message, Message):  # a plain body, whose place is its id
+            if not isinstance(message, Message):  # only a body is stored, and `place` is its id
                 dequeued.append((place, bytes(message)))
                 continue
             dequeued.append((message.id, bytes(message.body)))
-            if message.tags:
+            if message.tags:  # it is in a group, or is a job
                 executor.groups_and_jobs.leave(name, queue, message)
         if not dequeued:
             return (REPLY_FULL, b""), room, 0
         count_events(executor, queue, DONE, len(dequeued))
-        executor.touched(name)
-        executor.may_be_due = True
+        executor.touched(name)  # the queue has changed
+        executor.may_be_due = True  # a job's key or a deadline may have changed
         queue.used_ms = executor.now_ms
         return (OK, commands.encode_messages(dequeued)), room, len(dequeued)
 
     def serve(self, name: bytes, queue: Queue) -> None:
-        """Serve the queue's waiters in order. One ack can free a whole group for them, so the work
-        of an entry is bounded, and later entries serve the rest."""
+        """Deliver messages to the queue's waiters in order, as far as the limits allow.
+
+        One acknowledgement can make a whole group of messages available. So each log entry has a
+        budget of work, and later entries serve the remaining waiters.
+        """
         executor = self._executor
         while queue.waiters is not None and queue.ready():
             wait = queue.first_waiter()
             if not self.permitted(name, queue, bool(wait.lease_ms)) or not self._may_serve():
                 break
-            room = executor.take_waiter(queue, wait)
+            room = executor.take_waiter(queue, wait)  # removes the waiter
             result, _, work = self.take(
                 name,
                 queue,
@@ -218,13 +238,14 @@ class DeliveryLimits:
                 wait.tells_sent,
                 wait.options,
             )
+            # The machine sends the replies to the waits in `ended`.
             executor.ended.append((wait, *executor.explained(result)))
             self._serve_budget -= work or 1  # a refusal is work too
         self.note(name, queue)
 
     def _may_serve(self) -> bool:
-        """Return whether the current entry may serve another waiter. Each entry gets a new
-        budget."""
+        """Return whether the log entry that is being applied has budget left to serve another
+        waiter. The first call during an entry resets the budget."""
         executor = self._executor
         if self._budget_index != executor.index:
             self._budget_index = executor.index
@@ -232,7 +253,7 @@ class DeliveryLimits:
         return self._serve_budget > 0
 
     def note(self, name: bytes, queue: Queue) -> None:
-        """Record when the queue can serve its next waiter, if that is known."""
+        """Add the queue to the index `due`, if only time keeps it from serving a waiter."""
         wake = first_wake(queue)
         if wake is not None:
             self.due.note(name, *wake)

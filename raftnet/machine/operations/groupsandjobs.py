@@ -2,12 +2,16 @@
 protocol.md, Results).
 
 These two attributes are a message's *tags*. A message with a keep time is a *job*: its outcome is
-stored under a key for that long. A limited number of a group's messages are *inside* the group,
-where they can be delivered. The others are *behind*, and wait for their turn.
+stored under a key for that long. A limited number of a group's messages, by default one, are
+*inside* the group: ready, leased or waiting for a retry. The others are *behind*: they wait for
+their turn, and are *let in* when a message leaves.
 
 Every path into a queue calls `enter` for a message with tags, and every path out of it calls
-`leave`. They keep the groups in order and write the keys of jobs, in the same entry and with the
-same journal as the change itself. A dead letter keeps its tags, but joins no group and is no job.
+`leave`. They keep the groups in order and write the keys of jobs, as part of the same change. A
+dead letter keeps its tags, but joins no group and is no job.
+
+During a transaction, `executor.journal` collects the calls that undo each change; otherwise it is
+None.
 """
 
 from typing import TYPE_CHECKING
@@ -50,7 +54,10 @@ class GroupsAndJobs:
         return b""
 
     def enter(self, name: bytes, queue: Queue, message: Message, due_ms: int = 0) -> None:
-        """Add a new or redriven message. With `due_ms` it is delayed, and joins its group then."""
+        """Add a new or redriven message to the queue, and create its key if it is a job.
+
+        With `due_ms`, the message is delayed until that time, and joins its group only then.
+        """
         executor = self._executor
         queue.has_tags = True
         if message.keep_ms:  # a job, whose key does not expire while it is pending
@@ -63,7 +70,8 @@ class GroupsAndJobs:
             self.join(name, queue, message)
 
     def join(self, name: bytes, queue: Queue, message: Message) -> None:
-        """Make a message ready, or put it behind the others of its group."""
+        """Make a message ready. If its group is full, or has messages that are already waiting, put
+        it behind them instead."""
         group = message.group
         if group:
             if queue.groups is None:
@@ -79,15 +87,19 @@ class GroupsAndJobs:
         self._executor.deliveries.put(name, queue, message)
 
     def take_in(self, queue: Queue, message: Message) -> None:
-        """Move a waiting message inside its group even beyond the limit, for a RECEIVE with
-        BATCH."""
+        """Move a message from behind to inside its group, even if the group is full. A RECEIVE with
+        the option BATCH does this to lease several messages of one group together."""
         assert queue.groups is not None
         self.remove_behind(queue, message)
         self._count(queue.groups, message.group, 1)
 
     def rejoin(self, name: bytes, queue: Queue, message: Message) -> None:
-        """Put a message that returns from a batch behind in its group, at its old turn. When the
-        last message of the batch has returned, the group's first message is let in."""
+        """Return a message to its group after it was leased in a batch, together with others of the
+        group, and was not completed.
+
+        It goes behind, at its old position, and so leaves the inside of the group. When the last
+        message of the batch has left, the group's first message is let in.
+        """
         self._put_behind(name, queue, message)
         self._let_in(name, queue, message.group)
 
@@ -95,6 +107,7 @@ class GroupsAndJobs:
         """Make a message wait for its turn in its group. It can still expire there."""
         executor = self._executor
         queue.put_behind(message)
+        # Make sure that the executor checks this queue when the message expires.
         if message.expires_ms:
             executor.deliveries.expiries.note(name, message.expires_ms, message.place)
         if executor.journal is not None:
@@ -145,8 +158,8 @@ class GroupsAndJobs:
     ) -> None:
         """Call `leave` with the state FAILED, for a message that no consumer completed.
 
-        The text of the failure is `reason`, which is not in the message's history yet. Without one,
-        it is the newest text in the history, or else `word`, such as PURGED.
+        The stored text is the first of these that is not empty: `reason`, the newest text in the
+        message's history, and `word`, a default such as b"purged".
         """
         text = reason
         if not text:
@@ -168,9 +181,8 @@ class GroupsAndJobs:
         deliveries = self._executor.deliveries
         groups = queue.groups
         assert groups is not None
-        still_inside = (
-            groups.inside[group] - 1
-        )  # the count still includes the message that has left
+        # The stored count still includes the message that has left.
+        still_inside = groups.inside[group] - 1
         admitted = 0
         limit = _limit_of(queue)
         while admitted < _LET_IN_MAX and still_inside + admitted < limit:
@@ -179,6 +191,7 @@ class GroupsAndJobs:
                 break
             if self._executor.journal is not None:
                 self._executor.journal.append((queue.put_behind, message))
+            # Make the message ready, with a new place after all others.
             deliveries.put(name, queue, message.at(deliveries.place(), message.ready_ms))
             admitted += 1
         if admitted != 1:  # one out and one in leaves the count as it is
@@ -192,5 +205,5 @@ class GroupsAndJobs:
 
 
 def _limit_of(queue: Queue) -> int:
-    """Return how many messages of one group may be inside."""
+    """Return how many messages of one group may be inside. The setting 0 means no limit."""
     return (queue.settings or DEFAULTS).group_limit or U64_MAX

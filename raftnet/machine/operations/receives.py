@@ -1,13 +1,20 @@
-"""RECEIVE and SETTLE (protocol.md, Leases with options). The rules are those of queueoperations.py.
+"""RECEIVE and SETTLE (protocol.md, Leases with options).
 
-A RECEIVE is a lease with options. With LATE, its receipt stays valid after the lease has expired,
-while the message stays ready. With BATCH, several consecutive messages of one group can be
-leased together.
+A RECEIVE is a lease with options, and a SETTLE ends or extends such leases. A *receipt* is a
+message's id and the number of its delivery. The options last for one delivery:
 
-The options last for one delivery, and two fields of its message record them. LATE sets `receipt`,
-which stays if the lease expires. BATCH sets `turn`, with which the message returns to its group. A
-message is *spent* if it has reached its queue's delivery limit; a RECEIVE with LATE then *buries*
-it, that is, makes it a dead letter.
+With LATE, the receipt stays valid after the lease has expired, while the message stays ready.
+`Message.receipt` records the delivery number for that. A message is *spent* if it has reached its
+queue's delivery limit; a RECEIVE with LATE then *buries* it, that is, makes it a dead letter.
+
+A message group normally delivers one message at a time. That message is *inside* the group, and the
+others wait *behind* it, ordered by their *rank*. With BATCH, several consecutive messages of one
+group can be leased together. `Message.turn` records the rank with which each returns to its group.
+
+A `_prepare` method checks a command. It returns (OK, (function, name, argument)), with which the
+executor then calls `function(name, argument)`, or else (status, text) to refuse the command. `room`
+is the number of bytes left in the reply. During a transaction, `executor.journal` collects the
+calls that undo each change; otherwise it is None.
 """
 
 from collections.abc import Iterator
@@ -71,9 +78,11 @@ class Receives:
         queue = executor.queues.by_name.get(name)
         if queue is None or not queue.ready():
             return EMPTY, b""
-        if not executor.moves:
+        if not executor.moves:  # the request has used up its budget of messages to handle
             return REPLY_FULL, b""
-        if executor.withheld:  # leased messages are not stored in the reply, so may use all room
+        # Part of the room may be withheld, because sessions have little space left to store
+        # replies. They do not store leased messages, so start again with all of the room.
+        if executor.withheld:
             return executor.with_all_room(self._receive, name, asked)
         count, lease_ms, consumer, options = asked
         result, executor.room, work = executor.limits.take(
@@ -83,7 +92,7 @@ class Receives:
             executor.room,
             lease_ms,
             consumer,
-            tells_sent=True,
+            tells_sent=True,  # the result includes the enqueue times
             options=options,
         )
         executor.moves = max(0, executor.moves - work)
@@ -102,17 +111,17 @@ class Receives:
             return (LIMIT, b"leases_max"), room, 0
         queue.used_ms = executor.now_ms
         work = 0
-        is_full = False
+        is_reply_full = False
         picked: list[tuple[Message, Message]] = []  # each message before and after its delivery
         delivery = executor.leases.next_delivery
-        if executor.shards.number:
-            delivery += first_delivery(name)  # a shard's delivery numbers include the slot
+        if executor.shards.number:  # in a sharded store, the high bits identify the queue's slot
+            delivery += first_delivery(name)
 
-        # Repeat if a pass only buried messages, because each may let the next of its group in.
+        # Repeat if a pass only buried messages: that may have made others of their groups ready.
         while True:
             spent = []
             for message, turn in self._candidates(name, queue, options):
-                if turn is None:
+                if turn is None:  # skip it: another batch of its group is still leased
                     work += 1
                 elif options & LATE and self._is_spent(name, queue, message):
                     spent.append(message)
@@ -123,8 +132,8 @@ class Receives:
                         late_receipt = delivery + len(picked)
                     delivered = message.delivered(late_receipt, turn)
                     size = len(message.body) + len(delivered.row_end()) + TOLD_OVERHEAD_BYTES
-                    is_full = size > room
-                    if is_full:
+                    is_reply_full = size > room
+                    if is_reply_full:
                         break
                     room -= size
                     picked.append((message, delivered))
@@ -133,10 +142,10 @@ class Receives:
             self._take_out(queue, [*spent, *(message for message, _ in picked)])
             for message in spent:
                 executor.deliveries.bury_spent(name, queue, message)
-            if picked or is_full or not spent or work >= config.page_work_max:
+            if picked or is_reply_full or not spent or work >= config.page_work_max:
                 break
         if not picked:
-            if is_full:
+            if is_reply_full:
                 return (REPLY_FULL, b""), room, work
             return (EMPTY, b""), room, work
 
@@ -165,9 +174,9 @@ class Receives:
         """Yield (message, turn) for the messages that a RECEIVE may lease, in the order of
         delivery.
 
-        `turn` is the position to which a message of a batch returns in its group. It is 0 for a
-        message that is not part of a batch, and None for one that must be skipped because an
-        earlier batch holds its group.
+        `turn` is the rank with which a message of a batch returns to its group. It is 0 for a
+        message that is not part of a batch, and None for one that must be skipped because another
+        batch of its group is still leased.
         """
         held_groups = self._executor.leases.held_groups
         is_serial = (queue.settings or defaults_of(name)).group_limit == 1
@@ -178,13 +187,15 @@ class Receives:
                 yield message, 0
             elif (name, group) in held_groups:
                 yield message, None
-            elif message.origin:  # a dead letter is in no group, so its turn only marks the lease
+            elif message.origin:
+                # A dead letter does not return to a group. Its turn only marks it as in a batch.
                 yield message, message.place
             elif not is_serial or groups is None or groups.inside[group] > 1:
-                yield message, 0
+                yield message, 0  # a batch needs a group with only this message inside
             else:
-                # This message starts a batch. It got its place when it was let in, so that place is
-                # later than those of the messages behind it. Its turn must come before theirs.
+                # This message starts a batch, and needs a turn before those of the messages behind
+                # it. Its own place in the queue would be too late, because it got that place only
+                # when it became ready.
                 next_in_group = groups.first_behind(group)
                 if next_in_group is None:
                     turn = message.place
@@ -216,7 +227,7 @@ class Receives:
         for message in messages:
             if queue.is_behind(message):
                 executor.groups_and_jobs.take_in(queue, message)
-            elif queue.indexed(message.id) is None:
+            elif queue.indexed(message.id) is None:  # it is stored as only its id and body
                 plain_ids.append(message.id)
             else:
                 queue.remove(message)
@@ -260,9 +271,10 @@ class Receives:
         """
         executor = self._executor
         deliveries = executor.deliveries
-        entry = queue.indexed(message_id)
+        entry = queue.indexed(message_id)  # a Lease if it is leased, a Message if it is ready
         if isinstance(entry, Message) and delivery and entry.receipt == delivery:
-            # The lease has ended, but its LATE receipt is still valid.
+            # The lease has ended, but its LATE receipt is still valid. Restore the lease. An
+            # extension is refused if the queue or the cluster already has all the leases it may.
             if settle.lease_ms == 0:  # the message is back in the queue already
                 return Outcome.DONE
             if settle.lease_ms and (
@@ -273,7 +285,7 @@ class Receives:
             lease = self._resume(settle.queue, queue, entry)
         elif isinstance(entry, Lease) and entry.delivery == delivery:
             lease = entry
-            # Only a LATE receipt outlasts its lease, and not that of a message in a batch.
+            # Past its deadline, the lease counts only with a LATE receipt, and not in a batch.
             has_expired = lease.deadline_ms <= executor.now_ms
             if has_expired and (not lease.message.receipt or lease.message.turn):
                 return Outcome.STALE
@@ -294,8 +306,9 @@ class Receives:
         return Outcome.DONE
 
     def _resume(self, name: bytes, queue: Queue, message: Message) -> Lease:
-        """Restore the last lease of a ready message, and return it. The event that recorded the end
-        of that lease is removed from the history."""
+        """Restore the last lease of a message that is ready again, because its LATE receipt is
+        used. Returns the lease. The event that recorded the end of that lease is removed from the
+        history."""
         self._take_out(queue, [message])
         *earlier_events, lease_end = message.history
         resumed = Message(
@@ -316,7 +329,7 @@ class Receives:
             message.receipt,
             resumed,
             name,
-            self._executor.now_ms,
+            self._executor.now_ms,  # the deadline; the caller ends or extends the lease at once
             lease_end.taken_ms,
             lease_end.consumer,
         )

@@ -5,8 +5,14 @@ failure. So while the throttle is on, a leased message costs its queue one credi
 that expires into a dead letter. An acknowledgement returns the credit. A queue whose jobs succeed
 therefore keeps its pace, and one whose jobs fail stops until the leader's next THROTTLE.
 
-The leader decides how many credits there are (node/capacity/allowances.py). Whatever lets a stopped
-queue continue must note it again in the executor's DueQueues, as loading a snapshot does.
+The leader decides how many credits there are (node/capacity/allowances.py), and sends an
+*allowance*: a pool of `spare` credits, and the number of `queues` that may draw from it. A queue
+*draws* its share when it is first used: a quarter of the pool, but at least `few` credits. An
+allowance with `few` 0 turns the throttle off.
+
+The executor has timers for the queues with expiring messages or waiting consumers, and drops the
+timer of a queue that has no credits. So code that gives a queue credits again must call
+`note_first`, which sets the timer again.
 """
 
 from typing import TYPE_CHECKING
@@ -21,7 +27,9 @@ _SHARE_DIVISOR = 4  # a queue draws a quarter of the spare credits when it is fi
 
 
 class Throttle:
-    """The credits of all queues of an executor."""
+    """The credits of all queues of an executor. `left` is the part of the allowance that no queue
+    has drawn yet, and `credits` has the balance of each queue that was used since the last
+    THROTTLE."""
 
     __slots__ = ("_executor", "credits", "is_on", "left")
 
@@ -40,9 +48,9 @@ class Throttle:
         self.credits = {}
         if not was_on:
             return
-        # The old allowance may have stopped some queues, so note their deadlines again.
+        # The old allowance may have stopped some queues, so set their timers again.
         for name, queue in executor.queues.by_name.items():
-            if not queue.ordinary or queue.expiries:
+            if not queue.ordinary or queue.expiries:  # an ordinary queue has no waiting consumers
                 executor.deliveries.expiries.note_first(name)
                 executor.limits.due.note_first(name)
 
@@ -60,12 +68,12 @@ class Throttle:
         executor = self._executor
         left = self.left
         credit = self.credit(name)
-        if executor.journal is not None:
+        if executor.journal is not None:  # in a transaction
             executor.journal.append((self._undo, name, self.credits.get(name), left))
         if name not in self.credits and left.queues:  # the queue draws its share
             self.left = left._replace(spare=max(0, left.spare - credit), queues=left.queues - 1)
         self.credits[name] = credit + change
-        if not credit:  # the queue's expiries may have been stopped
+        if not credit:  # the queue had no credits, so its expiry timer may have been dropped
             executor.deliveries.expiries.note_first(name)
 
     def _undo(self, name: bytes, credit: int | None, left: Allowance) -> None:
@@ -77,21 +85,25 @@ class Throttle:
             self.credits[name] = credit
 
     def stops_expiry(self, name: bytes, queue: Queue) -> bool:
-        """Return whether expired messages must wait, because their queue cannot pay for them."""
-        return self.is_on and _buries_expired(queue) and not self.credit(name)
+        """Return whether the queue's expired messages must stay in it for now: they would become
+        dead letters, and the queue has no credit for that."""
+        return self.is_on and _expires_to_dead_letters(queue) and not self.credit(name)
 
     def stops_waiters(self, name: bytes, queue: Queue) -> bool:
-        """Return whether the queue's first waiter may get no message."""
+        """Return whether the throttle keeps the queue from serving its first waiting consumer."""
         if not self.is_on:
             return False
         is_lease = queue.first_waiter().lease_ms > 0
         return not self.permitted(name, queue, 1, is_lease)
 
     def permitted(self, name: bytes, queue: Queue, count: int, is_lease: bool) -> int:
-        """Return how many of `count` messages the queue may deliver. It delivers none while expired
-        messages wait to become dead letters, because those could be next."""
+        """Return how many of `count` messages the queue may deliver. Only leases need credits.
+
+        The queue delivers nothing while expired messages are waiting to become dead letters,
+        because it might deliver one of those.
+        """
         if (
-            _buries_expired(queue)
+            _expires_to_dead_letters(queue)
             and queue.expiries
             and (queue.expiries.due_ms() <= self._executor.now_ms)
         ):
@@ -101,6 +113,6 @@ class Throttle:
         return count
 
 
-def _buries_expired(queue: Queue) -> bool:
+def _expires_to_dead_letters(queue: Queue) -> bool:
     """Return whether the queue turns expired messages into dead letters."""
     return queue.settings is not None and queue.settings.buries_expired
