@@ -39,9 +39,11 @@ class InternalCommands:
 
     @handles(Operation.TICK)
     def _tick(self, command: bytes) -> int:
+        """Enqueue the message of a schedule that is due, and plan its next tick."""
         return self._executor.schedules.tick(schedules.decode_tick(command))
 
     @handles(Operation.THROTTLE)
     def _throttle(self, command: bytes) -> int:
+        """Set the limits that slow deliveries down while memory is short, or turn them off."""
         self._executor.throttle.set(throttle.decode_throttle(command))
         return OK

@@ -1,8 +1,18 @@
 """LIST_MESSAGES and WAITERS, which only read (protocol.md, Listing messages).
 
-A page examines a bounded number of messages, whether or not they match, and says where the next
-page continues. The state WAITING is that of a delayed message that was released; it is reported
-only if the query asks for it. The other rules are those of queueoperations.py.
+A page examines a bounded number of messages, whether or not they match, and returns the *position*
+after which the next page continues. States are bits, and a query selects them with a mask. A
+message is BEHIND while it waits for its turn in its group. It is WAITING if a consumer released it
+with a delay; unless the query asks for that state, it is reported as RETRYING.
+
+A *plain* message is stored as only its id and body. A message's *place* is the number that orders
+it in its queue. A `Found` is one message to examine: (state, place, priority, Message or plain
+body, detail). The detail is the due time if it is delayed, the Lease if it is leased, and otherwise
+0.
+
+A `_prepare` method checks a command. It returns (OK, (function, name, argument)), with which the
+executor then calls `function(name, argument)`, or else (status, text) to refuse the command.
+`executor.room` is the number of bytes left in the reply.
 """
 
 from collections.abc import Iterable, Iterator
@@ -43,8 +53,6 @@ _REASON_WORDS: dict[int, bytes] = {
     Reason.OVERFLOW: b"overflow",
 }
 
-# A message to examine: its state, place and priority, the Message (or only the body, if it is
-# plain), and its due time if it is delayed, its Lease if it is leased, or else 0.
 Found = tuple[int, int, int, Body | Message, int | Lease]
 
 
@@ -60,7 +68,7 @@ class MessageListing:
     def _prepare_list(self, command: bytes) -> Prepared:
         query = listings.decode_list_messages(command)
         if _asks_for_waiting(query) and self._executor.state_version < listings.WAITING_SINCE:
-            return MALFORMED, b""  # as on older nodes
+            return MALFORMED, b""  # older nodes do not know this state, and all must reply alike
         return self._check_limit(query.limit, (self._list, query.queue, query))
 
     @handles(Operation.WAITERS)
@@ -74,7 +82,7 @@ class MessageListing:
             return LIMIT, b"limit: 1 to shown_count_max"
         return OK, action
 
-    def _begin(self, name: bytes) -> Queue | None:
+    def _begin_listing(self, name: bytes) -> Queue | None:
         """Use up one of the listings that a request may make, and return the queue to list.
 
         Returns None if the request has no listing left, and an empty queue if the name is unknown.
@@ -83,7 +91,7 @@ class MessageListing:
         if not executor.listings:
             return None
         executor.listings -= 1
-        return executor.queues.by_name.get(name) or executor.queues.forgotten
+        return executor.queues.by_name.get(name) or executor.queues.forgotten  # always empty
 
     def _finish(self, payload: bytes) -> Result:
         """Return the payload as the result, or a refusal if it does not fit into the reply."""
@@ -94,7 +102,7 @@ class MessageListing:
 
     def _waiters(self, name: bytes, limit: int) -> Result:
         """Perform a WAITERS: return the number of waiting consumers, and the first `limit`."""
-        queue = self._begin(name)
+        queue = self._begin_listing(name)
         if queue is None:
             return REPLY_FULL, b""
         total = 0
@@ -111,7 +119,7 @@ class MessageListing:
         The page ends when it reaches the query's limit, the limit on work, or the size of the
         reply.
         """
-        queue = self._begin(name)
+        queue = self._begin_listing(name)
         if queue is None:
             return REPLY_FULL, b""
         executor = self._executor
@@ -122,7 +130,7 @@ class MessageListing:
         text = query.find.lower()
         waiting_count = None
         if _asks_for_waiting(query):
-            waiting_count = queue.released
+            waiting_count = queue.released  # the number of WAITING messages
             room -= _WAITING_COUNT_BYTES
 
         candidates: Iterable[Found]
@@ -140,9 +148,9 @@ class MessageListing:
             if last_examined is not None and (work_left <= 0 or len(rows) == limit):
                 continue_after = _position(last_examined)
                 break
-            message = found[3]
+            message = found[3]  # a Message, or a plain body
             if waiting_count and type(message) is Waiting:
-                found = (_WAITING, *found[1:])
+                found = (_WAITING, *found[1:])  # replace its state
             if isinstance(message, Message):
                 body, history = message.body, message.history
             else:
@@ -162,6 +170,7 @@ class MessageListing:
                     break
                 room -= len(row)
                 rows.append(row)
+            # The work is one for the message, and one for each KiB of its body and each event.
             work_left -= 1 + len(body) // _BYTES_PER_WORK + len(history)
             last_examined = found
         page = listings.encode_page(
@@ -171,7 +180,8 @@ class MessageListing:
 
 
 def _asks_for_waiting(query: Query) -> bool:
-    """Return whether the query selects the state WAITING, which ALL_STATES does not include."""
+    """Return whether the query wants WAITING reported as a state of its own. It says so with a bit
+    above those of ALL_STATES."""
     return query.states > listings.ALL_STATES
 
 
@@ -179,7 +189,7 @@ def counts_of(queue: Queue) -> Counts:
     """Return the number of the queue's messages in each state."""
     return Counts(
         queue.ready(),
-        len(queue.delayed or ()) - queue.retrying,
+        len(queue.delayed or ()) - queue.retrying,  # scheduled: delayed, and never delivered
         queue.retrying,
         len(queue.leased or ()),
         queue.behind(),
@@ -192,24 +202,28 @@ def counts_of(queue: Queue) -> Counts:
 def _by_id(queue: Queue, message_id: int) -> list[Found]:
     """Return a list of the one message with this id, or [] if the queue does not have it."""
     entry = queue.indexed(message_id)
-    if entry is None:
+    if entry is None:  # plain messages are not in the index
         return [
             (_READY, place, priority, body, 0)
             for place, body, priority in plainbyid.find(queue, [message_id])
         ]
     if isinstance(entry, Lease):
         return [(_LEASED, entry.message.place, entry.message.priority, entry.message, entry)]
-    if isinstance(entry, tuple):
+    if isinstance(entry, tuple):  # a delayed message
         return [_delayed(entry)]
+    # The rank is the place, unless the message has a position of its own within its group.
     if queue.is_behind(entry):
         return [(_BEHIND, entry.rank, entry.priority, entry, 0)]
     return [(_READY, entry.rank, entry.priority, entry, 0)]
 
 
 def _in_order(queue: Queue, leases: Leases, query: Query, most: int) -> Iterator[Found]:
-    """Yield the messages after the query's position: first the ready ones, then the delayed and the
-    leased ones, and last those behind in their groups. States that the query does not select are
-    skipped. The caller must take at most `most` ready messages."""
+    """Yield the messages after the query's position, in the order of a listing.
+
+    That order is ready, delayed, leased, behind, and the values of the states rise in the same
+    order. States that the query does not select are skipped. The caller must take at most `most`
+    ready messages.
+    """
     wanted = query.states
     # The last message of the previous page. Depending on its state, `number` is its priority, its
     # due time or its delivery.
@@ -218,6 +232,7 @@ def _in_order(queue: Queue, leases: Leases, query: Query, most: int) -> Iterator
         yield from _ready(queue, query.after, most)
     if wanted & (DELAYED | _WAITING) and last_state < _LEASED and queue.delayed:
         start: tuple[int | bytes, ...] = ()
+        # Delayed messages are sorted by (due time, place).
         if last_state & DELAYED:
             start = (number, place + 1)
         yield from map(_delayed, queue.delayed.after(start))
@@ -232,6 +247,7 @@ def _in_order(queue: Queue, leases: Leases, query: Query, most: int) -> Iterator
             yield _LEASED, message.place, message.priority, message, lease
     if wanted & _BEHIND and queue.groups:
         start = ()
+        # These messages are sorted by (group, rank), and `place` holds the rank.
         if last_state == _BEHIND:
             start = (group, place + 1)
         for _, rank, message in queue.groups.behind.after(start):
@@ -239,9 +255,12 @@ def _in_order(queue: Queue, leases: Leases, query: Query, most: int) -> Iterator
 
 
 def _ready(queue: Queue, after: Position, most: int) -> Iterator[Found]:
-    """Yield the ready messages after a position, in the order of delivery. Only the first `most`
-    are sure to be complete, because no more plain ones are read from each priority."""
-    levels = {0: queue, **(queue.levels or {})}
+    """Yield the ready messages after a position, in the order of delivery.
+
+    At most `most` plain messages are read from each priority, so the caller must not take more than
+    `most` messages.
+    """
+    levels = {0: queue, **(queue.levels or {})}  # by priority; the queue itself holds priority 0
     for priority in sorted(levels, reverse=True):
         first_place = 0
         if after.state:  # not the first page; `after.number` is a priority
@@ -250,13 +269,15 @@ def _ready(queue: Queue, after: Position, most: int) -> Iterator[Found]:
             if priority == after.number:
                 first_place = after.place + 1
         level = levels[priority]
+        # Merge the plain messages with the others, which are sorted (place, Message) pairs.
         special = level.special.after((first_place,)) if level.special else ()
         for place, message in merge(plainbyid.starting_at(level, first_place, most), special):
             yield _READY, place, priority, message, 0
 
 
 def _delayed(entry: tuple[int, int, Message]) -> Found:
-    """Convert an entry of `Queue.delayed`."""
+    """Convert an entry of `Queue.delayed` to a Found. A message that was delivered before is
+    RETRYING, and any other is SCHEDULED."""
     due_ms, place, message = entry
     if was_delivered(message):
         return _RETRYING, place, message.priority, message, due_ms
@@ -267,7 +288,8 @@ def _delayed(entry: tuple[int, int, Message]) -> Found:
 
 
 def _has_reason(history: tuple[Event, ...], text: bytes) -> bool:
-    """Return whether a failure reason contains the text, which is in lower case."""
+    """Return whether the reason of any event in the history contains `text`, which is in lower
+    case. For an event without a text, a standard phrase such as "lease expired" is searched."""
     return any(
         (event.text.lower() or _REASON_WORDS.get(event.reason, b"")).find(text) >= 0
         for event in history
@@ -291,6 +313,7 @@ def _encode_row(queue: Queue, found: Found, query: Query) -> bytes:
     """Encode one message of a page, with as much of its body and history as the query wants."""
     state, place, priority, message_or_body, due_or_lease = found
     message = queue.message_of((place, message_or_body, priority))
+    # `timing` is (lease deadline or due time, delivery number, start of the lease).
     if isinstance(due_or_lease, Lease):
         timing = (due_or_lease.deadline_ms, due_or_lease.delivery, due_or_lease.taken_ms)
         consumer = due_or_lease.consumer

@@ -1,7 +1,16 @@
-"""The commands that cancel and promote single messages (protocol.md, Single messages).
+"""The commands that cancel single messages, or *promote* them, that is, end or change their delay
+(protocol.md, Single messages).
 
-The rules are those of queueoperations.py. The ids are handled in the command's order, and an id
-that is given twice is handled once. In a transaction, each id must succeed.
+The ids are handled in the command's order, and an id that is given twice is handled once. In a
+transaction, each id must succeed.
+
+`queue.indexed(id)` returns a Lease for a leased message, (due time, place, Message) for a delayed
+one, and the Message for one that is ready or *behind*, waiting for its turn in its group. It
+returns None for a *plain* message, which is stored as only its id and body.
+
+A `_prepare` method checks a command. It returns (OK, (function, name, argument)), with which the
+executor then calls `function(name, argument)`, or else (status, text) to refuse the command. During
+a transaction, `executor.journal` collects the calls that undo each change; otherwise it is None.
 """
 
 from collections.abc import Callable
@@ -67,7 +76,8 @@ class MessageOperations:
     def _perform(self, name: bytes, arguments: tuple[Change, tuple[int, ...]]) -> Result:
         """Apply a change to the messages with these ids, and return one outcome for each id.
 
-        Each id counts against `executor.moves`, the number of messages that a request may move.
+        `executor.moves` is the number of messages that the request may still move. Each id counts
+        against it, and so does the search through a long queue.
         """
         executor = self._executor
         change, ids = arguments
@@ -82,7 +92,7 @@ class MessageOperations:
             outcome_by_id = change(name, queue, distinct_ids)
         outcomes = bytes(outcome_by_id.get(message_id, IdOutcome.UNKNOWN) for message_id in ids)
         status = OK
-        if executor.journal is not None and any(outcomes):  # an id failed in a transaction
+        if executor.journal is not None and any(outcomes):  # in a transaction; 0 means success
             status = WRONG_STATE
         return status, queueresults.encode_outcomes_result(outcomes)
 
@@ -95,7 +105,7 @@ class MessageOperations:
         plain = plainbyid.take_out(queue, _not_indexed(queue, ids))
         if plain:
             self._record_undo(plainbyid.put_back, queue, plain)
-        outcomes = {place: IdOutcome.DONE for place, _, _ in plain}
+        outcomes = {plain_id: IdOutcome.DONE for plain_id, _, _ in plain}
         for message_id in ids:
             entry = queue.indexed(message_id)
             if isinstance(entry, Lease):
@@ -112,29 +122,31 @@ class MessageOperations:
     def _remove(
         self, name: bytes, queue: Queue, entry: Message | tuple[int, int, Message], reason: bytes
     ) -> None:
-        """Remove a message that is not plain. `entry` is its entry in `Queue.by_id`: a tuple if it
-        is delayed, and the Message if it is ready or behind in its group."""
+        """Remove a message that is neither plain nor leased. `entry` is the result of
+        `queue.indexed`. If the message is a job, the job fails with this reason."""
         groups_and_jobs = self._executor.groups_and_jobs
         if isinstance(entry, tuple):
             due_ms, _, message = entry
             self._take_delayed(queue, due_ms, message)
-            is_inside = was_delivered(message)
+            occupies_group = was_delivered(message)  # a retry keeps its place in the group
         else:
             message = entry
-            is_inside = not queue.is_behind(entry)
-            if is_inside:
+            occupies_group = not queue.is_behind(entry)
+            if occupies_group:
                 queue.remove(message)
                 self._record_undo(queue.put, message.place, message, message.priority)
             else:
                 groups_and_jobs.remove_behind(queue, message)
-        if message.tags:
-            groups_and_jobs.leave(name, queue, message, jobs.FAILED, reason, is_inside)
+        if message.tags:  # it is in a group, or is a job
+            groups_and_jobs.leave(name, queue, message, jobs.FAILED, reason, occupies_group)
 
     def _promote(
         self, name: bytes, queue: Queue, ids: list[int], delay: NewDelay = NO_DELAY
     ) -> dict[int, IdOutcome]:
-        """Give the delayed messages among `ids` a new delay, by default none. Returns the outcome
-        by id, which for any other message is its state."""
+        """Give the delayed messages among `ids` a new delay; by default they become ready now.
+
+        Returns the outcome by id: DONE for a delayed message, and for any other its current state.
+        """
         plain_ids = plainbyid.present(queue, _not_indexed(queue, ids))
         outcomes = dict.fromkeys(plain_ids, IdOutcome.READY)
         for message_id in ids:
@@ -187,7 +199,7 @@ class MessageOperations:
 
     def _take_delayed(self, queue: Queue, due_ms: int, message: Message) -> None:
         """Remove a message from the queue's delayed messages."""
-        queue.undo_delay(due_ms, message)
+        queue.undo_delay(due_ms, message)  # the inverse of `queue.delay`
         self._record_undo(queue.delay, due_ms, message)
 
     def _record_undo(self, *undo: object) -> None:

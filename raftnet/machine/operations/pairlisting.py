@@ -22,21 +22,22 @@ def prepare_page(
     limit: int,
     encode_row: EncodeRow,
 ) -> Prepared:
-    """Check a listing command, and return the action that lists one page (see handlers.py).
+    """Check the limit of a listing command, and return the action that lists one page.
 
     The page has up to `limit` of the pairs that follow `after` and whose first name starts with
-    `prefix`.
+    `prefix`. `encode_row` returns a pair's row, or b"" to skip the pair. The result is a refusal,
+    or (OK, (function, name, argument)), with which the executor calls the function later.
     """
     if not 1 <= limit <= pages.ROWS_MAX:
         return LIMIT, b"limit: 1 to %d" % pages.ROWS_MAX
 
     def perform(*_: object) -> Result:
-        """List the page. It uses up one of the request's listings, and room in the reply."""
-        if not executor.listings:
+        """Return the page, or REPLY_FULL if it does not fit into the reply."""
+        if not executor.listings:  # a request may make only a limited number of listings
             return REPLY_FULL, b""
         executor.listings -= 1
         rows: list[bytes] = []
-        room = executor.room - pages.HEAD_BYTES
+        room = executor.room - pages.HEAD_BYTES  # the bytes that are left for rows
         has_more = False
         start = max(after, (prefix, b""))  # skip the pairs that sort before the prefix
         for pair in pairs.after(start):

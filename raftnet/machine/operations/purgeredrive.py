@@ -2,11 +2,20 @@
 them. PURGE drops the messages, and REDRIVE moves them to another queue, by default their *origin*,
 the queue in which they became dead letters.
 
-The rules are those of queueoperations.py. Each message that these commands remove or examine counts
-against `executor.moves`, the number of messages that one request may move. REDRIVE examines
-messages from the head of the queue, ten for each that it may move. REDRIVE_WITH skips plain
-messages at no cost, and returns the position at which the next command should continue. Both leave
-a message where it is if its original queue is on another shard.
+Each message that these commands remove or examine counts against `executor.moves`, the number of
+messages that one request may move. REDRIVE examines messages from the head of the queue, ten for
+each that it may move. REDRIVE_WITH skips *plain* messages, which have only an id and a body, at no
+cost, and returns the position at which the next command should continue. Both leave a message where
+it is if its original queue is on another shard.
+
+An *item* is a ready message as (place, Message or plain body, priority). Messages are delivered by
+highest priority, and then by lowest *place*. A message with *tags* is in a group or is a job. It is
+*behind* while it waits for its turn in its group.
+
+A `_prepare` method checks a command. It returns (OK, (function, name, argument)), with which the
+executor then calls `function(name, argument)`, or else (status, text) to refuse the command.
+`executor.room` is the number of bytes left in the reply. During a transaction, `executor.journal`
+collects the calls that undo each change; otherwise it is None.
 """
 
 from collections.abc import Iterable, Sequence
@@ -36,9 +45,9 @@ if TYPE_CHECKING:
 
 _REDRIVEN = int(Reason.REDRIVEN)
 _RESULT_BYTES = 16  # the size of the result of PURGE and REDRIVE
-_PASSED_PER_MOVED = 10  # messages that REDRIVE looks at for each that it may move
+_EXAMINED_PER_MOVED = 10  # messages that REDRIVE looks at for each that it may move
 _NO_ROOM_LIMIT = 1 << 62
-_INDEXED_SINCE = 4  # from this state version, REDRIVE_WITH examines only the given ids
+_LOOKUP_BY_ID_SINCE = 4  # from this state version, REDRIVE_WITH examines only the given ids
 
 # The arguments of a REDRIVE_WITH: the destination (empty: each message's origin), the limit, the
 # (priority, place) after which to start, and the sorted ids (empty: all dead letters).
@@ -127,8 +136,9 @@ class PurgeRedrive:
     def _remove(self, name: bytes, queue: Queue, limit: int, includes_leased: bool) -> int:
         """Remove up to `limit` messages, and return their number.
 
-        The messages that are behind in their groups go first, so that none of them is let in. Then
-        follow the ready, the delayed and, if asked for, the leased messages.
+        The messages that are behind in their groups go first, so that none of them becomes ready
+        when another one leaves. Then follow the ready, the delayed and, if asked for, the leased
+        messages.
         """
         executor = self._executor
         journal = executor.journal
@@ -149,10 +159,10 @@ class PurgeRedrive:
                 self._fail_purged(name, queue, queue.message_of(item))
             removed += 1
         while removed < limit and queue.delayed:
-            due_ms, message = queue.end_delay()
+            due_ms, message = queue.end_delay()  # removes the one that is due first
             if journal is not None:
                 journal.append((queue.delay, due_ms, message))
-            if has_tags:
+            if has_tags:  # only a message that waits for a retry has a place in its group
                 self._fail_purged(name, queue, message, is_inside=was_delivered(message))
             removed += 1
         while removed < limit and includes_leased and queue.leased:
@@ -167,7 +177,8 @@ class PurgeRedrive:
     def _fail_purged(
         self, name: bytes, queue: Queue, message: Message, is_inside: bool = True
     ) -> None:
-        """Mark the job of a purged message as failed, and free its place in its group."""
+        """Mark the job of a purged message as failed, and free its place in its group. `is_inside`
+        is False if the message had no place there yet."""
         self._executor.groups_and_jobs.fail(
             name, queue, message, groupsandjobs.PURGED, is_inside=is_inside
         )
@@ -189,8 +200,8 @@ class PurgeRedrive:
         examined: list[Item] = []
         staying: list[Item] = []
         moving: list[tuple[bytes, Item]] = []
-        for _ in range(min(limit * _PASSED_PER_MOVED, executor.moves)):
-            items, _ = queue.take_mixed(1, _NO_ROOM_LIMIT)
+        for _ in range(min(limit * _EXAMINED_PER_MOVED, executor.moves)):
+            items, _ = queue.take_mixed(1, _NO_ROOM_LIMIT)  # remove the next ready message
             if not items:
                 break
             examined += items
@@ -207,15 +218,20 @@ class PurgeRedrive:
             # The journal is undone in reverse: take the staying ones out, then put all back.
             executor.journal.append((queue.put_back, examined))
             executor.journal.append((queue.take_mixed, len(staying), _NO_ROOM_LIMIT))
-        self._send_back(name, queue, moving)
+        self._add_to_destinations(name, queue, moving)
         return OK, queueresults.encode_redrive_result(len(moving), queue.ready())
 
     def _redrive_with(self, name: bytes, choice: Choice) -> Result:
-        """Perform a REDRIVE_WITH. The result has the number of moved messages, the number that are
-        still ready, and the position at which to continue."""
+        """Perform a REDRIVE_WITH.
+
+        `choice` is (destination, limit, position after which to start, ids). Without ids, all dead
+        letters are chosen. The result has the number of moved messages, the number that are still
+        ready, and the position at which to continue.
+        """
         executor = self._executor
-        to, _, after, ids = choice
+        to, _, after, ids = choice  # `to` is the destination, or b"" for each message's origin
         queue = executor.queues.by_name.get(name)
+        # With a destination, all ids may be plain messages, which are moved in one step below.
         if not executor.moves or (to and executor.moves < len(ids)):
             return REPLY_FULL, b""
         selected: list[_SpecialItem] = []
@@ -236,14 +252,17 @@ class PurgeRedrive:
                 journal.append((queue.put, place, message, priority))
         items: Sequence[Item] = selected
         if to and ids and after is None:
-            # Plain messages have no origin, so they move only by id and to a given destination.
+            # Plain messages have no origin, so they move only by id and to a given destination. The
+            # first command, which has no position yet, moves them all.
             plain = plainbyid.take_out(queue, ids)
             executor.moves = max(0, executor.moves - len(plain))
             if journal is not None:
                 journal.append((plainbyid.put_back, queue, plain))
             # In the order of delivery: the highest priority first, then by place.
             items = sorted([*selected, *plain], key=lambda item: (-item[2], item[0]))
-        self._send_back(name, queue, [(_destination(item, name, to), item) for item in items])
+        self._add_to_destinations(
+            name, queue, [(_destination(item, name, to), item) for item in items]
+        )
         return OK, queueresults.encode_redrive_with_result(len(items), queue.ready(), next_position)
 
     def _select(
@@ -251,16 +270,17 @@ class PurgeRedrive:
     ) -> tuple[list[_SpecialItem], bytes]:
         """Select the messages that a REDRIVE_WITH moves, among those that are not plain.
 
-        Returns them with the position at which to continue, which is b"" if all were examined.
+        `choice` is (destination, limit, position after which to start, ids). Returns the items, and
+        the position at which to continue, which is b"" if all were examined.
         """
         executor = self._executor
         to, limit, after, ids = choice
         wanted_ids = frozenset(ids)
         candidates: Iterable[Message]
-        if ids and executor.state_version >= _INDEXED_SINCE:
-            candidates = _chosen(queue, ids, after)
+        if ids and executor.state_version >= _LOOKUP_BY_ID_SINCE:
+            candidates = _ready_by_id(queue, ids, after)
         else:
-            candidates = queue.special_behind(after)
+            candidates = queue.special_behind(after)  # all ready, non-plain ones after `after`
 
         selected: list[_SpecialItem] = []
         previous = None
@@ -279,7 +299,9 @@ class PurgeRedrive:
                 selected.append((message.place, message, message.priority))
         return selected, b""
 
-    def _send_back(self, name: bytes, queue: Queue, moving: list[tuple[bytes, Item]]) -> None:
+    def _add_to_destinations(
+        self, name: bytes, queue: Queue, moving: list[tuple[bytes, Item]]
+    ) -> None:
         """Add messages that were removed from `queue` to their destinations, each with a REDRIVEN
         event in its history. `moving` has (destination, item) for each message."""
         executor = self._executor
@@ -296,9 +318,10 @@ class PurgeRedrive:
             )
 
 
-def _chosen(queue: Queue, ids: list[int], after: tuple[int, int] | None) -> list[Message]:
-    """Return the ready messages with these ids that are not plain, in the order of delivery and
-    after the (priority, place) `after`. They are a subset of `queue.special_behind(after)`."""
+def _ready_by_id(queue: Queue, ids: list[int], after: tuple[int, int] | None) -> list[Message]:
+    """Look up the ready messages with these ids, except plain ones, and return them in the order of
+    delivery. If `after` is a (priority, place), return only those that come after it."""
+    # The priority is negated, so that the highest sorts first.
     ordered = sorted(
         (-entry.priority, entry.place, entry)
         for entry in map(queue.indexed, ids)

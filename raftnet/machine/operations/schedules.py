@@ -4,6 +4,15 @@ Replicated time is not calendar time, and time zone data differs between machine
 reads its clock and the schedule's rule, and proposes a TICK. The machine only compares and sets: a
 TICK takes effect if it names the schedule's version and next time. Each tick therefore happens
 once, whichever node is the leader.
+
+A schedule's *key* is (queue, name), and its *rule* is an interval or a cron expression. Its
+*version* is the index of the log entry that set the rule and the time zone. `last_s` and `next_s`
+are the Unix times of its last and next tick, or 0 for none, and `offset_s` is the zone's UTC offset
+at `next_s`.
+
+A `_prepare` method checks a command. It returns (OK, (function, name, argument)), with which the
+executor then calls `function(name, argument)`, or else (status, text) to refuse the command. During
+a transaction, `executor.journal` collects the calls that undo each change; otherwise it is None.
 """
 
 from typing import TYPE_CHECKING
@@ -27,7 +36,7 @@ from raftnet.wire.schedules import Schedule, Tick
 if TYPE_CHECKING:
     from raftnet.machine.executor import Executor
 
-_LENGTH_BYTES = 4  # before a command
+_LENGTH_PREFIX_BYTES = 4  # before a command
 
 
 class Schedules:
@@ -92,7 +101,8 @@ class Schedules:
             and (before.rule, before.zone) == (wanted.rule, wanted.zone)
             and executor.state_version >= STEADY_SINCE
         ):
-            # The version stays too, so the leader's plan and a TICK in flight remain valid.
+            # The timing is unchanged, so keep the version and the next tick. A TICK that the leader
+            # has already proposed then remains valid.
             after = after._replace(
                 version=before.version, next_s=before.next_s, offset_s=before.offset_s
             )
@@ -130,10 +140,11 @@ class Schedules:
         )
 
     def tick(self, tick: Tick) -> int:
-        """Execute the leader's TICK: enqueue the schedule's message, and set its next time.
+        """Execute the leader's TICK: enqueue the schedule's message, and set its next time to
+        `tick.following_s`.
 
-        Returns OK, or EMPTY if the TICK is out of date. If the enqueue is refused, the tick stays
-        due and the status is that of the enqueue.
+        Returns OK, or EMPTY if the TICK is out of date or would not move the time forward. If the
+        enqueue is refused, the tick stays due and the status is that of the enqueue.
         """
         key = tick.queue, tick.name
         schedule = self.by_key.get(key)
@@ -143,10 +154,10 @@ class Schedules:
             or tick.following_s <= max(schedule.next_s, schedule.last_s)
         ):
             return EMPTY
-        if tick.next_s:  # with 0, the TICK only plans the first time
+        if tick.next_s:  # 0 if no tick is planned yet; the TICK then only sets the next time
             command = jobs.encode_send(schedules.send_of(schedule, tick.next_s))
             self._executor.begin_request()
-            status, _ = self._executor.perform(command[_LENGTH_BYTES:])
+            status, _ = self._executor.perform(command[_LENGTH_PREFIX_BYTES:])
             if status != OK:
                 return status
         self.set(

@@ -1,7 +1,12 @@
-"""The table of tokens, and the handlers of its commands.
+"""The table of access tokens, and the handlers of its commands.
 
-A node's loop reads `by_name`, `serial` and `removals` while another thread may apply an entry. Each
-counter therefore changes after the table: a reader that sees a serial also sees its row.
+Each token gets the next *serial* number, which is the high half of its id. A node's loop reads
+`by_name`, `serial` and `removals` while another thread may apply an entry. Each counter therefore
+changes after the table: a reader that sees a serial also sees its row.
+
+A `_prepare` method checks a command. It returns (OK, (function, name, argument)), with which the
+executor then calls `function(name, argument)`, or else (status, text) to refuse the command.
+`executor.room` is the number of bytes left in the reply.
 """
 
 from collections.abc import Iterator
@@ -49,7 +54,8 @@ class Tokens:
         self.removals += 1
 
     def clear(self) -> None:
-        """Forget all tokens and their serials, to take the store's tokens instead."""
+        """Forget all tokens, and reset the serial number. A cluster does this when it joins a
+        sharded store, whose tokens it then copies."""
         for name in list(self.by_name):
             self.remove(name)
         self.serial = 0
@@ -91,6 +97,8 @@ class TokenOperations:
 
     @handles(Operation.FORBIDDEN)
     def _refuse(self, command: bytes) -> Prepared:
+        """Refuse the command. A node puts this operation in place of one that the client may not
+        use."""
         return FORBIDDEN, b""
 
     def _refuse_unless_alone(self) -> Result | None:
@@ -131,7 +139,7 @@ class TokenOperations:
         return OK, b""
 
     def _copy(self, serial: int, changes: tuple[set[int], list[TokenRow]]) -> Result:
-        """Perform a TOKEN_COPY, which brings a shard's tokens up to date with the sender's.
+        """Perform a TOKEN_COPY, which updates a shard's copy of the store's tokens.
 
         `changes` is (ids of revoked tokens, rows to add), and `serial` is the serial number that
         the table has afterwards. A row is added only if its serial number is new here, so a revoked
@@ -141,7 +149,7 @@ class TokenOperations:
         table = executor.tokens
         if refusal := self._refuse_unless_alone():
             return refusal
-        if not executor.shards.number:
+        if not executor.shards.number:  # the cluster is not sharded
             return executor.text(LIMIT, b"only a shard takes copies of tokens")
         revoked_ids, rows = changes
         revoked_names = [row.name for row in table.by_name.values() if row.id in revoked_ids]
@@ -152,7 +160,8 @@ class TokenOperations:
                 if row.name in table.by_name:
                     table.remove(row.name)
                 if len(table.by_name) >= TOKENS_MAX:
-                    return OK, b""  # the sender sees the lower serial, and sends the rest again
+                    # Stop with a serial below `serial`, so that the sender sends the rest again.
+                    return OK, b""
                 table.add(row)
                 table.serial = tokens.serial_of(row.id)
         table.serial = max(table.serial, serial)

@@ -1,9 +1,16 @@
-"""Topics: names with subscribers. An enqueue to one goes to all of them, or to none (protocol.md,
-Topics).
+"""Topics: names with subscribers, which are queues. An enqueue to a topic goes to all of them, or
+to none (protocol.md, Topics).
 
 The subscribers are stored in the topic's Queue. Only enqueues are forwarded, and only once, so
-there are no chains or cycles. The copies of a large message share one body, also if it is paged.
-Those of a small one are separate, as in a snapshot, or a node would need more memory at a restart.
+there are no chains or cycles.
+
+The copies of a large message share one body object, also if it is *paged*, that is, kept on disk.
+The copies of a small message are separate objects. Loading a snapshot makes them separate too, so
+sharing them here would make a node need more memory after a restart than before.
+
+A `_prepare` method checks a command. It returns (OK, (function, name, argument)), with which the
+executor then calls `function(name, argument)`, or else (status, text) to refuse the command. During
+a transaction, `executor.journal` collects the calls that undo each change; otherwise it is None.
 """
 
 import marshal
@@ -46,13 +53,14 @@ class Topics:
         self.by_queue = SortedSet()  # of (queue, topic)
 
     def set(self, topic: bytes, name: bytes, subscribed: bool) -> None:
-        """Add a subscription that does not exist, or remove one that does."""
+        """Subscribe the queue `name` to a topic, or unsubscribe it. The caller must have checked
+        that this is a change."""
         queue = self._executor.queues.make(topic)
         if subscribed:
             queue.subscribers = tuple(sorted((*queue.subscribers, name)))
         else:
             queue.subscribers = tuple(other for other in queue.subscribers if other != name)
-        queue.update_ordinary()
+        queue.update_ordinary()  # a topic cannot use the fast paths
         self.index(topic, name, subscribed)
 
     def index(self, topic: bytes, name: bytes, subscribed: bool) -> None:
@@ -75,7 +83,7 @@ class Topics:
         executor = self._executor
         name, subscribed = change
         queue = executor.queues.make(topic)
-        executor.touched(topic)
+        executor.touched(topic)  # so that the Queue is dropped again if it stays unused
         if (name in queue.subscribers) == subscribed:
             return EMPTY, b""
         if subscribed:
@@ -114,7 +122,7 @@ class Topics:
         """Enqueue the messages to every subscriber. Returns the first id, or a refusal."""
         executor = self._executor
         copies = len(messages) * len(topic.subscribers)
-        if copies > executor.copies:
+        if copies > executor.copies:  # the number that this request may still make
             return executor.text(LIMIT, b"copies_per_request_max")
         executor.copies -= copies
         bodies = self._bodies(name, messages, options)
@@ -123,8 +131,9 @@ class Topics:
         ]
         for subscriber in topic.subscribers:
             executor.touched(subscriber)
-        # If one copy is refused, the others must be undone. A running transaction does that by
-        # itself. And only a queue's maximum can refuse a copy, so most topics need no journal.
+        # If one copy is refused, the others must be undone, which needs a journal. A running
+        # transaction has one already. And only a queue with a maximum size can refuse a copy, so
+        # most topics need none.
         if executor.journal is not None or not any(
             queue.settings.has_maximum for _, queue in queues if queue.settings is not None
         ):
@@ -155,7 +164,7 @@ class Topics:
             if queue.settings is not None:
                 refusal = enqueues.make_room(name, queue, messages, options, is_alone)
                 if refusal is not None:
-                    status, maximum = refusal
+                    status, maximum = refusal  # for FULL, the text names the maximum
                     if status == FULL:
                         return executor.text(FULL, b"%b of subscriber %b" % (maximum, name))
                     return refusal
@@ -168,7 +177,8 @@ class Topics:
         the same objects in every list, and small ones are separate copies."""
         largest = max(map(len, messages))
         if largest < SHARED_BYTES_MIN and not self._executor.pager.pages_size(largest):
-            # All are small and stay in memory. marshal copies them faster than a loop does.
+            # All are small and stay in memory. marshal copies them faster than a loop does, and its
+            # format version 2 does not share objects.
             return map(marshal.loads, repeat(marshal.dumps(messages, 2)))
         bodies = self._executor.enqueues.bodies_of(name, messages, options)
         if min(map(len, messages)) >= SHARED_BYTES_MIN:
