@@ -1,7 +1,11 @@
 """Pages of message bodies, and the references to those bodies that queues hold.
 
-A page is freed with its last PagedBody, and its space in the page files with it. Nodes run
-without the cyclic collector, so nothing that a page refers to may refer back to it strongly.
+A page is freed with its last PagedBody, and its space in the page files with it. Nodes run without
+the cyclic collector, so nothing that a page refers to may refer back to it strongly.
+
+A *page* holds consecutive bodies in `data`, and body n is `data[ends[n]:ends[n + 1]]`. So
+`ends[-1]` is the page's size. Once the page is written to disk, `data` is None, and `load` reads it
+back.
 """
 
 from array import array
@@ -12,7 +16,7 @@ from typing import Any
 from weakref import ReferenceType
 
 SHARED_BYTES_MIN = 256  # a topic's copies of a smaller body are separate, also in a snapshot
-_PAGE, _NUMBER = attrgetter("page"), attrgetter("number")
+_PAGE_OF, _NUMBER_OF = attrgetter("page"), attrgetter("number")
 
 
 class Page:
@@ -45,6 +49,7 @@ class Page:
         self.freed: deque[int] | None = None  # the page appends its size here when it is freed
 
     def __del__(self) -> None:
+        """Report the page's size to the pager, which counts the bytes of the live pages."""
         if self.freed is not None:
             self.freed.append(self.ends[-1])
 
@@ -65,7 +70,7 @@ class PagedBody:
 
     def __bytes__(self) -> bytes:
         page, number = self.page, self.number
-        if page.data is None and page.read_body is not None:
+        if page.data is None and page.read_body is not None:  # read it without the whole page
             return page.read_body(page, number)
         ends = page.ends
         return bytes((page.data or page.load(page))[ends[number] : ends[number + 1]])
@@ -75,10 +80,10 @@ Body = bytes | PagedBody
 
 
 def read_first(bodies: list[Body], room: int, overhead: int) -> tuple[list[int], list[bytes]]:
-    """Read as many of the first bodies as fit into `room`, with `overhead` bytes for each.
+    """Read as many of the first bodies as fit into `room` bytes, with `overhead` bytes for each.
 
-    Returns (lengths, pieces). Joined, the pieces are the bodies: consecutive bodies of one page are
-    copied as one piece.
+    Returns (the length of each body, their bytes in pieces). One piece may hold several bodies,
+    because consecutive bodies of a page are copied at once.
     """
     lengths: list[int] = []
     pieces = []
@@ -109,7 +114,7 @@ def read_first(bodies: list[Body], room: int, overhead: int) -> tuple[list[int],
 def _are_neighbours(run: list[Any], page: Page, first: int) -> bool:
     """Return whether `run` consists of consecutive bodies of `page`, from number `first` on."""
     return (
-        bytes not in map(type, run)
-        and set(map(_PAGE, run)) == {page}
-        and list(map(_NUMBER, run)) == list(range(first, first + len(run)))
+        bytes not in map(type, run)  # all are PagedBodies
+        and set(map(_PAGE_OF, run)) == {page}
+        and list(map(_NUMBER_OF, run)) == list(range(first, first + len(run)))
     )

@@ -1,15 +1,21 @@
 """Pager: decides when new message bodies are paged, and collects them into pages.
 
-While all queues together hold less than `unpaged_bytes`, nothing is paged. Above that amount,
-each new body goes into its queue's open page, and the queue holds a PagedBody instead. So the
-oldest messages of a backlog are in memory, and the rest are read back in the order of writing.
-Bodies that will be read in another order get small pages, because a page is read whole at first.
+A *page* holds consecutive bodies in `data`, and body n is `data[ends[n]:ends[n + 1]]`, so
+`ends[-1]` is its size. A page is *open* while bodies are appended to it. Then it is *closed*, and
+passed to the *store*, which writes it to disk.
+
+While all queues together hold less than `unpaged_bytes`, nothing is paged. Above that amount, each
+new body goes into its queue's open page, and the queue holds a PagedBody instead. So the oldest
+messages of a backlog are in memory, and the rest are read back in the order of writing. Bodies that
+will be read in another order get small pages, because a page is read whole at first. The *key* of
+an open page is the queue's name, or `(name,)` for the queue's small pages.
 
 A full page is written only after some newer ones are full, or after a second at most. So the pages
-of a queue whose consumers keep up are freed before they reach the disk.
+of a queue whose consumers keep up are freed before they reach the disk. `_closed_bytes`, the total
+size of all pages closed so far, serves as the clock for that.
 
-The memory budget has four equal *shares*: bodies that are not paged, open pages, pages that wait
-to be written, and pages that were read back.
+The memory budget has four equal *shares*: bodies that are not paged, open pages, pages that wait to
+be written, and pages that were read back.
 """
 
 from collections import deque
@@ -32,7 +38,6 @@ _RECENT_WRITES = 4  # full pages wait until newer ones would fill this many writ
 _CACHED_PER_QUEUE = 10  # pages; each priority is read at its own place
 _NEVER_BYTES = 1 << 62
 
-# The key of an open page: a queue's name, or `(name,)` for the queue's small pages.
 Key = bytes | tuple[bytes]
 
 
@@ -85,17 +90,23 @@ class Pager:
         self._freed: deque[int] = deque()  # the sizes of freed pages; any thread may append
 
     def expect(self, queues: Collection[object], size: int) -> None:
-        """Decide now whether to page the next `size` bytes of input, as if the queues held them
-        already. The next check is postponed until after those bytes."""
+        """Prepare for `size` bytes of messages that will be added at once: decide now whether to
+        page them, as if the queues held them already. The next `check` is postponed until after
+        them."""
         if self.store is not None:
             self.check(queues, size)
             self.unchecked_bytes_left += size
 
     def check(self, queues: Collection[object], coming_bytes: int = 0) -> bool:
-        """Start or stop paging, depending on the bytes that the queues hold. Returns whether the
-        pages take so much more than those bytes that they should be compacted."""
+        """Start or stop paging, depending on the bytes that the queues hold plus `coming_bytes`.
+
+        This also resizes the read cache, and starts pending writes. Returns True if the pages take
+        more than twice the bytes that the queues hold, plus a share, and so should be compacted.
+        """
         assert self.store is not None
         config = self._config
+        # The bytes of input until the next check. A check visits every queue, so with many queues
+        # it runs less often.
         self.unchecked_bytes_left = config.check_bytes + _BYTES_PER_QUEUE * len(queues)
         self.store.cache_bytes = min(
             config.share_bytes, _CACHED_PER_QUEUE * config.page_bytes * (len(queues) + 1)
@@ -110,19 +121,21 @@ class Pager:
         self.store.flush()
         if self._must_write and self.store.failure is not None:
             raise self.store.failure
-        while self._freed:
+        while self._freed:  # the sizes of the pages that were freed since the last check
             self._live_bytes -= self._freed.popleft()
         return self._live_bytes > 2 * held_bytes + config.share_bytes
 
     def write_idle(self) -> None:
-        """Write the full pages that were already waiting at the last call."""
+        """Write the pages that were already closed at the previous call of this method. The node
+        calls it periodically, so that pages do not wait for ever when no newer ones are filled."""
         assert self.store is not None
         self._write_before(self._idle_bytes)
         self._idle_bytes = self._closed_bytes
         self.store.flush()
 
     def adopt(self, page: Page) -> None:
-        """Count a page that gets no more bodies in `_live_bytes`, until it is freed."""
+        """Add a closed page to the total size of the live pages. When the page is freed, it reports
+        its size to `_freed`, and `check` subtracts it again."""
         self._live_bytes += page.ends[-1]
         page.freed = self._freed
 
@@ -145,7 +158,7 @@ class Pager:
         page.data += body
         number = len(page.ends) - 1
         page.ends.append(len(page.data))
-        self._added(name, page, size)
+        self._count_added(name, page, size)
         return PagedBody(page, number)
 
     def page_out_all(self, name: Key, bodies: Sequence[bytes]) -> list[Body]:
@@ -170,8 +183,9 @@ class Pager:
             key, page = self._open_page(name)
             assert isinstance(page.data, bytearray)
             first_number = len(page.ends) - 1
-            old_end = page.ends.pop()  # `accumulate` puts it back
-            # Assume the largest size for each body. Only the last one may exceed the page's size.
+            old_end = page.ends.pop()  # the page's size; `accumulate` below puts it back
+            # Estimate how many bodies fit, as if each had the largest size. Add one, because the
+            # last body may go beyond the size at which a page is full.
             fitting = (self._page_bytes(key) - old_end) // largest + 1
             count = min(_BODIES_MAX - first_number, fitting)
             page.ends.extend(accumulate(sizes[first : first + count], initial=old_end))
@@ -179,13 +193,16 @@ class Pager:
             page.data += data[:added_bytes]
             data = data[added_bytes:]
             paged += map(PagedBody, repeat(page), range(first_number, len(page.ends) - 1))
-            self._added(key, page, added_bytes)
+            self._count_added(key, page, added_bytes)
         return paged
 
     def page_again(self, name: bytes, body: Body) -> Body:
-        """Return a copy of a body that outlives its neighbours, such as a dead letter, so that it
-        does not keep a mostly unused page alive. A body that fills more than half of its page, or
-        whose page is lost, is returned unchanged."""
+        """Return a copy of a body that will stay much longer than the others in its page, such as a
+        dead letter's. Otherwise this one body would keep the whole page from being freed.
+
+        The copy goes into the open page of the queue `name`, or into memory if paging is off. A
+        body that fills more than half of its page, or whose page is lost, is returned unchanged.
+        """
         if isinstance(body, PagedBody):
             fills_most_of_page = 2 * len(body) > body.page.ends[-1]
             if fills_most_of_page or body.page.is_lost:
@@ -195,14 +212,15 @@ class Pager:
         return bytes(body)
 
     def move(self, page: Page, bodies: list[PagedBody]) -> None:
-        """Copy these bodies of one page to a new page, and point them there."""
+        """Copy these bodies out of a mostly unused page into a new one, and update each PagedBody
+        in place to refer to its copy."""
         data = page.data or page.load(page)
         ends = page.ends
         numbers = sorted({body.number for body in bodies})
         pieces = [data[ends[number] : ends[number + 1]] for number in numbers]
         copies = self.page_out_joined(_MOVED, memoryview(b"".join(pieces)), list(map(len, pieces)))
         copy_by_number = dict(zip(numbers, copies, strict=True))
-        for body in set(bodies):  # the copies that a topic makes may be one object
+        for body in set(bodies):  # several messages may share one PagedBody; update it only once
             copy = copy_by_number[body.number]
             assert isinstance(copy, PagedBody)
             body.page, body.number = copy.page, copy.number
@@ -214,14 +232,16 @@ class Pager:
         body.page, body.number = copy.page, copy.number
 
     def _page_bytes(self, name: Key) -> int:
-        """Return the size at which the open page with this key is full. Only a queue's own pages
-        are large; those for `(name,)` and the shared page are small."""
+        """Return the size at which the open page with this key is full. Pages whose key is a
+        queue's name are large. Those with a tuple or with b"", the key that many queues share, are
+        small."""
         if name and isinstance(name, bytes):
             return self._config.page_bytes
         return self._config.page_bytes // _SMALL_PAGE_DIVISOR
 
     def _open_page(self, name: Key) -> tuple[Key, Page]:
-        """Return the key and the open page for the queue's next body."""
+        """Return (key, open page) for the next body with the key `name`. If too many pages are open
+        already, a new queue gets the key and the page that all further queues share."""
         assert self.store is not None
         if name not in self._open and len(self._open) >= self._config.open_pages_max:
             name = _SHARED_PAGE
@@ -229,7 +249,7 @@ class Pager:
             self._open[name] = Page(self.store.load)
         return name, self._open[name]
 
-    def _added(self, name: Key, page: Page, size: int) -> None:
+    def _count_added(self, name: Key, page: Page, size: int) -> None:
         """Count `size` bytes that were added to an open page. Close the page if it is full, and
         close all open pages if they may have used up their share of the memory."""
         self._open_bytes += size
@@ -244,7 +264,7 @@ class Pager:
         assert self.store is not None
         page = self._open[name]
         self._open[name] = following = Page(self.store.load)
-        page.following = ref(following)
+        page.following = ref(following)  # for reading ahead
         self.adopt(page)
         self._recent.append((ref(page), self._closed_bytes))
         self._closed_bytes += page.ends[-1]
@@ -253,9 +273,10 @@ class Pager:
         self._write_before(self._closed_bytes - recent_bytes)
 
     def _write_before(self, closed_bytes: int) -> None:
-        """Pass the pages that were closed before `_closed_bytes` reached `closed_bytes` to the
-        store, which writes them. Pages that were freed meanwhile are skipped."""
+        """Pass the pages that were closed before the point `closed_bytes` to the store, which
+        writes them. Pages that were freed meanwhile are skipped."""
         assert self.store is not None
+        # `_recent` has (weak reference to a page, `_closed_bytes` before that page), oldest first.
         while self._recent and self._recent[0][1] < closed_bytes:
             reference, _ = self._recent.popleft()
             page = reference()
@@ -263,13 +284,13 @@ class Pager:
                 self.store.add(page)
 
     def _close_all(self) -> None:
-        """Close all pages, and forget the queues that got no body since the last time."""
+        """Close all open pages that have data, and drop the empty ones of idle queues."""
         for name, page in list(self._open.items()):
             if page.data:
                 self._close(name)
             elif name not in self._filled:
-                # A queue that has just filled a page keeps its empty one, which links its pages.
-                # Otherwise, reading ahead would stop at the full page.
+                # Only a queue that has filled a page since the last call keeps its empty page. The
+                # full page links to it, and reading ahead would stop there without that link.
                 del self._open[name]
         self._filled.clear()
         self._open_bytes = 0

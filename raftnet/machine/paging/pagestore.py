@@ -1,5 +1,8 @@
 """PageStore: writes full pages to the page files in the background, and reads them back.
 
+A *page* holds consecutive message bodies in `data`, and body n is `data[ends[n]:ends[n + 1]]`, so
+`ends[-1]` is its size. Its *extent* says where it is in the page files.
+
 A page keeps its bytes in memory until they are written, so a full or failing disk loses nothing. A
 page that cannot be read back raises DamagedError. If a command was being applied, the node stops
 without a reply, and repairs the page after its restart.
@@ -73,6 +76,7 @@ class PageStore:
         if self._added_bytes - self._flushed_bytes >= self._config.write_bytes:
             self.flush()
             unwritten_bytes = self._added_bytes - self._written_bytes
+            # `share_bytes` is the memory budget for pages that wait to be written.
             if unwritten_bytes > self._config.share_bytes and self.failure is None:
                 self._files.wait()
 
@@ -103,7 +107,7 @@ class PageStore:
                 return
             for page, extent in zip(pages, extents, strict=True):
                 page.extent = extent
-                page.data = None  # last, because a reader then uses the extent
+                page.data = None  # only now: a reader that finds no data needs the extent
             self._written_bytes += sum(size for _, size in batch)
             self.failure = None
 
@@ -111,7 +115,7 @@ class PageStore:
         """Read a page back, and keep it in memory for a while. Raises StorageError."""
         self._read_ahead(page)
         data = self._files.read(page.extent)
-        if page.was_loaded and page.read_body is None:
+        if page.was_loaded and page.read_body is None:  # the second load
             checksums = array("I", [crc32(data[start:end]) for start, end in pairwise(page.ends)])
             page.read_body = partial(self._read_body, checksums)
         page.was_loaded = True
@@ -138,10 +142,10 @@ class PageStore:
         return self.load(page)[start:end]  # loading the whole page reports the damage
 
     def _read_ahead(self, page: Page) -> None:
-        """Prefetch the next `read_ahead_pages` pages of the same queue.
+        """Have the system prefetch the next `read_ahead_pages` pages of the same queue.
 
-        Nothing is done while the nearer half of them are in memory or already prefetched, so that
-        pages are prefetched in batches.
+        Pages are prefetched in batches. So nothing is done until a page in the nearer half of that
+        range is neither in memory nor prefetched.
         """
         page.is_prefetched = False
         distance = self._config.read_ahead_pages
@@ -149,7 +153,7 @@ class PageStore:
         for step in range(distance):
             if page.following is None:
                 break
-            following = page.following()
+            following = page.following()  # a weak reference
             if following is None:
                 break
             page = following
