@@ -1,9 +1,12 @@
 """The Load of each kind of item: its size in a parcel, and the memory of its objects.
 
-A *parcel* is the snapshot in which slots move to another shard (parcels.py). A size is an upper
-bound of what machine/snapshot/ writes, and counts each of several equal bodies. It is also at least
-half of the memory that PACK needs for the item. Sizes decide what PACK does, so they use only
-replicated state, and a change needs a new state version.
+A *slot* is a set of names that a shard owns, and a *parcel* is the snapshot in which slots move to
+another shard. The command PACK makes it (parcels.py). A Load is (size in bytes, memory in bytes,
+counts of the items of which a shard may hold only a limited number).
+
+A size is an upper bound of what machine/snapshot/ writes, and counts each of several equal bodies.
+It is also at least half of the memory that PACK needs for the item. Sizes decide what PACK does, so
+they use only replicated state, and a change needs a new state version.
 """
 
 from raftnet.machine.clients import keptleases
@@ -27,21 +30,25 @@ CLOSED_SESSION = Load(_RECORD_BYTES, memory.KEY_BYTES)
 
 
 def of_queue(name: bytes, queue: Queue) -> Load:
-    """Return the load of a queue with its messages, settings, subscribers and deduplication ids."""
-    levels = [queue, *(queue.levels or {}).values()]
+    """Return the load of a queue with its messages, settings, subscribers and deduplication ids.
+
+    A *plain* message has only an id and a body, and all others are *special*.
+    """
+    levels = [queue, *(queue.levels or {}).values()]  # the ready messages of each priority
     plain_count = sum(len(level.ids) for level in levels)
     special_count = queue.held() - plain_count
     leased_count = len(queue.leased or ())
     dedup_count = len(queue.dedup or ())
 
-    # The size in a parcel. Plain messages are written in runs, each with a head that has the name.
+    # The size in a parcel. Start with the bodies of the ready messages and of all others.
     size = queue.size_bytes + queue.away_bytes + _PLAIN_BYTES * plain_count
+    # Plain messages are written in runs, each with a head that repeats the queue's name.
     levels_with_plain = [level for level in levels if level.ids]
     head_count = size // _REPEAT_BYTES + 2 * len(levels_with_plain)
     size += (len(name) + _PLAIN_BYTES) * head_count + (len(name) + _ITEM_BYTES) * special_count
     size += _RECORD_BYTES + _LEASE_BYTES * leased_count
     event_count = 0
-    if queue.by_id:  # plain and compact messages have no consumer, origin, tags or history
+    if queue.by_id:  # only the messages in this index have a consumer, origin, tags or history
         for _, entry in queue.by_id.pairs():
             if type(entry) is Message:
                 message = entry
@@ -51,7 +58,7 @@ def of_queue(name: bytes, queue: Queue) -> Load:
             else:
                 _, _, message = entry  # delayed
             size += len(message.origin) + len(message.tags)
-            if message.events:
+            if message.events:  # a packed history: one bytes object, and two more for each event
                 size += sum(map(len, message.events)) + len(message.events)
                 event_count += len(message.events) // 2
     if queue.settings is not None:
@@ -59,9 +66,11 @@ def of_queue(name: bytes, queue: Queue) -> Load:
     size += sum(len(name) + _RECORD_BYTES + len(subscriber) for subscriber in queue.subscribers)
     if queue.dedup:
         size += (len(name) + KEY_BYTES) * dedup_count + sum(map(len, queue.dedup.by_id))
+        # One more item for each time that the deduplication window was shortened.
         size += (len(name) + _PLAIN_BYTES) * len(queue.dedup.shortened())
 
-    # The memory. There is an index for each priority above 0, and for each of these that is used.
+    # The memory. There is an index for each priority above 0, and one each for special messages,
+    # leases, deduplication ids and groups, if the queue has any.
     index_count = len(levels) - 1
     for is_used in (special_count, leased_count, dedup_count, queue.groups):
         if is_used:
@@ -99,8 +108,9 @@ def of_schedule(schedule: Schedule) -> Load:
 def of_session(machine: MachineState, session_id: bytes) -> Load:
     """Return the load of a session that moves with a slot.
 
-    A stored reply that refers to leases of another slot also counts at its full size, because the
-    move may have to store it with its messages (transfer.py).
+    The stored reply to a lease normally omits the messages, and only refers to the leases. If those
+    are in another slot, they may stay behind, and the reply must then contain the messages. So such
+    a reply also counts at its full size.
     """
     replies = machine.sessions.by_id[session_id].replies
     size = _ITEM_BYTES

@@ -1,4 +1,10 @@
-"""MAP: the command that makes a cluster a shard, or gives it a newer map (protocol.md, Shards)."""
+"""MAP: the command that makes a cluster a shard, or gives it a newer map (protocol.md, Shards).
+
+A store consists of clusters, its *shards*, which are numbered from 1; an unsharded cluster has the
+number 0. Each name belongs to a *slot*, and a set of slots is a bit mask. The *map* lists the
+shards, and has the owner and the *epoch* of each slot. The epoch rises with each change of owner.
+Slots move between shards in *parcels*. A shard is *lost* if an operator has given it up.
+"""
 
 from raftnet.machine.machinestate import MachineState
 from raftnet.machine.operations.handlers import IN_USE, LIMIT, OK, Result
@@ -23,7 +29,7 @@ def follow(machine: MachineState, number: int, given: ShardMap, resumes: bool) -
         return LIMIT, OTHER_SHARD
     if given.version > table.map.version and len(given.shards) < len(table.map.shards):
         return LIMIT, b"the list of shards cannot become shorter"
-    if table.lost(machine.state_version) - given.lost:
+    if table.lost(machine.state_version) - given.lost:  # a difference of two sets
         return LIMIT, b"a shard was given up since this map was read: run the command again"
     merged = table.map.merged(given, number)
     if resumes and table.is_restored:
@@ -33,7 +39,7 @@ def follow(machine: MachineState, number: int, given: ShardMap, resumes: bool) -
         gone_slots = table.owned & ~merged.slots_of(number)
         if gone_slots:
             _discard(machine, gone_slots)
-            transfer.cut_links(machine, gone_slots)
+            transfer.cut_links(machine, gone_slots)  # subscriptions and dead-letter settings
         table.is_restored = False
     table.set_map(number, merged)
     # Drop the partly received parcels that can no longer be installed.
@@ -47,7 +53,8 @@ def follow(machine: MachineState, number: int, given: ShardMap, resumes: bool) -
 
 
 def _join(machine: MachineState, number: int, given: ShardMap) -> Result:
-    """Make an unsharded cluster shard 1 with every slot, or another shard without any."""
+    """Make an unsharded cluster the shard `number`. Shard 1 keeps its data and owns every slot. Any
+    other shard must be empty, and starts without slots."""
     executor = machine.executor
     table = machine.shards
     # In a store's first map, shard 1 owns every slot.
@@ -55,9 +62,10 @@ def _join(machine: MachineState, number: int, given: ShardMap) -> Result:
     if number > 1:
         if holds_names(executor):
             return IN_USE, b"the cluster holds queues, keys or schedules"
-        _discard(machine, table.owned)  # only the slot sessions of earlier streams are left
+        _discard(machine, table.owned)  # only client sessions that belong to slots are left
         executor.tokens.clear()
-        table.received_index = executor.index  # the indexes of watches change
+        # A shard's number is part of its watch indexes, so no watch may resume from before.
+        table.received_index = executor.index
     table.set_map(number, first_map.merged(given, number))
     table.since_ms = machine.time_ms
     return OK, b""
@@ -66,5 +74,5 @@ def _join(machine: MachineState, number: int, given: ShardMap) -> Result:
 def _discard(machine: MachineState, slots: int) -> None:
     """Delete everything that the machine has in these slots."""
     contents = Survey(machine, slots).contents(slots)
-    transfer.release(machine, contents)
+    transfer.release(machine, contents)  # ends waiting requests, and references to leases
     transfer.remove(machine, contents)

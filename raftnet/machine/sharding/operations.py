@@ -1,7 +1,12 @@
 """The handlers of the commands that change a shard's map or move its slots, and of SIZES, the read
 that prepares a move (protocol.md, Shards).
 
-Each command is alone in its request, and is not in a slot session, which it could remove.
+Each name belongs to a *slot*, and a set of slots is a bit mask. A command that changes the shard
+must be alone in its request. Its session must not belong to a slot, because the command could move
+that session away.
+
+A `_prepare` method decodes a command. It returns (OK, (function, a, b)), with which the executor
+then calls `function(a, b)`.
 """
 
 from collections.abc import Callable
@@ -54,11 +59,11 @@ class ShardOperations:
         return OK, (self._sizes, moves.decode_sizes(command), None)
 
     def _sizes(self, slots: int, _: None) -> Result:
-        """Perform a SIZES: return the load of each of these slots that the shard owns, and how many
-        more items the shard may hold."""
+        """Perform a SIZES: return the size and memory of each of these slots that the shard owns,
+        and how many more items the shard may hold."""
         machine = self._machine
         executor = machine.executor
-        if not executor.listings:
+        if not executor.listings:  # a request may make only a limited number of listings
             return REPLY_FULL, b""
         executor.listings -= 1
         slots &= machine.shards.owned
@@ -66,8 +71,9 @@ class ShardOperations:
         slot_loads = []
         if slots:
             slot_loads = Survey(machine, slots).slot_loads()
+        # The free memory and disk space are not replicated, so the node fills in the Room later.
         payload = moves.encode_sizes_result(moves.Sizes(moves.Room(), totals_left, slot_loads))
-        if len(payload) > executor.room:
+        if len(payload) > executor.room:  # the bytes that are left in the reply
             return REPLY_FULL, b""
         executor.room -= len(payload)
         return OK, payload
@@ -82,6 +88,7 @@ class ShardOperations:
             return executor.text(
                 LIMIT, b"a change of shards is alone in its request, and not in a slot session"
             )
+        # A shard that was restored from a backup accepts only MAP and TAKE_OVER until it is synced.
         if machine.shards.is_restored and execute not in (maps.follow, takeover.take_over):
             return LIMIT, RESTORED_TEXT.encode()
         return execute(machine, *arguments)

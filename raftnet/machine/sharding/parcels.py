@@ -1,8 +1,12 @@
 """PACK, CHUNK and DROP: making, installing and dropping a parcel (protocol.md, Moves).
 
-A *parcel* carries the contents of some slots to another shard. It is the snapshot of a temporary
-*scratch* machine, with a length before each piece, and is sent in *chunks*. Its *label* names the
-source, the target and the slots. A slot's *epoch* rises each time the slot changes its owner.
+Each name belongs to a *slot*, and a set of slots is a bit mask. A *parcel* carries the contents of
+some slots to another shard. It is the snapshot of a temporary *scratch* machine, with a length
+before each piece, and is sent in *chunks*. Its *label* names the source, the target, the log entry
+that packed it, and the slots. A slot's *epoch* rises each time the slot changes its owner.
+
+`machine.shards` has this shard's number, the map of all owners, the one outgoing `parcel`, and the
+`incoming` ones. Shards are numbered from 1.
 """
 
 from collections.abc import Iterator
@@ -37,9 +41,9 @@ COUNTER_MAX = COUNTER_MASK - (1 << 40)  # leaves room to continue counting
 def pack(machine: MachineState, slots: int, target: int, count: int, limit: int) -> Result:
     """Apply a PACK: move slots into a parcel of up to `limit` bytes for the shard `target`.
 
-    With a `count`, up to that many of `slots` are chosen. With 0, either all of them are packed or
-    none. The result has the packed slots, the parcel's size, and the obstacles that kept slots from
-    moving.
+    If `count` is not 0, up to that many of `slots` are chosen. If it is 0, either all of `slots`
+    are packed or none. The result has the packed slots, the parcel's size, and the obstacles that
+    kept slots from moving.
     """
     table = machine.shards
     all_shards = table.map.shards
@@ -49,7 +53,7 @@ def pack(machine: MachineState, slots: int, target: int, count: int, limit: int)
         or all_shards[target - 1].is_removed
     ):
         return LIMIT, b"the target is not another shard of this store"
-    if table.parcel is not None:
+    if table.parcel is not None:  # the previous parcel has not been dropped yet
         return OK, moves.encode_packed(Packed(0, 0, [Obstacle(Reason.PARCEL)]))
     slots &= table.owned
     if any(table.map.epochs[slot] == EPOCH_MAX for slot in shards.slots_in(slots)):
@@ -68,10 +72,11 @@ def pack(machine: MachineState, slots: int, target: int, count: int, limit: int)
 
 
 def _make_parcel(machine: MachineState, contents: Contents, target: int) -> int:
-    """Replace the contents by a parcel, give their slots to the target, and return the size."""
+    """Move the contents out of the machine into its outgoing parcel, and make the target the owner
+    of their slots. Returns the parcel's size."""
     table = machine.shards
     index = machine.executor.index
-    transfer.release(machine, contents)
+    transfer.release(machine, contents)  # ends waiting requests, and references to leases
     with _scratch(machine) as scratch:
         scratch.applied_index = scratch.executor.index = index
         scratch.time_ms = machine.time_ms
@@ -79,7 +84,7 @@ def _make_parcel(machine: MachineState, contents: Contents, target: int) -> int:
         transfer.copy(machine, scratch, contents)
         transfer.remove(machine, contents)
         losses = machine.executor.pager.losses
-        if losses is not None:
+        if losses is not None:  # this is a replay with damaged pages; leave their messages out
             losses.pack(scratch, contents.slots)
         chunks = list(_chunks(encode_state(scratch, is_parcel=True)))
     new_epochs = tuple(
@@ -144,6 +149,7 @@ def install(machine: MachineState, parcel: Parcel, slots: int) -> None:
     if _checksum(parcel.chunks) != label.checksum:
         raise MalformedError("the checksum does not match")
     with _scratch(machine) as scratch:
+        # Load the parcel. Its bodies are paged to disk if the shard's backlog will be large.
         scratch.executor.pager = machine.executor.pager
         scratch.executor.pager.expect(machine.executor.queues.by_name.values(), label.size)
         loader = PieceLoader(scratch)
@@ -151,9 +157,10 @@ def install(machine: MachineState, parcel: Parcel, slots: int) -> None:
             loader.feed(piece)
         loader.finish()
         survey = Survey(scratch, label.slots)
+        # Check that a PACK could have made it.
         if (
             not _PARCELS_SINCE <= scratch.state_version <= machine.state_version
-            or not _can_move(scratch)
+            or not _is_valid_parcel(scratch)
             or survey.obstacles(label.slots, _NO_LIMIT)
         ):
             raise MalformedError("no PACK has made this parcel")
@@ -163,16 +170,16 @@ def install(machine: MachineState, parcel: Parcel, slots: int) -> None:
             transfer.cut_links(scratch, other_slots)
             survey = Survey(scratch, slots)
         contents = survey.contents(slots)
-        times.shift(scratch, contents, machine.time_ms, index)
+        times.shift(scratch, contents, machine.time_ms, index)  # to this shard's clock
         transfer.copy(scratch, machine, contents)
     for name in contents.queues:
-        eventcounts.begin(machine.executor.queues.by_name[name])
+        eventcounts.begin(machine.executor.queues.by_name[name])  # reset its statistics
     new_rows = ((slot, table.number, epoch) for slot, epoch in label.rows if (slots >> slot) & 1)
     table.set_map(table.number, table.map.with_rows(new_rows))
-    table.received_index = index
+    table.received_index = index  # tells the node that this entry has added slots
 
 
-def _can_move(scratch: MachineState) -> bool:
+def _is_valid_parcel(scratch: MachineState) -> bool:
     """Return whether a loaded parcel obeys the rules that apply to parcels but not to other
     snapshots: no request waits, the counters can still rise, and each delivery number contains the
     slot of its queue."""
@@ -182,6 +189,7 @@ def _can_move(scratch: MachineState) -> bool:
     highest = max(executor.next_message_id, executor.leases.next_delivery, executor.kv.version)
     if highest > COUNTER_MAX:
         return False
+    # The bits of a delivery number above its counter identify the slot.
     return all(
         (delivery & ~COUNTER_MASK) == first_delivery(lease.queue)
         for delivery, lease in executor.leases.by_delivery.items()
@@ -193,8 +201,9 @@ def drop(machine: MachineState, label: Label) -> Result:
     table = machine.shards
     if table.parcel is None:
         return EMPTY, b""
-    # A parcel that was packed again without its lost messages has another size and checksum. So
-    # only the label's first four fields are compared: store, source, target and entry.
+    # A replay with damaged pages packs the parcel without its lost messages, so its size and
+    # checksum differ from those in the DROP. For such a parcel, compare only the label's first four
+    # fields: store, source, target and entry.
     losses = machine.executor.pager.losses
     was_repacked = False
     if losses is not None and table.parcel.label[:4] == label[:4]:
@@ -233,7 +242,7 @@ def _pieces(chunks: list[bytes]) -> Iterator[bytes]:
         buffer += chunk
         while True:
             end = _LENGTH_BYTES + int.from_bytes(buffer[:_LENGTH_BYTES])
-            if len(buffer) < end:
+            if len(buffer) < end:  # the piece, or its length, continues in the next chunk
                 break
             yield bytes(buffer[_LENGTH_BYTES:end])
             del buffer[:end]

@@ -1,13 +1,14 @@
 """Survey: the names that a machine has in some slots, and which of those slots can move.
 
-A set of slots is an integer with one bit for each slot. Two slots are *linked* if a queue in one
-has a subscriber or its dead-letter queue in the other; they can only move together. An *old lease*
-dates from before the cluster was sharded, so its receipt does not name its slot, and the slot
-cannot move until the lease ends. Such reasons are *obstacles*. A slot's *load* is its size in a
-parcel and in memory.
+Each name belongs to a *slot*, and a set of slots is an integer with one bit for each. Slots move to
+another shard in a *parcel*. Two slots are *linked* if a queue in one has a subscriber or its
+dead-letter queue in the other; they can only move together. An *old lease* dates from before the
+cluster was sharded, so its receipt does not name its slot, and the slot cannot move until the lease
+ends. Such reasons are *obstacles*. A slot's *load* is its size in a parcel and in memory.
 
-Every node must choose the same slots, so the estimates use only replicated state. State version 4
-has estimates of its own, which can be far too low. The later ones are in loads.py.
+Every node must choose the same slots, so the estimates use only replicated state. The *old
+estimates* are those of state version 4, and can be far too low. Later versions use those in
+loads.py.
 """
 
 from collections import defaultdict
@@ -45,18 +46,23 @@ class Contents(NamedTuple):
 
 
 class Survey:
-    """One scan of all names, for the set `slots`. It is valid until the machine changes."""
+    """One scan of all names, for the set `slots`. It is valid until the machine changes.
+
+    Its tables are by slot: `_sizes` and `_loads` have the totals, `_largest` has (size, name) of
+    the largest item, and `_links` has (name in this slot, name in another slot) for each link.
+    """
 
     def __init__(self, machine: MachineState, slots: int) -> None:
         self._machine = machine
         self._slots = slots
         self._is_wanted = _flags(slots)
-        self._is_exact = machine.state_version >= Operation.SIZES.row.since  # False in version 4
+        # The new estimates came with the same state version as the command SIZES.
+        self._has_new_estimates = machine.state_version >= Operation.SIZES.row.since
         # These are all by slot.
         self._sizes = [0] * SLOTS
         self._loads: dict[int, Load] = {}
         self._largest = [(0, b"")] * SLOTS  # the size and name of the largest item
-        self._obstacles: dict[int, Obstacle] = {}  # the first queue with an old lease
+        self._old_leases: dict[int, Obstacle] = {}  # the first queue with an old lease
         # (name in this slot, name in another slot) for each link
         self._links: defaultdict[int, list[tuple[bytes, bytes]]] = defaultdict(list)
         self._keys: list[list[bytes]] = [[] for _ in range(SLOTS)]  # those that are not packed
@@ -87,12 +93,13 @@ class Survey:
         if not self._is_wanted[slot]:
             return
         self._queues.append((name, slot))
-        if self._is_exact:
-            self._count(slot, name, loads.of_queue(name, queue))
+        if self._has_new_estimates:
+            self._add_named(slot, name, loads.of_queue(name, queue))
         else:
-            self._count(slot, name, _old_load(queue))
-        if queue.leased and queue.leased.first() <= COUNTER_MASK:  # a delivery without a slot
-            self._obstacles.setdefault(slot, Obstacle(Reason.OLD_LEASE, name))
+            self._add_named(slot, name, _old_load(queue))
+        # A delivery number has its slot in the bits above the counter, so old leases sort first.
+        if queue.leased and queue.leased.first() <= COUNTER_MASK:
+            self._old_leases.setdefault(slot, Obstacle(Reason.OLD_LEASE, name))
 
     def _add_keys(self) -> None:
         """Record the keys in the surveyed slots, and their load."""
@@ -100,10 +107,10 @@ class Survey:
         keys = self._keys
         largest = self._largest
         sizes = [0] * SLOTS
-        key_bytes = loads.KEY_BYTES if self._is_exact else _KEY_BYTES
-        # There may be millions of keys, so this loop inlines `slot_of` and `_count`.
+        key_bytes = loads.KEY_BYTES if self._has_new_estimates else _KEY_BYTES
+        # There may be millions of keys, so this loop inlines `slot_of` and `_add_named`.
         for key, item in self._machine.executor.kv.plain.pairs():
-            end = key.find(b"/", 1)
+            end = key.find(b"/", 1)  # the slot depends on the key's part before this slash
             slot = crc32((key if end < 0 else key[:end]).removesuffix(b".dead")) % SLOTS
             if is_wanted[slot]:
                 keys[slot].append(key)
@@ -112,6 +119,8 @@ class Survey:
                 if size >= largest[slot][0] and (size, key) > largest[slot]:
                     largest[slot] = size, key
 
+        # The results of jobs are stored in blocks. All keys of a block start with its stem, so they
+        # are in one slot, and `block.sizes` has one byte for each of them.
         counts = list(map(len, keys))
         for _, block in self._machine.executor.kv.packed.blocks:
             slot = slot_of(block.stem)
@@ -132,11 +141,11 @@ class Survey:
             slot = slot_of(queue_name)
             if not self._is_wanted[slot]:
                 continue
-            if self._is_exact:
+            if self._has_new_estimates:
                 load = loads.of_schedule(schedule)
             else:
                 load = Load(len(schedule.message) + _SPECIAL_BYTES)
-            self._count(slot, queue_name, load)
+            self._add_named(slot, queue_name, load)
 
     def _add_sessions(self) -> None:
         """Record the open sessions that belong to the surveyed slots, and their load."""
@@ -147,7 +156,7 @@ class Survey:
                 self._sessions.append((session_id, slot))
         self._sessions.sort()
         for session_id, slot in self._sessions:
-            if self._is_exact:
+            if self._has_new_estimates:
                 load = loads.of_session(machine, session_id)
             else:
                 replies = machine.sessions.by_id[session_id].replies
@@ -156,11 +165,12 @@ class Survey:
 
     def _add_closed_sessions(self) -> None:
         """Record the closed sessions that belong to the surveyed slots, and their load."""
+        # Only a session whose id is marked can belong to a slot.
         for session_id, last_sequence in self._machine.sessions.closed.marked():
             slot = slot_of_session(session_id)
             if slot is not None and self._is_wanted[slot]:
                 self._closed.append((session_id, last_sequence, slot))
-                if self._is_exact:
+                if self._has_new_estimates:
                     self._add(slot, loads.CLOSED_SESSION)
 
     def _add(self, slot: int, load: Load) -> None:
@@ -171,7 +181,7 @@ class Survey:
         else:
             self._loads[slot] = load
 
-    def _count(self, slot: int, name: bytes, load: Load) -> None:
+    def _add_named(self, slot: int, name: bytes, load: Load) -> None:
         """Add the load of a named item to its slot, and remember the slot's largest item."""
         self._add(slot, load)
         self._largest[slot] = max(self._largest[slot], (load.size, name))
@@ -188,8 +198,8 @@ class Survey:
             if not name and slot in self._links:
                 name, _ = self._links[slot][0]
             old_lease_queue = b""
-            if slot in self._obstacles:
-                old_lease_queue = self._obstacles[slot].name
+            if slot in self._old_leases:
+                old_lease_queue = self._old_leases[slot].name
             load = self._loads.get(slot, Load())
             slot_loads.append(SlotLoad(slot, groups.get(slot, slot), load, name, old_lease_queue))
         return slot_loads
@@ -221,14 +231,14 @@ class Survey:
         return obstacles
 
     def _obstacles_of(self, slot: int, together: int) -> Iterator[Obstacle]:
-        """Yield the first reason, if any, why a slot cannot move with the set of slots `together`:
-        a link to a slot outside that set, or an old lease."""
+        """Yield the first reason, if any, why a slot cannot move as part of the set `together`: a
+        link to a slot outside that set, or an old lease."""
         for name, other in self._links.get(slot, ()):
             if not (together >> slot_of(other)) & 1:
                 yield Obstacle(Reason.LINK, name, other)
                 return
-        if slot in self._obstacles:
-            yield self._obstacles[slot]
+        if slot in self._old_leases:
+            yield self._old_leases[slot]
 
     def pick(self, count: int, limit: int) -> tuple[int, list[Obstacle]]:
         """Choose up to `count` slots that can each move alone and together fit into `limit` bytes,
@@ -245,8 +255,10 @@ class Survey:
             elif size > limit:
                 _, largest_name = self._largest[slot]
                 obstacles.append(Obstacle(Reason.SIZE, largest_name, size=size))
-            elif size > room and self._is_exact:
-                count = 0  # pick no more, or the empty slots would be picked before this one
+            elif size > room and self._has_new_estimates:
+                # This slot must wait for the next parcel. Pick no further slots, or the empty ones,
+                # which always fit, would be moved in its place.
+                count = 0
             elif size <= room and len(picked) < count:
                 picked.append(slot)
                 room -= size
@@ -259,7 +271,7 @@ class Survey:
         keys: list[bytes] = []
         for slot in slots_in(slots):
             keys += self._keys[slot]
-            for block in self._blocks[slot]:
+            for block in self._blocks[slot]:  # keys that share a prefix, the stem
                 keys += [block.stem + id for id in block.ids()]
         keys.sort()
         return Contents(
@@ -278,12 +290,14 @@ class Survey:
 
 def _old_load(queue: Queue) -> Load:
     """Return the load of a queue as state version 4 estimates it."""
+    # Count the messages that have only an id and a body. The queue itself holds those of priority
+    # 0, and `levels` those of the other priorities.
     plain_count = sum(len(level.ids) for level in (queue, *(queue.levels or {}).values()))
     return Load(
-        queue.size_bytes
-        + queue.away_bytes
+        queue.size_bytes  # the bodies of the ready messages
+        + queue.away_bytes  # and those of all others
         + _PLAIN_BYTES * plain_count
-        + _SPECIAL_BYTES * (1 + queue.held() - plain_count)
+        + _SPECIAL_BYTES * (1 + queue.held() - plain_count)  # the 1 is the queue itself
         + _KEY_BYTES * len(queue.dedup or ())
     )
 

@@ -1,11 +1,16 @@
 """Shards: the replicated state of sharding, and the check that a request's slots are here.
 
 Each name belongs to a *slot*, and the *map* says which shard owns each slot. A *slot session* is a
-session that belongs to a slot, its *home*. Slots move between shards in *parcels* (parcels.py).
+session that belongs to a slot, its *home*. Slots move between shards in *parcels* (parcels.py),
+each described by a *label*. A slot's *epoch* rises with each move. A shard is *lost* if an operator
+has given it up.
 
 A shard holds only names that it owns, and only slot sessions of its own slots. So a queue, lease or
 slot session that exists needs no check. The texts here are in replies, so they are replicated state
 and must not change.
+
+A `_prepare` method decodes a command. It returns (OK, (function, a, b)), with which the executor
+then calls `function(a, b)`.
 """
 
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -55,7 +60,13 @@ class Parcel(NamedTuple):
 
 
 class Shards:
-    """A cluster's place in its store. An unsharded cluster has the number 0, and has every slot."""
+    """A cluster's place in its store. Shards are numbered from 1. An unsharded cluster has the
+    number 0, and has every slot.
+
+    `is_here[slot]` is 1 if this shard serves the slot. Three pseudo-slots follow the real ones:
+    FIRST_SHARD for things that only the first shard serves, such as tokens, EVERY_SLOT for a
+    listing of all names, and NO_SHARD for a receipt that no shard accepts.
+    """
 
     def __init__(self) -> None:
         self.number = 0
@@ -78,12 +89,13 @@ class Shards:
         self.is_here = bytes(
             [
                 *(owner == number for owner in shard_map.owners),
-                # The three numbers after the real slots (wire/slots.py):
+                # The pseudo-slots:
                 number == shard_map.first,  # FIRST_SHARD
                 self.owned == ALL_SLOTS,  # EVERY_SLOT
                 False,  # NO_SHARD
             ]
         )
+        # The indexes that reads and watches report have the shard in their high bits.
         self.first_index = (number - 1) << INDEX_BITS
         self.has_changed = True
 
@@ -101,12 +113,13 @@ class Shards:
 
     def lost(self, state_version: int) -> set[int]:
         """Return the shards that were given up as lost, whose chunks and maps this one refuses."""
-        if state_version < Operation.TAKE_OVER.row.since:
+        if state_version < Operation.TAKE_OVER.row.since:  # older versions cannot give shards up
             return set()
         return self.map.lost
 
     def is_new(self, label: Label) -> bool:
-        """Return whether a parcel for this shard has yet to be installed."""
+        """Return whether a parcel for this shard has yet to be installed: none of its slots is
+        here, and each has a higher epoch in the label than in the map."""
         return all(
             epoch > self.map.epochs[slot] and not self.is_here[slot] for slot, epoch in label.rows
         )
@@ -114,7 +127,8 @@ class Shards:
     # --- requests for other shards
 
     def missing_slot(self, pieces: list[bytes]) -> int | None:
-        """Return the first slot of the commands in `pieces` that is not here, or None."""
+        """Return the first slot that these encoded commands need and this shard does not serve, or
+        None if it serves them all."""
         is_here = self.is_here
         checked_head = None  # the operation and the name of the last command with one name
         for command in pieces:
@@ -128,15 +142,17 @@ class Shards:
                 if not is_here[slot]:
                     return slot
                 continue
-            for subject in subjects_of(command):
+            for subject in subjects_of(command):  # its names, and the slots of its receipts
                 slot = slot_of(subject)
                 if not is_here[slot]:
                     return slot
         return None
 
     def why_session_moved(self, session: bytes) -> str:
-        """Return the text of the error MOVED if the session's home is on another shard, or else
-        ""."""
+        """Return the text of the error MOVED if the session's home is on another shard.
+
+        Returns "" if its home is here, or it has none.
+        """
         slot = slot_of_session(session)
         if slot is None or self.is_here[slot]:
             return ""
@@ -145,8 +161,9 @@ class Shards:
     def moved_reply(self, body: bytes, runs: Any = None) -> bytes | None:
         """Return the MOVED reply to a request that needs a slot on another shard, or else None.
 
-        A slot session's request is refused as a whole; in any other, each command gets the status
-        MOVED. `runs` is the result of commands.decode_enqueues, if that is known.
+        The session's home is checked first, and then the slots of the commands. The request of a
+        slot session is refused as a whole. In any other request, each command gets the status
+        MOVED. If the request has only ENQUEUEs, `runs` may pass them already decoded.
         """
         session, first_sequence, _, count = REQUEST.unpack_from(body)
         home = slot = slot_of_session(session)
@@ -166,7 +183,7 @@ class Shards:
         A request that is malformed, or does not have `count` commands, needs no slot, because none
         of it is executed.
         """
-        if runs is not None:
+        if runs is not None:  # the request has only ENQUEUEs, which are decoded already
             enqueues, enqueue_count = runs
             if enqueue_count == count:
                 for name, _ in enqueues:
@@ -182,7 +199,8 @@ class Shards:
         return self.missing_slot(pieces)
 
     def why_moved(self, slot: int) -> str:
-        """Return the text of MOVED, which is meant for clients that do not follow it."""
+        """Return the text of the error MOVED for a slot that is not here. Only clients that do not
+        follow moves automatically show this text, so it says what the user should do."""
         if slot == EVERY_SLOT:
             return (
                 "this shard has only some of the names: use a prefix that includes a slash, or "
@@ -211,7 +229,7 @@ class ShardReads:
         """Perform a SHARDS: return this shard's number, map and state."""
         executor = self._executor
         table = executor.shards
-        if not executor.listings:
+        if not executor.listings:  # a request may make only a limited number of listings
             return REPLY_FULL, b""
         executor.listings -= 1
         view = View(
@@ -220,9 +238,9 @@ class ShardReads:
             table.since_ms,
             executor.tokens.serial,
             table.is_restored,
-            not holds_names(executor),
+            not holds_names(executor),  # is empty
             table.map,
-            table.parcel and table.parcel.label,
+            table.parcel and table.parcel.label,  # None without an outgoing parcel
         )
         return self._fitting(shards.encode_view(view))
 
@@ -252,8 +270,9 @@ def holds_names(executor: "Executor") -> bool:
 
 
 def may_resume(body: bytes) -> bool:
-    """Return whether a restored shard accepts this REQUEST before it is synced. The request must
-    have a single command, which names no queue, key or receipt."""
+    """Return whether this REQUEST is allowed on a shard that was restored from a backup and has not
+    been synced with the store yet. It must have a single command, which names no queue, key or
+    receipt."""
     try:
         pieces = commands.split_commands(body, REQUEST_HEAD_BYTES)
     except MalformedError:

@@ -1,4 +1,9 @@
-"""TAKE_OVER: the command that gives a shard the slots of a lost one (protocol.md, Lost shards)."""
+"""TAKE_OVER: the command that gives a shard the slots of a lost one (protocol.md, Lost shards).
+
+Each name belongs to a *slot*, and the *map* has the owner and the *epoch* of each slot. The epoch
+rises with each change of owner. A shard is *lost* if an operator has given it up. A *parcel* holds
+the contents of slots that are moving, and its source keeps it until the target has installed it.
+"""
 
 from raftnet.machine.machinestate import MachineState
 from raftnet.machine.operations.handlers import EMPTY, LIMIT, OK, Result
@@ -10,21 +15,23 @@ def take_over(machine: MachineState, takeover: Takeover) -> Result:
     """Apply a TAKE_OVER: become the owner of some slots of a lost shard.
 
     If this shard still has a parcel for the lost shard, the contents of those slots are installed
-    from it. The counters of ids, deliveries and versions are raised to the given value, and the
-    result is the highest of them.
+    from it. The counters of ids, deliveries and versions are raised to at least `takeover.counter`,
+    and the result is the highest of them.
 
     The command does nothing unless the map and the parcel are as its sender saw them, so one that
     arrives late cannot give a slot a second owner.
     """
     table = machine.shards
     executor = machine.executor
-    counter, parcel_entry, seen_map, rows = takeover  # each row is (slot, new epoch)
+    # `pack_index` identifies the parcel to take back, by the log entry that packed it; 0 means
+    # none. Each row is (slot to take over, its new epoch).
+    counter, pack_index, seen_map, rows = takeover
     if seen_map != table.map:
         return EMPTY, b""
     parcel = None
-    if parcel_entry:
+    if pack_index:
         parcel = table.parcel
-        if parcel is None or parcel.label.entry != parcel_entry:
+        if parcel is None or parcel.label.entry != pack_index:
             return EMPTY, b""
 
     lost = table.map.lost
@@ -44,9 +51,10 @@ def take_over(machine: MachineState, takeover: Takeover) -> Result:
     if rows:
         new_map = seen_map.with_rows((slot, table.number, epoch) for slot, epoch in rows)
         table.set_map(table.number, new_map)
-        table.received_index = executor.index
+        table.received_index = executor.index  # tells the node that this entry has added slots
     executor.next_message_id = max(executor.next_message_id, counter)
     executor.leases.next_delivery = max(executor.leases.next_delivery, counter)
+    # `kv.version` is the last number that was used, whereas the other two are the next to use.
     executor.kv.version = max(executor.kv.version, counter - 1)
     return OK, encode_take_over_result(
         max(executor.next_message_id, executor.leases.next_delivery, executor.kv.version)

@@ -1,6 +1,8 @@
 """Shifting the times of a parcel, because each shard has its own replicated time.
 
-The time between PACK and the install does not count, so no lease, lock or delay ends early.
+A *parcel* carries queues and keys from one shard to another. Its clock stands still between packing
+and installing: a lease with 10 s left when it was packed has 10 s left when it is installed. So no
+lease, lock or delay ends early.
 """
 
 from array import array
@@ -15,16 +17,20 @@ from raftnet.machine.contents.queue import Queue
 from raftnet.machine.machinestate import MachineState
 from raftnet.machine.sharding.survey import Contents
 
-_MS_NS = 1_000_000
+_NS_PER_MS = 1_000_000
 
 
 def shift(parcel: MachineState, contents: Contents, now_ms: int, index: int) -> None:
-    """Change the contents of a loaded parcel as if they had been packed at `now_ms`, in the entry
-    with this index. Only transfer.copy may use the parcel afterwards."""
+    """Convert all times in a loaded parcel to the target's clock, which shows `now_ms`.
+
+    `index` is the target's current log index, which replaces those in the messages' histories. The
+    parcel's sorted deadlines of leases and keys are not updated, so only transfer.copy may use it
+    afterwards.
+    """
     clock = _Shift(now_ms - parcel.time_ms, now_ms, index)
     for name in contents.queues:
         clock.of_queue(parcel.executor.queues.by_name[name])
-    for item in contents.items:
+    for item in contents.items:  # the values of the keys
         if item.expires_ms:
             item.expires_ms = clock.deadline(item.expires_ms)
 
@@ -50,11 +56,13 @@ class _Shift:
 
     def of_queue(self, queue: Queue) -> None:
         """Convert all times of a queue and its messages, in place."""
+        # The enqueue times of messages that have only an id and a body. There is an array for
+        # priority 0 and one for each higher priority, and every second number in it is a time.
         for times in (queue.sent, *(queue.sent_above or {}).values()):
-            # These arrays alternate between places and times (contents/senttimes.py).
             times[1::2] = array("Q", map(self.past, times[1::2]))
-        if queue.free_ns:
-            queue.free_ns = max(queue.free_ns + self._difference_ms * _MS_NS, 0)
+        if queue.free_ns:  # when the rate limit allows the next delivery
+            queue.free_ns = max(queue.free_ns + self._difference_ms * _NS_PER_MS, 0)
+        # The messages that are stored as objects.
         for entry in list((queue.by_id or {}).values()):
             if isinstance(entry, Lease):
                 entry.deadline_ms = self.deadline(entry.deadline_ms)
@@ -67,11 +75,13 @@ class _Shift:
                 queue.undo_delay(due_ms, message)
                 self._of_message(message)
                 queue.delay(self.deadline(due_ms), message)
+        # Rebuild the index of expiry times from the converted messages.
         if queue.expiries:
             old_expiries = queue.expiries
             queue.expiries = Deadlines()
             for _, place, message in old_expiries:
                 queue.expiries.add((message.expires_ms, place, message))
+            # Each priority may also store expiring messages in arrays. The queue holds priority 0.
             for level in (queue, *(queue.levels or {}).values()):
                 if isinstance(level.special, ExpiringSet):
                     level.special.shift(self.deadline, self.past, queue.expiries)

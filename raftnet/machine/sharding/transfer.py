@@ -1,7 +1,9 @@
 """Moving the contents of slots from one machine to another, as objects.
 
-PACK moves them from the shard to a scratch machine, whose snapshot is the parcel. An install loads
-the parcel into a scratch machine, and copies them from there to the shard.
+A *slot* is a set of names that a shard owns, and `slots` is a bit mask of slots. Their *contents*
+are the queues, keys, schedules and client sessions in them. The source shard moves the contents to
+a temporary machine, and sends that machine's snapshot, the *parcel*. The target loads the parcel
+into another temporary machine, and copies the contents from there.
 """
 
 from raftnet.machine.clients import keptleases
@@ -13,8 +15,11 @@ from raftnet.wire.slots import slot_of, slot_of_delivery, slot_of_session
 
 
 def release(machine: MachineState, contents: Contents) -> None:
-    """Prepare the contents to leave the machine: end their waiting requests, and remove the
-    references between stored replies and leases that will be on different shards."""
+    """Prepare the contents to leave the machine.
+
+    Their waiting requests are cancelled. A stored reply that only refers to its leases is replaced
+    by the full reply, if its session and its leases will be on different shards.
+    """
     _end_waits(machine, contents)
     _write_out_lease_replies(machine, contents.slots)
 
@@ -39,9 +44,10 @@ def _end_waits(machine: MachineState, contents: Contents) -> None:
 
 
 def _write_out_lease_replies(machine: MachineState, slots: int) -> None:
-    """Store a reply with its messages if moving `slots` separates its session from its leases.
+    """Replace short stored replies by full ones where moving `slots` makes that necessary.
 
-    A stored reply normally only refers to its leases (clients/keptleases.py).
+    A session stores the reply to a lease without the messages, and rebuilds it from the leases for
+    a retry. That is impossible once the session and the leases are on different shards.
     """
 
     def is_moving(slot: int | None) -> bool:
@@ -71,7 +77,7 @@ def copy(source: MachineState, target: MachineState, contents: Contents) -> None
         queue = old.queues.by_name[name]
         new.queues.adopt(name, queue)
         if queue.settings is not None:
-            new.configured += 1
+            new.configured += 1  # the number of queues with settings
         new.dedup_count += len(queue.dedup or ())
         for lease in queue.leases(old.leases):
             new.leases.restore(lease)
@@ -79,6 +85,7 @@ def copy(source: MachineState, target: MachineState, contents: Contents) -> None
             new.topics.index(name, subscriber, subscribed=True)
     new.kv.adopt(contents.keys, contents.items)
     for schedule_key in contents.schedules:
+        # A schedule's version is a log index, so it must be one of the target's log.
         new.schedules.set(
             schedule_key, old.schedules.by_key[schedule_key]._replace(version=new.index)
         )
@@ -106,7 +113,7 @@ def remove(machine: MachineState, contents: Contents) -> None:
     for name in contents.queues:
         queue = executor.queues.give_away(name)
         if queue.settings is not None:
-            executor.configured -= 1
+            executor.configured -= 1  # the number of queues with settings
         executor.dedup_count -= len(queue.dedup or ())
         for lease in list(queue.leases(executor.leases)):
             executor.leases.end(lease)
@@ -118,8 +125,8 @@ def remove(machine: MachineState, contents: Contents) -> None:
     for session_id in contents.sessions:
         machine.sessions.give_away(session_id)
     for session_id, _ in contents.closed_sessions:
-        machine.sessions.closed.reopen(session_id)
-    executor.forget_single()
+        machine.sessions.closed.reopen(session_id)  # removes it from the closed sessions
+    executor.forget_single()  # the cached DEQUEUE of the fast path may name a removed queue
 
 
 def cut_links(machine: MachineState, slots: int) -> None:
@@ -132,4 +139,4 @@ def cut_links(machine: MachineState, slots: int) -> None:
         for subscriber in queue.subscribers:
             if (slots >> slot_of(subscriber)) & 1:
                 executor.topics.set(name, subscriber, subscribed=False)
-                executor.queues.settle(name)
+                executor.queues.settle(name)  # drops the topic if nothing is left of it
