@@ -1,11 +1,18 @@
 """Message bodies in a snapshot, where equal ones are stored once (files.md, Shared bodies).
 
-The copies that a topic makes share one body, and must do so again after a restart. Large bodies are
-numbered in the order in which they are first written. A later equal body is written as that number,
-in the field of its length. Bodies in memory are compared by their bytes. Paged bodies are compared
-by their place in a page, because remembering their bytes would bring them all back into memory.
+A snapshot is a sequence of *pieces*. In a piece, each body has a *length field*, which is usually
+its length. A *paged* body is kept in a *page*, a block of bodies that has an *extent* in the page
+files once it is written.
 
-A snapshot may instead refer to the bodies in pages that are written (pagetable.py).
+The copies that a topic makes share one body, and must do so again after a restart. Large bodies are
+numbered in the order in which they are first written. A later equal body is not written again: its
+length field is REFERENCE plus that number. Bodies in memory are compared by their bytes. Paged
+bodies are compared by their place in a page, because remembering their bytes would bring them all
+back into memory.
+
+A snapshot may also omit a body whose page is written, and have a *page reference* instead: 256
+times the page's number in the snapshot, plus the body's number in the page. The first reference to
+a page is followed by the page's *description*, the offsets of its bodies (pagetable.py).
 """
 
 from array import array
@@ -32,24 +39,28 @@ class BodyWriter:
     With `reads_pages`, all bodies are compared by a digest of their bytes, so paged ones need not
     stay in memory. With `extents`, the snapshot refers to written pages instead of containing their
     bodies, and the extent of each such page is appended to that list.
+
+    The *weight* of a row or page is an amount in bytes that stands for the time to load it. It
+    counts towards the size of a piece, so that each piece loads quickly.
     """
 
     def __init__(
         self, state_version: int, reads_pages: bool = False, extents: list[Any] | None = None
     ) -> None:
-        self.refers = extents is not None
+        self.refers = extents is not None  # page references are allowed
         self.weight = 0  # the weight of the rows encoded since the caller last reset this
         self._extents = [] if extents is None else extents
         self._page_references: dict[Page, int] = {}  # the reference to each page's first body
         self._reads_pages = reads_pages
-        self._shares = state_version >= SHARED_SINCE
+        self._shares_equal_bodies = state_version >= SHARED_SINCE  # equal bodies are written once
         self._next_reference = REFERENCE
         self._in_memory: dict[bytes, int] = {}  # the references, by the body or its digest
         # The references of paged bodies, by page and number in the page; 0 if not written yet.
         self._paged: dict[Page, array[int]] = {}
 
     def encode(self, body: Body) -> tuple[int, bytes]:
-        """Return the length field and the bytes to write for the next body."""
+        """Return the length field and the bytes to write for the next body. For a page reference,
+        the length field is IN_PAGE."""
         if self.refers and type(body) is PagedBody and body.page.extent is not None:
             description = b""
             if body.page not in self._page_references:
@@ -61,18 +72,18 @@ class BodyWriter:
     def encode_rows(
         self, bodies: Iterable[Any], room: int
     ) -> tuple[list[int], list[int], list[bytes]]:
-        """Encode the bodies of consecutive messages, until their weight and bytes reach `room`.
+        """Encode the bodies of consecutive messages, until their bytes and weight reach `room`.
 
-        Returns three lists: for each body, its reference into a page, or 0 if the snapshot contains
-        the body; the length fields of the contained bodies; and the bytes to write, which are the
-        contained bodies followed by the descriptions of new pages.
+        Returns (references, lengths, data). `references` has the page reference of each body, or 0
+        if the snapshot contains the body. `lengths` has the length fields of the contained bodies.
+        `data` has the contained bodies, followed by the descriptions of new pages.
         """
         references, lengths, contained, descriptions = [], [], [], []
         page_references = self._page_references
         page = None  # the last page that was referred to
         first_reference = 0  # the reference to that page's first body
         for body in bodies:
-            if type(body) is PagedBody and body.page is page:
+            if type(body) is PagedBody and body.page is page:  # the usual case in a backlog
                 references.append(first_reference + body.number)
                 continue
             if type(body) is PagedBody and body.page.extent is not None:
@@ -108,7 +119,7 @@ class BodyWriter:
         large body was written before, that is (reference to it, b"")."""
         assert not (type(body) is PagedBody and body.page.is_lost), "no placeholder is stored"
         length = len(body)
-        if self._shares and length >= SHARED_BYTES_MIN:
+        if self._shares_equal_bodies and length >= SHARED_BYTES_MIN:
             # Find the reference of an equal body, or else record the next one for this body.
             if self._reads_pages:
                 body = bytes(body)
@@ -121,7 +132,7 @@ class BodyWriter:
                     references = self._paged[body.page] = array("I", [0]) * len(body.page.ends)
                 reference = references[body.number] or self._next_reference
                 references[body.number] = reference
-            if reference != self._next_reference:
+            if reference != self._next_reference:  # an equal body was written before
                 return reference, b""
             self._next_reference += 1
         return length, body.__bytes__()  # faster than bytes()
@@ -139,7 +150,7 @@ class BodyReader:
 
     def __init__(self, state_version: int, pager: Pager, pages: PageTable | None = None) -> None:
         self._pages = pages  # None: references to pages are invalid
-        self._shares = state_version >= SHARED_SINCE
+        self._shares_equal_bodies = state_version >= SHARED_SINCE  # equal bodies are written once
         self._pager = pager
         self._bodies: list[Body] = []  # the large bodies, by their numbers
         # The total size of the bodies of the last `take_all` or `take_rows`. Callers use this
@@ -151,10 +162,10 @@ class BodyReader:
     ) -> tuple[Body, int]:
         """Return the body that has the length field `length`, and the offset after its bytes.
 
-        `queue` and `place` are those of its message. Without a place, the body cannot refer to a
-        page.
+        `queue` is the name of the message's queue, and `place` is the number that orders the
+        message there. If `place` is 0, a page reference is not accepted.
         """
-        if length >= REFERENCE:
+        if length >= REFERENCE:  # the same as an earlier body
             if length - REFERENCE >= len(self._bodies):
                 raise MalformedError("invalid snapshot: a message refers to an unknown body")
             return self._bodies[length - REFERENCE], offset
@@ -172,7 +183,7 @@ class BodyReader:
         body: Body = data
         if self._pager.is_paging:
             body = self._pager.page_out(queue, data)
-        if self._shares and length >= SHARED_BYTES_MIN:
+        if self._shares_equal_bodies and length >= SHARED_BYTES_MIN:
             self._bodies.append(body)
         return body, end
 
@@ -180,10 +191,11 @@ class BodyReader:
         self, piece: bytes, offset: int, lengths: Sequence[int], queue: bytes
     ) -> tuple[Sequence[Body], int]:
         """Return the consecutive bodies with these length fields, and the offset after them. This
-        is faster than calling `take` for each."""
+        is faster than calling `take` for each. Their total size is left in `taken_bytes`."""
         shortest, longest = min(lengths, default=0), max(lengths, default=0)
         ends = list(accumulate(lengths, initial=offset))
-        if ends[-1] > len(piece):  # some are references, or the piece is truncated
+        # The length field of a reference is huge, so any reference also makes this true.
+        if ends[-1] > len(piece):
             taken = []
             for length in lengths:
                 body, offset = self.take(piece, offset, length, queue)
@@ -192,14 +204,15 @@ class BodyReader:
             return taken, offset
         self.taken_bytes = ends[-1] - offset
         bodies: Sequence[Body]
-        if self._pager.pages_size(shortest):
+        if self._pager.pages_size(shortest):  # all of them are to be paged
             bodies = self._pager.page_out_joined(queue, memoryview(piece)[offset:], lengths)
         else:
             loaded = [piece[start:end] for start, end in pairwise(ends)]
             bodies = loaded
             if self._pager.is_paging:
                 bodies = self._pager.page_out_all(queue, loaded)
-        if self._shares and longest >= SHARED_BYTES_MIN:
+        # Remember the large bodies, to which later messages may refer.
+        if self._shares_equal_bodies and longest >= SHARED_BYTES_MIN:
             if shortest >= SHARED_BYTES_MIN:
                 self._bodies += bodies
             else:
@@ -218,7 +231,8 @@ class BodyReader:
         """Return the bodies that one `encode_rows` wrote, in order, and the offset after them.
 
         `references` has each body's reference into a page, or 0 if the body is contained in the
-        piece. `lengths` has the length fields of the contained bodies.
+        piece. `lengths` has the length fields of the contained bodies. `places` has the number that
+        orders each message in its queue.
         """
         contained, offset = self.take_all(piece, offset, lengths, queue)
         page_references = references

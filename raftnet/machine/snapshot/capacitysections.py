@@ -1,5 +1,14 @@
-"""The sections of the throttle and of shortened deduplication windows in a snapshot. sections.py
-states the rules."""
+"""The sections of the throttle and of shortened deduplication windows in a snapshot.
+
+While memory is short, the *throttle* limits deliveries: the leader grants an *allowance*, from
+which each queue draws *credits*. When a queue's deduplication window is shortened, the ids that it
+has so far become a *period*, with a time by which they all expire. A period covers the messages
+below its `end_id`.
+
+A snapshot is a sequence of *pieces*, each with some *items* of one section. A loader's `item`
+method reads one item from a piece, and `end` is called after the last one. Both raise
+MalformedError if the data is invalid.
+"""
 
 import struct
 from collections.abc import Iterator
@@ -28,19 +37,19 @@ class ThrottleLoader:
 
     def __init__(self, machine: MachineState) -> None:
         self._throttle = machine.executor.throttle
-        self._name = b""  # the queue of the previous item
+        self._previous_name = b""  # the queue of the previous item
 
     def item(self, piece: bytes, offset: int, first: bool) -> int:
         """Load the allowance or the credit of one queue, and return the offset after it."""
-        if not self._throttle.is_on:  # the first item
+        if not self._throttle.is_on:  # the first item is the allowance, which turns it on
             self._throttle.set(Allowance(*take(LAYOUT, piece, offset)))
             if not self._throttle.is_on:
                 raise MalformedError("invalid snapshot: the throttle is off")
             return offset + LAYOUT.size
         name, offset = take_name(piece, offset)
-        if name <= self._name:
+        if name <= self._previous_name:
             raise MalformedError("invalid snapshot: the credits of queues are out of order")
-        self._name = name
+        self._previous_name = name
         (self._throttle.credits[name],) = take(_CREDIT, piece, offset)
         return offset + _CREDIT.size
 
@@ -49,8 +58,7 @@ class ThrottleLoader:
 
 
 def period_items(machine: MachineState) -> Iterator[bytes]:
-    """Yield the periods of deduplication ids whose window was shortened, by queue and age. A period
-    is a range of message ids whose deduplication ids expire together."""
+    """Yield the periods of all queues, sorted by queue and then from the oldest to the newest."""
     dedups = {
         name: queue.dedup for name, queue in machine.executor.queues.by_name.items() if queue.dedup
     }
@@ -73,16 +81,16 @@ class PeriodLoader:
         end_id, expires_ms = take(_PERIOD, piece, offset)
         queue = executor.queues.by_name.get(name)
         if (
-            (name, end_id) <= self._last
+            (name, end_id) <= self._last  # out of order
             or end_id > executor.next_message_id
             or queue is None
             or not queue.dedup
             or len(queue.dedup.periods) == PERIODS_MAX
-            or not queue.dedup.restore_period(end_id, expires_ms)
+            or not queue.dedup.restore_period(end_id, expires_ms)  # the period has no ids
         ):
             raise MalformedError("invalid snapshot: invalid period of deduplication ids")
         self._last = name, end_id
-        executor.deliveries.dedups.note_first(name)
+        executor.deliveries.dedups.note_first(name)  # the queue's ids may now expire earlier
         return offset + _PERIOD.size
 
     def end(self) -> None:

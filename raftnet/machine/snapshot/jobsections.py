@@ -1,4 +1,9 @@
-"""The sections of subscriptions and schedules in a snapshot. sections.py states the rules."""
+"""The sections of subscriptions and schedules in a snapshot.
+
+A snapshot is a sequence of *pieces*, each with some *items* of one section. A loader's `item`
+method reads one item from a piece, and `end` is called after the last one. Both raise
+MalformedError if the data is invalid.
+"""
 
 from collections.abc import Iterator
 
@@ -18,18 +23,18 @@ class SubscriptionLoader:
 
     def __init__(self, machine: MachineState) -> None:
         self._executor = machine.executor
-        self._last = pages.START
+        self._previous_key = pages.START
 
     def item(self, piece: bytes, offset: int, first: bool) -> int:
         """Load one subscription, and return the offset after it."""
         executor = self._executor
         topic, offset = take_name(piece, offset)
         name, offset = take_name(piece, offset)
-        if (topic, name) <= self._last:
+        if (topic, name) <= self._previous_key:
             raise MalformedError("invalid snapshot: subscriptions are out of order")
         if len(executor.queues.make(topic).subscribers) >= executor.config.subscribers_max:
             raise MalformedError("invalid snapshot: too many subscriptions")
-        self._last = topic, name
+        self._previous_key = topic, name
         executor.topics.set(topic, name, subscribed=True)
         return offset
 
@@ -48,27 +53,27 @@ class ScheduleLoader:
 
     def __init__(self, machine: MachineState) -> None:
         self._table = machine.executor.schedules
-        self._index = machine.applied_index
-        self._last = pages.START
+        self._applied_index = machine.applied_index
+        self._previous_key = pages.START
 
     def item(self, piece: bytes, offset: int, first: bool) -> int:
         """Load one schedule, and return the offset after it."""
         row, offset = schedules.take_row(piece, offset)
         key = row.queue, row.name
-        if key <= self._last:
+        if key <= self._previous_key:
             raise MalformedError("invalid snapshot: schedules are out of order")
-        if row.next_s:
+        if row.next_s:  # the time of the next tick, which must be after the last one
             has_valid_plan = row.next_s > row.last_s
-        else:  # no tick is planned yet
+        else:  # no tick is planned yet, so it cannot have a UTC offset
             has_valid_plan = not row.offset_s
         if (
             not row.rule
             or self._table.why_invalid(row)
-            or not 1 <= row.version <= self._index
+            or not 1 <= row.version <= self._applied_index  # a version is a log index
             or not has_valid_plan
         ):
             raise MalformedError("invalid snapshot: invalid schedule")
-        self._last = key
+        self._previous_key = key
         self._table.set(key, row)
         return offset
 

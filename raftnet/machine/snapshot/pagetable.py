@@ -1,8 +1,13 @@
 """The pages that a snapshot refers to (files.md, References to pages).
 
-Pages are numbered from 1, in the order of their first use. A reference is 256 times that number,
-plus the body's number in the page. The pages' bytes come after the state, so nothing may read a
-body while the state is loaded.
+A *page* holds up to 256 message bodies, and its array `ends` has 0 followed by the end offset of
+each body. Pages are numbered from 1, in the order of their first use. A *reference* is 256 times
+that number, plus the body's number in the page. A message's *place* is the number that orders it in
+its queue.
+
+A snapshot is loaded piece by piece. The pages *arrive* after the state, in order: either as their
+bytes, or as *extents*, their locations in this node's page files. So nothing may read a body while
+the state is loaded.
 """
 
 import struct
@@ -28,12 +33,15 @@ def describe(page: Page) -> bytes:
 
 
 class PageTable:
-    """The pages of a snapshot that is being loaded."""
+    """The pages of a snapshot that is being loaded.
+
+    `_rows` has one row for each page: (Page, its PagedBodies by number, (queue, place) of the first
+    message that refers to it).
+    """
 
     def __init__(self, pager: Pager) -> None:
         self._pager = pager
-        # For each page: the Page, its PagedBodies by number (None if unused so far), and the queue
-        # and place of the first message that refers to it.
+        # A PagedBody is None until a message refers to it.
         self._rows: list[tuple[Page, list[PagedBody | None], tuple[bytes, int]]] = []
         self._arrived = 0  # the number of pages whose bytes or extents have arrived
 
@@ -59,11 +67,11 @@ class PageTable:
         taken: list[PagedBody] = []
         rows = self._rows
         size = 0
-        first = end = 0  # the range of the references into the current page
+        first = end = 0  # the range of references into the current page
         remaining = iter(references)
         for reference in remaining:
             if not first <= reference < end:  # switch to another page
-                index = len(taken)
+                index = len(taken)  # of this reference in `references`
                 page_number = reference >> 8
                 is_new = page_number == len(rows) + 1
                 if is_new:
@@ -83,7 +91,7 @@ class PageTable:
                     bodies[:] = whole_page = list(map(PagedBody, repeat(page), range(body_count)))
                     taken += whole_page
                     size += ends[-1]
-                    # Skip the page's other references.
+                    # Advance the iterator past the page's other `body_count - 1` references.
                     next(islice(remaining, body_count - 1, body_count - 1), None)
                     continue
             number = reference - first
@@ -95,8 +103,9 @@ class PageTable:
         return taken, size, offset
 
     def _add(self, piece: bytes, offset: int, first_use: tuple[bytes, int]) -> int:
-        """Add the page whose description (see `describe`) is at `offset`, and return the offset
-        after the description."""
+        """Add the page whose description is at `offset`, and return the offset after the
+        description. `first_use` is (queue, place) of the message that refers to it."""
+        # One byte has the number of bodies minus 1. The end of each body follows in 4 bytes.
         count = int.from_bytes(piece[offset : offset + 1]) + 1
         end = offset + 1 + 4 * count
         if end > len(piece):
@@ -108,9 +117,9 @@ class PageTable:
             page = Page(_not_stored)
         else:
             page = Page(self._pager.store.load)
-        page.data = None
+        page.data = None  # it arrives later
         page.ends = array("I", ends)
-        self._pager.adopt(page)
+        self._pager.adopt(page)  # count its size
         self._rows.append((page, [None] * count, first_use))
         return end
 
@@ -124,7 +133,7 @@ class PageTable:
     def feed(self, piece: bytes) -> None:
         """Store the bytes of the next page. `piece` has them followed by a zero byte, or is empty
         if the page is lost."""
-        if not piece and self._pager.losses is not None:
+        if not piece and self._pager.losses is not None:  # only a recovery accepts lost pages
             self._lose()
             return
         page = self._arrive(len(piece) - 1)
@@ -132,7 +141,7 @@ class PageTable:
             raise MalformedError("invalid snapshot: a page does not end with a zero byte")
         page.data = piece[:-1]
         if self._pager.store is not None:
-            self._pager.store.add(page)
+            self._pager.store.add(page)  # write it to this node's page files
 
     def adopt(self, extents: Sequence[Any]) -> None:
         """Give each page its extent in the page files, instead of its bytes. An extent of None
@@ -149,7 +158,7 @@ class PageTable:
                 page.extent = extent
 
     def _lose(self) -> None:
-        """Mark the next page as lost, so that it reads as placeholders (../losses.py)."""
+        """Mark the next page as lost to disk damage, so that its bodies read as placeholders."""
         page, _, _ = self._rows[self._arrived]
         self._pager.losses.lose(page)
         self._arrived += 1

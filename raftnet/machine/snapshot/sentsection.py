@@ -1,9 +1,13 @@
-"""The section of a snapshot with the enqueue times of plain messages (senttimes.py). Every other
-message is stored with its own time (messagesection.py).
+"""The section of a snapshot with the enqueue times of *plain* messages, which have only an id and a
+body. Every other message is stored with its own time (messagesection.py).
 
-The rules of sections.py apply. The items are sorted by queue and priority. Each has a list of
-*runs*: a number of consecutive messages, and the time that they share. A priority without any known
-time has no item.
+A *level* holds a queue's ready messages of one priority, and `level.ids` has the ids, or *places*,
+of the plain ones. The queue itself is the level of priority 0. In memory, the times of a level are
+an array of (first place, time) pairs (senttimes.py): `queue.sent` for priority 0, and
+`queue.sent_above[priority]` for the others. The time 0 means unknown.
+
+The items of the section are sorted by queue and priority. Each has a list of *runs*: a number of
+consecutive messages, and the time that they share. A priority without any known time has no item.
 """
 
 import struct
@@ -48,9 +52,9 @@ class SentLoader:
         self._queues = machine.executor.queues
         self._time_ms = machine.time_ms
         self._last = (b"", 0)  # queue and priority of the last item
-        self._is_full = False  # the last item had RUNS_MAX runs, so the next may continue it
+        self._was_item_full = False  # the last item had RUNS_MAX runs, so the next may continue it
         # These three describe the current queue and priority.
-        self._places: Iterator[int] = iter(())  # the places of the messages without a time yet
+        self._places_left: Iterator[int] = iter(())  # the places of the messages without a time yet
         self._sent = no_times()  # the array that is being filled
         self._previous_ms = -1  # the time of the last run
 
@@ -59,17 +63,19 @@ class SentLoader:
         name, offset = take_name(piece, offset)
         priority, count = take(_HEAD, piece, offset)
         capped_count = min(count, RUNS_MAX + 1)  # `count` is checked below
+        # First come the message counts of all runs, and then their times.
         layout = struct.Struct(f">{capped_count}I{capped_count}Q")
         numbers = take(layout, piece, offset + _HEAD.size)
+        # An item starts a new queue or priority, or continues the previous item if that was full.
         if (name, priority) > self._last:
             self._begin(name, priority)
-        elif (name, priority) != self._last or not self._is_full:
+        elif (name, priority) != self._last or not self._was_item_full:
             raise MalformedError("invalid snapshot: enqueue times are out of order")
         if not 1 <= count <= RUNS_MAX:
             raise MalformedError("invalid snapshot: an item has too many enqueue times, or none")
-        self._is_full = count == RUNS_MAX
+        self._was_item_full = count == RUNS_MAX
         for message_count, sent_ms in zip(numbers[:count], numbers[count:], strict=True):
-            place = next(self._places, 0)  # of the run's first message; 0 if none is left
+            place = next(self._places_left, 0)  # of the run's first message; 0 if none is left
             if not (place and message_count and self._previous_ms < sent_ms <= self._time_ms):
                 raise MalformedError(
                     "invalid snapshot: enqueue times refer to missing messages or do not increase"
@@ -78,7 +84,10 @@ class SentLoader:
                 self._sent.extend((place, sent_ms))
             self._previous_ms = sent_ms
             # Skip the run's other messages, and check that its last one exists.
-            if message_count > 1 and next(islice(self._places, message_count - 2, None), 0) == 0:
+            if (
+                message_count > 1
+                and next(islice(self._places_left, message_count - 2, None), 0) == 0
+            ):
                 raise MalformedError("invalid snapshot: there are more enqueue times than messages")
         return offset + _HEAD.size + layout.size
 
@@ -94,9 +103,9 @@ class SentLoader:
             raise MalformedError(
                 "invalid snapshot: there are enqueue times for a queue without messages"
             )
-        self._places = iter(level.ids)
+        self._places_left = iter(level.ids)
         self._sent = no_times()
-        self._previous_ms = -1
+        self._previous_ms = -1  # so that the first run may have the time 0
         if not priority:
             queue.sent = self._sent
         else:
@@ -106,7 +115,8 @@ class SentLoader:
         """Check that the runs of the current priority covered all its messages, and that at least
         one time was known."""
         name, _ = self._last  # empty before the first item
-        if next(self._places, 0) or (name and self._previous_ms == 0):
+        # Times rise, so if the last run's time is 0, no time was known.
+        if next(self._places_left, 0) or (name and self._previous_ms == 0):
             raise MalformedError("invalid snapshot: enqueue times are missing for some messages")
 
     def end(self) -> None:

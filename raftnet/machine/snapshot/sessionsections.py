@@ -1,8 +1,13 @@
 """The sections of a snapshot about clients: waiting requests, sessions and closed sessions.
 
 A session stores the replies to its recent requests, for retries. A request is identified by its
-session and its first sequence number, and the list `firsts` has that number for each reply. The
-rules of sections.py apply.
+session and its first sequence number, and the list `firsts` has that number for each reply. A
+*wait* is a request that waits for a message, so it has no reply yet. Waits are numbered in the
+order of their arrival.
+
+A snapshot is a sequence of *pieces*, each with some *items* of one section. A loader's `item`
+method reads one item from a piece, and `end` is called after the last one. Both raise
+MalformedError if the data is invalid.
 """
 
 import struct
@@ -49,28 +54,30 @@ class WaitLoader:
         self._machine = machine
         self._queues = machine.executor.queues
         self._waits = machine.executor.waits
-        self._number = 0  # of the last wait
+        self._previous_number = 0
 
     def item(self, piece: bytes, offset: int, _: bool) -> int:
         """Load one waiting request, and return the offset after it."""
         session, first_sequence, deadline_ms, number, count = take(_WAIT, piece, offset)
         name, offset = take_name(piece, offset + _WAIT.size)
-        if not self._number < number < self._waits.next_number or not count:
+        if not self._previous_number < number < self._waits.next_number or not count:
             raise MalformedError("invalid snapshot: waiting requests are out of order")
         if (session, first_sequence) in self._waits.pending:
             raise MalformedError("invalid snapshot: a waiting request appears twice")
         queue = self._queues.make(name)
-        if queue.messages:  # only delivery limits let a queue have both messages and waiters
+        # Only delivery limits let a queue have both ready messages and waiters, so check that this
+        # state version has them.
+        if queue.messages:
             check_may_hold_back(self._machine)
-        self._number = number
+        self._previous_number = number
         wait = Wait(session, first_sequence, deadline_ms, number, name, count)
         self._waits.restore(wait)
         queue.add_waiter(wait)
         return offset
 
     def end(self) -> None:
-        """Note when queues with ready messages serve their waiters. SessionLoader checks that each
-        wait has a session."""
+        """Set the timer of each queue whose waiters are held back by its rate limit. SessionLoader
+        checks that each wait has a session."""
         for name in {wait.queue for wait in self._waits.pending.values()}:
             self._machine.executor.limits.note(name, self._queues.by_name[name])
 
@@ -81,7 +88,7 @@ class WaitLoader:
 def session_items(machine: MachineState) -> Iterator[bytes]:
     """Yield each session with its stored replies. A large session takes several items."""
     for session_id, session in machine.sessions.in_order():
-        replies = [reply or b"" for reply in session.replies]
+        replies = [reply or b"" for reply in session.replies]  # a wait gets an empty reply
         yield from columns(
             _SESSION.pack(session_id, session.last, session.used_ms), session.firsts, replies
         )
@@ -111,13 +118,13 @@ class SessionLoader:
         session_id, last_sequence, used_ms = head
         firsts, stored_replies, offset = take_column(piece, offset + _SESSION.size)
         replies: list[bytes | None] = [*stored_replies]
-        if head != self._head:
+        if head != self._head:  # a new session
             self._finish_session()
             self._head = head
             self._session = Session(used_ms)
             self._session.last = last_sequence
             self._reply_bytes = 0
-        elif not (first and firsts):
+        elif not (first and firsts):  # a continuation must start a piece, and have replies
             raise MalformedError("invalid snapshot: a session appears twice")
         session = self._session
         assert session is not None
@@ -126,10 +133,10 @@ class SessionLoader:
             if not ascending(firsts) or firsts[0] <= previous_first or firsts[-1] > session.last:
                 raise MalformedError("invalid snapshot: stored replies are out of order")
         self._reply_bytes += sum(map(len, stored_replies))
-        if not all(replies):
+        if not all(replies):  # an empty reply stands for a wait
             self._mark_waiting(session_id, session, firsts, replies)
         for reply in stored_replies:
-            if keptleases.is_kept(reply):
+            if keptleases.is_kept(reply):  # it refers to leases instead of containing messages
                 self._check_leases(reply)
         session.firsts.extend(firsts)
         session.replies += replies
@@ -152,7 +159,7 @@ class SessionLoader:
 
     def _check_leases(self, reply: bytes) -> None:
         """Check a reply that refers to leases, and record its highest delivery number."""
-        if self._machine.state_version < SPARING_SINCE:
+        if self._machine.state_version < SPARING_SINCE:  # such replies did not exist before
             raise MalformedError("invalid snapshot: a stored reply needs a newer state version")
         self._highest_delivery = max(
             self._highest_delivery,
@@ -207,27 +214,31 @@ class ClosedLoader:
     def __init__(self, machine: MachineState) -> None:
         self._sessions = machine.sessions
         self._time_ms = machine.time_ms
-        self._before_ms = 0  # when the previous session was closed
+        self._previous_closed_ms = 0  # when the previous session was closed
 
     def item(self, piece: bytes, offset: int, _: bool) -> int:
         """Load one closed session, and return the offset after it."""
         session_id, last_sequence, closed_ms = take(ROW, piece, offset)
         closed = self._sessions.closed
         if (
-            not self._before_ms <= closed_ms <= self._time_ms
-            or closed.last(session_id)
+            not self._previous_closed_ms <= closed_ms <= self._time_ms
+            or closed.last(session_id)  # it is already among the closed sessions
             or session_id in (NO_SESSION, INTERNAL_SESSION)
         ):
             raise MalformedError("invalid snapshot: closed sessions are out of order")
+        # The row of a session that was reopened has 0 as its last sequence number.
         if last_sequence and session_id in self._sessions.by_id:
             raise MalformedError("invalid snapshot: a session is both open and closed")
-        self._before_ms = closed_ms
+        self._previous_closed_ms = closed_ms
         closed.add(session_id, last_sequence, closed_ms)
         return offset + ROW.size
 
     def end(self) -> None:
-        """Check that the last open session is not also closed. `item` could not check that one,
-        because SessionLoader adds it only in its own `end`."""
+        """Check that the last of the open sessions is not also closed.
+
+        `item` checks all other sessions. It misses this one, because SessionLoader adds its last
+        session to the machine only in its `end`, which runs after all items are loaded.
+        """
         for session_id in islice(reversed(self._sessions.by_id), 1):
             if self._sessions.closed.last(session_id):
                 raise MalformedError("invalid snapshot: a session is both open and closed")

@@ -1,6 +1,13 @@
-"""The section of sharding in a snapshot: the map, then the parcel, then incoming parcels by source.
+"""The section of sharding in a snapshot: the map, the outgoing parcel, and the incoming parcels.
 
-An unsharded cluster has no items. Each chunk is one item, which follows its parcel's label.
+The *map* says which shard owns which names. A *parcel* is data that is moving between two shards.
+It has a *label*, which describes it, and is divided into *chunks* of CHUNK_BYTES. The label and
+each chunk are one item each. Incoming parcels are sorted by their source. An unsharded cluster has
+the shard number 0, and no items.
+
+A snapshot is a sequence of *pieces*, each with some *items* of one section. A loader's `item`
+method reads one item from a piece, and `end` is called after the last one. Both raise
+MalformedError if the data is invalid.
 """
 
 from collections.abc import Iterator
@@ -46,13 +53,13 @@ class ShardLoader:
         self._table = machine.shards
         self._time_ms = machine.time_ms
         self._parcel: Parcel | None = None  # the parcel of the last label
-        self._missing = 0  # the number of its chunks that have yet to be loaded
+        self._chunks_left = 0  # the number of its chunks that have yet to be loaded
 
     def item(self, piece: bytes, offset: int, first: bool) -> int:
         """Load the map, a label or a chunk, and return the offset after it."""
-        if not self._table.number:
+        if not self._table.number:  # the first item, which sets the number
             return self._load_map(piece, offset)
-        if self._parcel is None or not self._missing:
+        if self._parcel is None or not self._chunks_left:
             return self._load_label(piece, offset)
         label, chunks = self._parcel
         bytes_left = label.size - CHUNK_BYTES * len(chunks)
@@ -60,7 +67,7 @@ class ShardLoader:
         if end > len(piece):
             raise MalformedError("invalid snapshot: a chunk of a parcel is truncated")
         chunks.append(piece[offset:end])
-        self._missing -= 1
+        self._chunks_left -= 1
         return end
 
     def _load_map(self, piece: bytes, offset: int) -> int:
@@ -78,13 +85,13 @@ class ShardLoader:
         """Start a parcel with the label at `offset`, and return the offset after the item."""
         table = self._table
         label, offset = take_label(piece, offset)
-        (self._missing,), offset = fields.take(_COUNT, piece, offset)
+        (self._chunks_left,), offset = fields.take(_COUNT, piece, offset)
         parcel = Parcel(label, [])
         if label.source == table.number:
             # The outgoing parcel comes first, and is complete.
             is_valid = (
                 self._parcel is None
-                and self._missing == label.chunks
+                and self._chunks_left == label.chunks
                 and label.target <= len(table.map.shards)
             )
             table.parcel = parcel
@@ -92,7 +99,7 @@ class ShardLoader:
             # Incoming parcels are incomplete, and sorted by their source.
             is_valid = (
                 label.target == table.number
-                and 0 < self._missing < label.chunks
+                and 0 < self._chunks_left < label.chunks
                 and label.source > max(table.incoming, default=0)
             )
             table.incoming[label.source] = parcel
@@ -103,5 +110,5 @@ class ShardLoader:
 
     def end(self) -> None:
         """Check that the last parcel has its chunks."""
-        if self._missing:
+        if self._chunks_left:
             raise MalformedError("invalid snapshot: chunks of a parcel are missing")

@@ -17,11 +17,15 @@ class StateLoader(PieceLoader):
         self, machine_config: MachineConfig, wire_config: WireConfig, pager: Pager | None = None
     ) -> None:
         self.loaded = Machine(machine_config, wire_config, pager)
-        super().__init__(self.loaded, may_refer=True)
+        super().__init__(self.loaded, may_refer=True)  # bodies may be references to pages
 
     def finish(self) -> Machine:
-        """Return the machine. Raises MalformedError if pieces are missing, or a total is too high.
-        A shard may exceed the totals, because it never refuses an install."""
+        """Return the machine. Raises MalformedError if pieces are missing, or if it holds more
+        keys, leases or other items than the configuration allows.
+
+        A shard may exceed those limits, because it never refuses data that moves to it from another
+        shard.
+        """
         super().finish()
         machine = self.loaded
         executor = machine.executor

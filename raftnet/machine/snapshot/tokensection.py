@@ -1,6 +1,10 @@
-"""The section of tokens in a snapshot: the highest serial, then the rows in order of their names.
+"""The section of access tokens in a snapshot: the highest serial number that was given to a token,
+then one row for each token, in order of name. The section has no items until the first token is
+created.
 
-The section has no items until the first token is created.
+A snapshot is a sequence of *pieces*, each with some *items* of one section. A loader's `item`
+method reads one item from a piece, and `end` is called after the last one. Both raise
+MalformedError if the data is invalid.
 """
 
 import struct
@@ -27,7 +31,7 @@ class TokenLoader:
 
     def __init__(self, machine: MachineState) -> None:
         self._table = machine.executor.tokens
-        self._name = ""  # of the last row
+        self._previous_name = ""
         self._serials: set[int] = set()
 
     def item(self, piece: bytes, offset: int, first: bool) -> int:
@@ -40,13 +44,17 @@ class TokenLoader:
             return offset + _SERIAL.size
         row, offset = take_row(piece, offset)
         serial = serial_of(row.id)
-        if row.name <= self._name or not 1 <= serial <= table.serial or serial in self._serials:
+        if (
+            row.name <= self._previous_name
+            or not 1 <= serial <= table.serial
+            or serial in self._serials
+        ):
             raise MalformedError(
                 "invalid snapshot: tokens are out of order, or a token has an invalid serial number"
             )
         if len(table.by_name) >= TOKENS_MAX:
             raise MalformedError(f"invalid snapshot: more than {TOKENS_MAX} tokens")
-        self._name = row.name
+        self._previous_name = row.name
         self._serials.add(serial)
         table.add(row)
         return offset
