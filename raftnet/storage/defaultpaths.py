@@ -22,10 +22,13 @@ def directory_name(address: str) -> str:
 
 
 def installed_parent(addresses: Iterable[str], warn: Callable[[str], None] | None = None) -> str:
-    """Return the folder for the data directories of these nodes, as an absolute path.
+    """Return the absolute path of the folder for the data directories of the nodes at these
+    addresses.
 
-    `warn` is called with that path if it comes from a relative XDG_DATA_HOME or home directory, so
-    that the same command in another folder would not find the data."""
+    That is `./raftnet-data` if one of the nodes has data there, and otherwise `raftnet` in the
+    user's data home. If XDG_DATA_HOME or the home directory is relative, the result may depend on
+    the current folder, and `warn` is then called with it.
+    """
     names = [directory_name(address) for address in addresses]
     here = os.path.join(os.getcwd(), PARENT_NAME)
     if _has_file(here, names, IDENTITY_NAME):

@@ -10,8 +10,9 @@ So the node checks, and exits rather than acknowledge data that is stored nowher
 - `check_contents` runs once a second, also on an idle node. It adds a check for damage, which does
   not end the node (spotcheck.py).
 
-The writer calls the check between two jobs, and the loop replaces files only while it holds
-`Store.exchanging`, so the node's own changes never look like a loss.
+The disk's thread calls the check between two writes, and the main loop replaces files only while it
+holds the lock `Store.exchanging`. So the node's own changes never look like a loss. A directory's
+*stamp* is its device, inode and modification time.
 """
 
 import errno
@@ -66,13 +67,15 @@ class FileCheck:
             self._stamp = stamp
             self._changed_s = now_s
         elif (
+            # Two quick changes may leave the same stamp, so trust it only if the last verification
+            # came well after the change. Some file systems record no times, so it must be recent.
             self._verified_s - self._changed_s > _SETTLED_S
             and now_s - self._verified_s < _TRUSTED_S
         ):
             return
         with self._store.exchanging:
             if self._missing():
-                time.sleep(_RECHECK_S)
+                time.sleep(_RECHECK_S)  # the whole directory may be in the middle of deletion
                 self._stat_directory()  # raises if the whole directory is gone
                 self._raise_lost(self._missing())
         self._verified_s = now_s
@@ -93,8 +96,8 @@ class FileCheck:
         return stats.f_bavail * stats.f_frsize, stats.f_blocks * stats.f_frsize
 
     def explain(self, error: StorageError) -> StorageError:
-        """Return FilesLostError if the whole directory is gone, and otherwise `error`. Any thread
-        may call this."""
+        """Return the best error to report after a failed disk operation: FilesLostError if the
+        whole directory is gone or was replaced, and otherwise `error`. Any thread may call this."""
         try:
             self._stat_directory()
             if self._is_replaced():
@@ -123,7 +126,8 @@ class FileCheck:
         return stats.st_dev, stats.st_ino, stats.st_mtime_ns
 
     def _is_replaced(self) -> bool:
-        """Return whether the directory has neither this node's lock nor its meta."""
+        """Return whether neither the lock file nor `meta` in the directory is the file that this
+        node has open."""
         disk = self._store.disk
         meta, _, _ = self._store.files
         return not (
@@ -146,6 +150,7 @@ class FileCheck:
 
     def _raise_lost(self, names: list[str]) -> None:
         """Raise FilesLostError for these missing or replaced files, if there are any."""
+        # If both of these are gone, assume that the whole directory is affected.
         if LOCK_NAME in names and META_NAME in names:
             raise FilesLostError(
                 f"{self._directory}: the data directory was emptied or replaced: "

@@ -26,7 +26,7 @@ class FloorPace:
         """Record that the floor was raised, and set the next due time by how long that took."""
         took_s = ended_s - began_s
         if took_s <= _QUICK_FLOOR_S:
-            self._due_s = int(began_s) + 1
+            self._due_s = int(began_s) + 1  # at the start of the next second
         else:
             self._due_s = ended_s + min(_PAUSE_FACTOR * took_s, _PAUSE_S_MAX)
 

@@ -1,4 +1,9 @@
-"""LogScan: reads all valid records of a log file, also those that follow damage."""
+"""LogScan: reads all valid records of a log file, also those that follow damage.
+
+A *record* is one log entry on disk. Its *head* has a marker and a checksum, so it can be found by a
+search. The head also says up to which offset the file had been synced when the record was written.
+A *gap* is a stretch of bytes that is no valid record.
+"""
 
 from collections.abc import Iterator
 from typing import NamedTuple
@@ -58,7 +63,7 @@ class LogScan:
             for offset, reason, entry in records:
                 if entry is not None:
                     yield Record(offset, entry)
-                else:
+                else:  # `scan_records` stops here, and `reason` says why
                     yield Gap(offset, str(CorruptFileError(self._path, offset, str(reason))))
                     start = self._next_record(offset)
 
@@ -69,8 +74,9 @@ class LogScan:
         return None
 
     def damage_at(self, gap: Gap) -> str:
-        """Return the error of a gap that the scan has passed, or "" if it may be an interrupted
-        write."""
+        """Return an error text if the gap is damage, or "" if it may be only an interrupted write.
+        The scan must have passed the gap already."""
+        # An unreadable sector at or after the gap is always damage.
         for sector, error in self._read_errors.items():
             if sector + _SECTOR_BYTES > gap.offset:
                 return error
@@ -85,7 +91,7 @@ class LogScan:
         try:
             return self._disk.read_at(self._handle, offset, count)
         except ReadError:
-            skipped = offset % _SECTOR_BYTES
+            skipped = offset % _SECTOR_BYTES  # the bytes of the first sector before `offset`
             sectors = range(offset - skipped, offset + count, _SECTOR_BYTES)
             return b"".join(map(self._read_sector, sectors))[skipped : skipped + count]
 

@@ -1,7 +1,8 @@
 """Chooses the number from which a restored cluster counts (design.md, Counters after a restore).
 
-A backup does not show how far the old cluster counted afterwards, or whether the backup was
-restored before. So the number comes from the wall clock (wire/counters.py).
+Message ids, delivery numbers and key versions must not repeat after a restore. A backup does not
+show how far the old cluster counted afterwards, or whether the backup was restored before. So the
+number comes from the wall clock (wire/counters.py).
 """
 
 import os
@@ -14,8 +15,8 @@ from raftnet.wire import counters
 _NUMBERS_PER_INDEX = 8  # so log indexes stay below 2^45 while numbers stay below 2^48
 _DAY_S = 86_400
 # The plausible age of a backup file.
-_AGE_S_MIN = -_DAY_S  # a copied file's date may be off by a time zone
-_AGE_S_MAX = 365 * _DAY_S
+_PLAUSIBLE_AGE_S_MIN = -_DAY_S  # a copied file's date may be off by a time zone
+_PLAUSIBLE_AGE_S_MAX = 365 * _DAY_S
 _RESTORE_AGAIN = "stop this node, set the clock, and restore again into a new data directory"
 
 
@@ -28,7 +29,9 @@ class Numbering(NamedTuple):
 
 
 def choose_numbering(path: str, highest_number: int, last_index: int) -> Numbering:
-    """Return the numbering for a restore of the file at `path`, which holds these counters.
+    """Return the numbering for a restore of the backup at `path`.
+
+    `highest_number` is the backup's highest counter, and `last_index` is its last log index.
 
     Raises StorageError if the clock cannot be right, or if no numbers are left.
     """
@@ -40,11 +43,13 @@ def choose_numbering(path: str, highest_number: int, last_index: int) -> Numberi
             f"{clock_text}, but --restore needs {counters.DATES} to choose unused ids "
             "and fencing tokens: set the clock and restore again"
         )
+    # The new log index is derived from the number too, and must be above `last_index`.
     highest_used = max(highest_number, (last_index + 1) * _NUMBERS_PER_INDEX)
     written_s = os.path.getmtime(path)
     warning = ""
     if number <= highest_used:
-        # The clock of an earlier restore may have been the wrong one, which nobody can fix now.
+        # The clock is behind the backup's counters. That is not an error, because the clock of an
+        # earlier restore may have been ahead. Continue one day's numbers after the backup.
         number = highest_used + counters.NUMBERS_PER_DAY
         if number >= counters.NUMBER_LIMIT:
             raise StorageError(
@@ -55,7 +60,7 @@ def choose_numbering(path: str, highest_number: int, last_index: int) -> Numberi
             f"ids and fencing tokens may repeat: {clock_text}, but the counters in {path} are "
             f"ahead of that date; if the clock is wrong, {_RESTORE_AGAIN}"
         )
-    elif not _AGE_S_MIN <= now_s - written_s <= _AGE_S_MAX:
+    elif not _PLAUSIBLE_AGE_S_MIN <= now_s - written_s <= _PLAUSIBLE_AGE_S_MAX:
         warning = (
             f"{clock_text}, but {path} was written {_date(written_s)}. A wrong clock can make "
             f"ids and fencing tokens repeat; if the clock is wrong, {_RESTORE_AGAIN}"

@@ -1,14 +1,16 @@
 """PageFiles: the files in the data directory that hold paged message bodies (files.md, Page files).
 
-Pages are only appended, and never synced here: the process that makes a snapshot syncs the files
-first, and the log protects every newer page. Linux frees a page by punching a hole. Other systems
-free a file when its last page is dead. A snapshot from the leader may become a page file too. Its
-pages are not aligned to blocks, so a page's hole ends where the next page begins.
+A *page* is a block of message bodies, and its *place* is its file number, offset, size and
+checksum. Pages are only appended, and never synced here: the process that makes a snapshot syncs
+the files first, and the log protects every newer page. Linux frees a page by punching a hole. Other
+systems free a file when its last page is dead. A snapshot from the leader may become a page file
+too. Its pages are not aligned to blocks, so a page's hole ends where the next page begins.
 
 A page is *dead* when nothing refers to its Extent. A snapshot *pins* the pages that were alive when
 it was ordered, and a dead page is freed only when no snapshot pins it. To decide that, a counter,
 the *epoch*, rises with each pin. A page's *life* is the range of epochs in which it was alive, and
-a pin applies to the page if its epoch lies in that range.
+a pin applies to the page if the pin's epoch lies in that range. A dead page is recorded as a
+`_Life`: (file number, offset, size, end of its space, first epoch, last epoch).
 
 Only the background thread writes and frees space. Any thread may read.
 """
@@ -40,8 +42,6 @@ RESTART_ADVICE = (
     "check the disk, then restart the node, which recovers the data from its log or "
     "from the other members"
 )
-# A dead page: its file's number, its offset and size, the end of its space, and the first and last
-# epoch of its life.
 _Life = tuple[int, int, int, int, int, int]
 
 
@@ -95,13 +95,19 @@ class Extent:
 
 
 def borrowed(place: Place) -> Extent:
-    """Return an extent that reads a pinned page without keeping it alive."""
+    """Return an extent for reading a page that a snapshot pins. Dropping this extent does not make
+    the page dead, because it reports to a `_Lives` that nobody reads."""
     return Extent(place, end=0, lives=_Lives())
 
 
 class PageFiles:
     """The page files of one process. With `is_temporary`, new files have no name, and the caller
-    does the background work at once. Otherwise a thread starts with the first such work."""
+    does the background work at once. Otherwise a thread starts with the first such work.
+
+    `_pins` maps the epoch of each pin to the only file that it applies to, or to 0 for all files.
+    `_indexes` maps the same epoch to the log index of the pin's snapshot. `_pinned` has the dead
+    pages that a pin keeps from being freed.
+    """
 
     BLOCK_BYTES = 4_096  # each page takes whole blocks, so that it can be freed alone
     # A file takes no more pages from this size on. The size doubles with each older file, so that
@@ -115,13 +121,13 @@ class PageFiles:
         self.live_bytes = 0  # of the pages that are not known to be dead
         self.failures: deque[tuple[Place, str]] = deque()  # failed reads, for the repair
         self._disk = disk
-        self._skipped = 0  # new files get numbers above this one
+        self._highest_skipped_number = 0  # new files get numbers above this one
         self._is_temporary = is_temporary
-        self._is_kept = False  # `keep` was called, so new files get their permanent names at once
+        self._has_permanent_names = False  # set by `keep`; applies to new files at once
         self._is_forked = False  # this is a child process
         self._files: dict[int, _File] = {}  # by number
-        self._last: _File | None = None  # the file to which new pages are appended
-        self._naming = threading.Lock()  # held while a file loses its name
+        self._append_file: _File | None = None  # the file that gets new pages
+        self._naming_lock = threading.Lock()  # held while a file loses its name
         self._lives = _Lives()
         self._indexes: dict[int, int] = {}  # the log index of each pinned snapshot, by epoch
         # By epoch, the number of the only file that the pin applies to, or 0 for all files. An
@@ -133,7 +139,8 @@ class PageFiles:
     # --- pages that are on the disk already
 
     def adopt(self, index: int, places: list[Place]) -> list[Extent]:
-        """Pin the snapshot at this index, and return the extents for its table. Call this first."""
+        """Register the pages of the snapshot at this log index, which are on the disk already, and
+        pin them. Returns their extents. Call this first, before any page is written."""
         return self._adopt(index, places)
 
     def _adopt(self, index: int, places: list[Place], only_file: int = 0) -> list[Extent]:
@@ -156,8 +163,8 @@ class PageFiles:
             return [Extent(place, ends[place], self._lives) for place in places]
 
     def take_over(self, name: str, index: int, places: list[Place]) -> list[Extent]:
-        """Turn the file `name`, which has the pages of the snapshot at this index, into a page
-        file.
+        """Rename the snapshot file `name`, which came from the leader, to a page file, so that its
+        pages need not be copied. `index` is the snapshot's log index.
 
         Pins the pages, and returns their extents. Raises StorageError; after DiskFullError, nothing
         has changed.
@@ -190,13 +197,14 @@ class PageFiles:
             self._disk.close(self._disk.open(file_name(number)))
 
     def skip_existing(self) -> None:
-        """Leave the existing page files untouched, by giving new files higher numbers. Call this
-        instead of `sweep`."""
-        self._skipped = max(map(file_number, self._disk.list()))
+        """Leave the existing page files untouched, by giving new files higher numbers. Call this at
+        startup instead of `sweep`, which would free their space."""
+        self._highest_skipped_number = max(map(file_number, self._disk.list()))
 
     def sweep(self, places: list[Place]) -> None:
-        """Free all space in page files except that of `places`, the adopted pages. Replaying the
-        log writes the newer pages again."""
+        """Free all space in the page files except that of `places`, the snapshot's pages. Call this
+        at startup, after `adopt`. Newer pages are not needed, because replaying the log writes them
+        again."""
         disk = self._disk
         for name in disk.list():
             number = file_number(name)
@@ -204,7 +212,7 @@ class PageFiles:
                 disk.remove(name)
         # Punch out the gap before each page. `file.size` is the end of the previous page.
         for place in sorted(places):
-            self._last = file = self._files[place.file]
+            self._append_file = file = self._files[place.file]
             if place.offset > file.size:
                 disk.punch_hole(file.handle, file.size, place.offset - file.size)
             file.size = self._whole_blocks(place.offset + place.size)
@@ -218,9 +226,10 @@ class PageFiles:
         """Write all pieces, and return their extents. Raises StorageError or DiskFullError."""
         if not pieces:
             return []
-        file = self._last
+        file = self._append_file
+        # The size limit doubles with each file, so that a huge backlog needs few descriptors.
         if file is None or file.size >= self.FILE_BYTES << (len(self._files) - 1):
-            file = self._last = self._create()
+            file = self._append_file = self._create()
         try:
             self._disk.write_at(file.handle, file.size, self._join_padded(pieces))
         except StorageError:
@@ -246,21 +255,23 @@ class PageFiles:
         return b"".join(parts)
 
     def _create(self) -> _File:
-        """Create a page file with the next number. Its name is provisional until `keep`."""
-        number = max([self._skipped, *self._files]) + 1
+        """Create a page file with the next number. Until `keep` is called, it gets a provisional
+        name."""
+        number = max([self._highest_skipped_number, *self._files]) + 1
         if self._is_temporary:
             file = _File(number, "", self._disk.open_temporary())
         else:
             name = file_name(number)
-            if not self._is_kept:
-                name = MADE_PREFIX + name
+            if not self._has_permanent_names:
+                name = MADE_PREFIX + name  # a start removes files with this prefix
             file = _File(number, name, self._disk.open(name))
         self._add(file)
         return file
 
     def _add(self, file: _File) -> None:
         self._files[file.number] = file
-        # An empty hole loads the library for punching holes while descriptors are still available.
+        # Punch a hole of length 0. The first call loads a library, which needs a file descriptor,
+        # and none may be free later.
         self._disk.punch_hole(file.handle, 0, 0)
 
     def _whole_blocks(self, size: int) -> int:
@@ -285,7 +296,7 @@ class PageFiles:
             )
         except StorageError as error:
             with contextlib.suppress(StorageError):  # else the next failed read tries again
-                if file.name:
+                if file.name:  # not temporary; create the marker file for the next start
                     disk.close(disk.open(SUSPECT_NAME))
             self.failures.append((place, str(error)))
             raise DamagedError(f"{error}; {RESTART_ADVICE}") from error
@@ -299,8 +310,11 @@ class PageFiles:
         return places
 
     def verify(self, places: Iterable[Place]) -> bool:
-        """Read these pages like `read_place`, unless they were freed. Returns whether all are
-        intact. Only the background may pass pages that are not pinned."""
+        """Read and check these pages, except those that were freed. Returns whether all are intact.
+
+        The background thread may free a page that is not pinned at any time, so only that thread
+        may pass such pages.
+        """
         is_intact = True
         for place in places:
             file = self._files.get(place.file)
@@ -312,7 +326,8 @@ class PageFiles:
         return is_intact
 
     def any_alive(self, places: Iterable[Place]) -> bool:
-        """Return False only if all of these pages are known to be dead."""
+        """Return whether any of these pages may still be alive, that is, is not recorded as
+        dead."""
         ended_lives = (*self._lives.ended.copy(), *self._pinned)
         dead = {(number, offset) for number, offset, *_ in ended_lives}
         return any((place.file, place.offset) not in dead for place in places)
@@ -347,8 +362,8 @@ class PageFiles:
         """Append no more pages to these files."""
 
         def work() -> None:
-            if self._last is not None and self._last.number in numbers:
-                self._last = None
+            if self._append_file is not None and self._append_file.number in numbers:
+                self._append_file = None
 
         self.run(work)
 
@@ -357,10 +372,11 @@ class PageFiles:
     def keep(self) -> bool:
         """Start to give the files their permanent names, and return whether all had them already.
 
-        Until then they have names that every release removes at startup, so a rollback leaves no
-        page file behind.
+        Until then the files have provisional names, which every release of raftnet removes at
+        startup. So going back to an older release leaves no page file behind.
         """
-        self._is_kept = True
+        self._has_permanent_names = True
+        # `file_number` is 0 for any name that is not permanent.
         provisional = [file for file in list(self._files.values()) if not file_number(file.name)]
         if provisional:
             self.run(partial(self._rename, provisional))
@@ -370,8 +386,9 @@ class PageFiles:
         """Give these files their permanent names, unless they were removed or renamed meanwhile. On
         a full disk, a file keeps its name until the next `keep`."""
         for file in files:
+            # `file_number` is 0 for any name that is not permanent.
             if self._files.get(file.number) is file and not file_number(file.name):
-                with self._naming, contextlib.suppress(DiskFullError):
+                with self._naming_lock, contextlib.suppress(DiskFullError):
                     self._disk.rename(file.name, file_name(file.number))
                     file.name = file_name(file.number)
 
@@ -383,7 +400,7 @@ class PageFiles:
         self._indexes[lives.epoch] = index
         self._pins[lives.epoch] = only_file
         yield
-        lives.epoch += 1
+        lives.epoch += 1  # pages that are written from now on are not pinned
 
     def release_except(self, indexes: Collection[int]) -> None:
         """Release the pins of all snapshots except those at these indexes. Raises the error of the
@@ -395,7 +412,7 @@ class PageFiles:
             del self._indexes[epoch]
             if self._files:
                 self.run(partial(self._release, epoch))
-            else:
+            else:  # there is nothing to free, so the thread need not be started
                 del self._pins[epoch]
 
     def supersede(self, index: int) -> None:
@@ -403,7 +420,7 @@ class PageFiles:
         same index."""
         epochs = [epoch for epoch, pinned_index in self._indexes.items() if pinned_index == index]
         for epoch in epochs[:-1]:
-            self._indexes[epoch] = -1  # the next `release_except` releases it
+            self._indexes[epoch] = -1  # no snapshot has this index, so `release_except` releases it
 
     def _release(self, epoch: int) -> None:
         """Remove the pin of this epoch, and free the dead pages that no other pin keeps."""
@@ -414,7 +431,7 @@ class PageFiles:
     def free_dead(self) -> bool:
         """Free the pages that died and are not pinned. Returns whether there are files left."""
         ended = self._lives.ended
-        lives = [ended.popleft() for _ in range(len(ended))]
+        lives = [ended.popleft() for _ in range(len(ended))]  # other threads may append meanwhile
         for number, _, size, _, _, _ in lives:
             self.live_bytes -= size
             self._files[number].dead += size
@@ -424,7 +441,8 @@ class PageFiles:
     def _free(self, lives: Iterable[_Life]) -> None:
         """Free these dead pages, and remove the files that become empty. Pages that are still
         pinned are added to `_pinned` instead."""
-        pins = self._pins.copy()  # copied after these pages died, so no later pin includes them
+        # Another thread may add pins meanwhile, but those cannot apply to pages that are dead.
+        pins = self._pins.copy()
         holes: list[tuple[int, int, int]] = []  # file number, start, end
         for life in sorted(lives):
             number, offset, _, end, first_epoch, last_epoch = life
@@ -452,9 +470,9 @@ class PageFiles:
 
     def _remove(self, file: _File) -> None:
         """Close and delete a file that has no pages left."""
-        if file is self._last:
-            self._last = None
-        with self._naming:
+        if file is self._append_file:
+            self._append_file = None
+        with self._naming_lock:
             del self._files[file.number]
             if file.name:
                 self._disk.remove(file.name)
@@ -462,7 +480,7 @@ class PageFiles:
 
     def missing(self) -> list[str]:
         """Return the names that no longer refer to these files. Any thread may call this."""
-        with self._naming:
+        with self._naming_lock:
             return [
                 file.name
                 for file in list(self._files.values())

@@ -1,7 +1,8 @@
 """The page table, with which a snapshot refers to page files (files.md, Page files).
 
-A row says where one page is, and has its CRC-32. From the rows alone, `extend_checksum` computes
-the checksums of a file that contains the pages, so making a snapshot reads no page.
+A *page* is a block of message bodies in a page file. A row says where one page is, and has its
+CRC-32. From the rows alone, `extend_checksum` computes the checksums of a file that contains the
+pages, so making a snapshot reads no page.
 """
 
 import functools
@@ -48,7 +49,8 @@ def file_number(name: str) -> int:
 
 
 def refuse_page_file(path: str) -> None:
-    """Raise StorageError if a path that a user gave, and that could not be read, is a page file."""
+    """Raise a helpful StorageError if `path` is a page file. Call this when a file that the user
+    named could not be read."""
     if re.search(rf"\b{_NAME.pattern}$", path) and os.path.isfile(path):
         raise StorageError(
             f"{path}: a page file holds only message bodies, and cannot be read "
@@ -75,9 +77,11 @@ def verified(data: bytes, place: Place, path: str) -> bytes:
 
 
 def extend_checksum(checksum: int, size: int, own_checksum: int) -> int:
-    """Return `crc32(data, checksum)`, given only the size of the data and `crc32(data)`."""
+    """Return `crc32(data, checksum)` without reading the data, like zlib's `crc32_combine`. `size`
+    is the length of the data, and `own_checksum` is `crc32(data)`."""
     # The result is `_shift(checksum, size) ^ own_checksum`, but `_shift` takes time for each byte.
-    # So shift by the whole steps with one multiplication of polynomials.
+    # So call it only for the remainder. Shifting by the whole steps is the same as multiplying by a
+    # cached polynomial. Polynomials have their constant term in the highest bit, `_ONE`.
     steps, remainder = divmod(size, _STEP_BYTES)
     checksum = _shift(checksum, remainder)
     factor = _factor(steps)
@@ -108,13 +112,14 @@ def without_last_zero(checksum: int) -> int:
 
 
 def _shift(checksum: int, count: int) -> int:
-    """Return what `checksum` contributes to a CRC-32 after `count` more bytes."""
+    """Return the part of `crc32(data, checksum)` that depends on `checksum`, for any data of
+    `count` bytes. A CRC is linear, so that part can be computed with zeros as the data."""
     zeros = bytes(count)
     return crc32(zeros, checksum) ^ crc32(zeros)
 
 
 @functools.cache
 def _factor(steps: int) -> int:
-    """Return the polynomial that shifts a checksum by `steps * _STEP_BYTES` bytes when the checksum
-    is multiplied by it."""
+    """Return the polynomial by which to multiply a checksum to get the same result as
+    `_shift(checksum, steps * _STEP_BYTES)`. `_ONE` is the polynomial 1."""
     return _shift(_ONE, steps * _STEP_BYTES)

@@ -17,7 +17,8 @@ class PageThread:
         self._tasks: queue.Queue[Callable[[], object] | None] = queue.Queue()  # None: stop
         self._error: Exception | None = None
         self._thread = threading.Thread(target=self._work, name="pages", daemon=True)
-        # Python handles signals in the main thread, so the system must not pick this one.
+        # Python handles signals in the main thread, so the system must not deliver them to the new
+        # one. Block them while it starts, because it inherits the mask.
         mask = signal.pthread_sigmask(signal.SIG_BLOCK, (signal.SIGINT, signal.SIGTERM))
         self._thread.start()
         signal.pthread_sigmask(signal.SIG_SETMASK, mask)
@@ -58,7 +59,7 @@ class PageThread:
                 return
             try:
                 work()
-                del work  # it may hold extents, which `tidy` can free only once they are dead
+                del work  # it may refer to pages, which would keep `tidy` from freeing them
                 may_tidy = self._tidy()
             except Exception as error:  # noqa: BLE001  # the next caller raises it
                 self._error = self._error or error

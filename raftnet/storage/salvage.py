@@ -3,6 +3,10 @@
 The state starts from the snapshot, or from nothing if the log begins with entry 1. The log adds all
 entries before the first one that is damaged or missing. Nothing is changed, and the caller closes
 the disk's files.
+
+The *base* is the snapshot's last entry, or entry 0. The *chain* is the entries of the log that
+follow the base without a gap. The file `meta` records the *floor*, an entry that is known to have
+been synced, so a log that ends before the floor has lost entries.
 """
 
 from array import array
@@ -55,6 +59,7 @@ def salvage(disk: Disk) -> Salvage:
     except BAD_FILE_ERRORS as error:
         snapshot_error = str(error)
     saved = salvage_after(disk, snapshot)
+    # A last index of 0 means that neither a snapshot nor any entry is usable.
     if not saved.log.last_index and (snapshot_error or saved.error):
         raise DamagedError(snapshot_error or saved.error)
     return saved
@@ -68,8 +73,8 @@ def _verified_snapshot(disk: Disk) -> SnapshotFile | None:
     snapshot = SnapshotFile.open(disk, SNAPSHOT_NAME)
     snapshot.verify_checksum()
     identity = readable_identity(disk)
-    slot = readable_slot(disk)
-    if identity is None or slot is None or identity.node_id != slot.node_id:
+    meta = readable_slot(disk)
+    if identity is None or meta is None or identity.node_id != meta.node_id:
         return snapshot  # without a trustworthy identity, the cluster cannot be checked
     if snapshot.cluster_id != identity.cluster_id:
         raise CorruptFileError(snapshot.path, 0, "the snapshot belongs to a different cluster")
@@ -82,22 +87,24 @@ def salvage_after(disk: Disk, snapshot: SnapshotFile | None) -> Salvage:
     if snapshot is not None:
         base = LogHeader(snapshot.meta.index, snapshot.meta.term, node_id=0)
     chain = _Chain(disk, LOG_NAME, base)
-    if not chain.has_base:  # as between the two renames of a snapshot installation
+    # Installing a snapshot renames first the snapshot and then a new log. If the node stopped
+    # between the two, the log that belongs to this snapshot still has its temporary name.
+    if not chain.has_base:
         installed = _Chain(disk, NEW_LOG_NAME, base)
         if installed.begins_at_base:
             chain = installed
 
-    slot = readable_slot(disk)
+    meta = readable_slot(disk)
     floor_term = floor_index = 0
-    if slot:
-        floor_term, floor_index = slot.floor_term, slot.floor_index
+    if meta:
+        floor_term, floor_index = meta.floor_term, meta.floor_index
     error = chain.error or _why_too_short(chain, (floor_term, floor_index))
     return Salvage(snapshot, chain.log, error, max(chain.seen_index, floor_index))
 
 
 def _why_too_short(chain: "_Chain", floor: tuple[int, int]) -> str:
-    """Return why the chain must be missing entries, or "" if nothing shows that. `floor` is the
-    (term, index) of an entry that `meta` records as synced."""
+    """Return why the chain must be missing entries, or "" if nothing shows that. `floor` is (term,
+    index), as is `log.last`."""
     log = chain.log
     if log.last < floor:
         return f"{log.path}: entry {log.last_index + 1} had been synced, but is damaged or missing"
@@ -112,9 +119,9 @@ def _why_too_short(chain: "_Chain", floor: tuple[int, int]) -> str:
 class _Chain:
     """The entries of one log file that follow a base entry without a gap.
 
-    The *base* is the snapshot's last entry, or entry 0. A record in the file replaces all earlier
-    records with the same or a higher index. `log` reads the chain's entries, and `error` says why
-    later ones are missing, or is "".
+    A record in the file replaces all earlier records with the same or a higher index. A *gap* is a
+    damaged part of the file, which may have held such a record. `log` reads the chain's entries,
+    and `error` says why later ones are missing, or is "".
     """
 
     def __init__(self, disk: Disk, name: str, base: LogHeader) -> None:
@@ -123,17 +130,18 @@ class _Chain:
         self._sizes = array("Q")
         self._terms = array("Q")
         self._gap: Gap | None = None  # the first gap after the chain's last record
-        self._is_current = True  # no lost record can have replaced an entry of the chain
+        self._is_confirmed = True  # no lost record can have replaced an entry of the chain
         self._has_other_base = False  # the file has an entry of another term at the base's index
         self.begins_at_base = False  # the file's header names the base entry
         self.has_base = False  # the file reaches the base entry
         self.seen_index = 0  # the index of the file's last valid record
         if not disk.exists(name):
-            self.log = LogFile(disk, -1, base, name)
+            self.log = LogFile(disk, -1, base, name)  # an empty log, without a file handle
             self.error = f"{self.log.path}: the file is missing"
             return
         self.log = LogFile(disk, disk.open(name, make=False), base, name)
         self.error = self._follow(LogScan(disk, self.log.handle, self.log.path))
+        # Tell the log where the chain's records are in the file.
         self.log.take_map(disk.size(self.log.handle), self._offsets, self._sizes, self._terms)
 
     @property
@@ -157,7 +165,7 @@ class _Chain:
         for record_or_gap in scan:
             if isinstance(record_or_gap, Gap):
                 self._gap = self._gap or record_or_gap
-                self._is_current = False
+                self._is_confirmed = False  # a record in the gap may have replaced entries
             else:
                 self._add(record_or_gap)
         if header is None and not self.seen_index:
@@ -172,8 +180,9 @@ class _Chain:
         return ""
 
     def _restart(self, index: int, term: int) -> None:
-        """Empty the chain, because the file's header or a record at or before the base replaces all
-        of its entries. That also makes all earlier gaps harmless."""
+        """Empty the chain, because the file's header or a record names the entry (`index`, `term`),
+        which replaces all entries after it. Earlier gaps then no longer matter. Also record whether
+        that entry is the base, or conflicts with it."""
         self._truncate(0)
         self._gap = None
         self.has_base = (index, term) == (self._base.base_index, self._base.base_term)
@@ -187,12 +196,13 @@ class _Chain:
         if entry.index <= self._base.base_index:
             self._restart(entry.index, entry.term)
             return
-        self._truncate(entry.index - self._base.base_index - 1)
-        # One leader wrote all entries of a term, so the later one confirms the earlier one.
+        self._truncate(entry.index - self._base.base_index - 1)  # keep the entries before it
+        # After a gap, the chain's entries may have been replaced by lost records. But one leader
+        # wrote all entries of a term, so another entry of the last term confirms the chain.
         if entry.term == self._last_term or not self._terms:
-            self._is_current = True
+            self._is_confirmed = True
         is_next = entry.index == self._last_index + 1 and entry.term >= self._last_term
-        if is_next and self._is_current and not self._has_other_base:
+        if is_next and self._is_confirmed and not self._has_other_base:
             self._offsets.append(record.offset)
             self._sizes.append(PREFIX_BYTES + len(entry.data))
             self._terms.append(entry.term)

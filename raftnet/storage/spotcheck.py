@@ -1,8 +1,8 @@
 """A quick check of the open files for damage, which the disk's thread runs once a second.
 
 It reads `meta` and `identity`, and writes them again at once if they are bad. Of the log and the
-snapshot it reads only a few bytes, which show whether the file was shortened or overwritten. These
-two are marked, and the node replaces them (node/repair/files.py).
+snapshot it reads only a few bytes, which show whether the file was shortened or overwritten. If one
+of these two is damaged, it is only marked, and the node replaces it later (node/repair/files.py).
 """
 
 from collections.abc import Callable
@@ -23,8 +23,9 @@ from raftnet.storage.store import Store
 
 def spot_check(store: Store) -> None:
     """Check the store's files for damage: mark a damaged log or snapshot, and rewrite a damaged
-    `meta` or `identity`. Call this between two jobs. Raises StorageError if a write fails."""
-    with store.exchanging:
+    `meta` or `identity`. Call this in the disk's thread, between two writes. Raises StorageError if
+    a write fails."""
+    with store.exchanging:  # the lock that keeps the main loop from replacing files
         meta, log, snapshot = store.files
         for file in (log, snapshot):
             if file is None or file.damage:

@@ -24,7 +24,7 @@ _UNSUPPORTED_FOR_DIRECTORIES = (*_UNSUPPORTED, errno.ENOENT)  # some SMB servers
 def sync(handle: int, contents_only: bool = False) -> None:
     """Make an open file durable. With `contents_only`, only its bytes and size must be durable, and
     not its other metadata. Raises OSError."""
-    if _FULL_SYNC is not None:
+    if _FULL_SYNC is not None:  # macOS, where fsync does not flush the drive's cache
         try:
             fcntl.fcntl(handle, _FULL_SYNC)
             return
@@ -40,7 +40,7 @@ def sync(handle: int, contents_only: bool = False) -> None:
 def write_synced(handle: int, data: bytes, offset: int) -> None:
     """Write `data` at `offset` and make it durable, in one system call if the system supports that.
     Raises OSError."""
-    if _DSYNC and _try_synced_write(handle, data, offset):
+    if _DSYNC and _try_synced_write(handle, data, offset):  # only Linux has this flag
         return
     view = memoryview(data)
     while view:
